@@ -65,6 +65,8 @@ __attribute__((constructor)) static void configure(void) {
     shim_config.dir_len = strlen(dir);
     shim_config.fail_sync = number("RINGFORT_SHIM_FAIL_SYNC");
     shim_config.fail_write = number("RINGFORT_SHIM_FAIL_WRITE");
+    const char *thread = getenv("RINGFORT_SHIM_FAIL_THREAD");
+    shim_config.fail_thread = thread && *thread ? thread : NULL;
     shim_config.sync_delay_us = number("RINGFORT_SHIM_SYNC_DELAY_US");
     shim_config.leak_percent = number("RINGFORT_SHIM_LEAK");
     const char *hold = getenv("RINGFORT_SHIM_HOLD_SYNCS");

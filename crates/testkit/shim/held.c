@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -137,20 +138,15 @@ static void leak_sectors(struct held_file *file, struct page *page, size_t numbe
     }
 }
 
-/* Marks of clocks are for the next process only: a server goes on when they cannot be written. */
-static int may_be_missing(struct held_file *file) {
-    char link[64], path[4096];
-    snprintf(link, sizeof link, "/proc/self/fd/%d", file->fd);
-    ssize_t len = readlink(link, path, sizeof path - 1);
-    if (len < 0) return 0;
-    path[len] = 0;
-    return strstr(path, "/clocks-") != NULL;
+static int is_failing_thread(void) {
+    char name[16] = "";
+    return !shim_config.fail_thread || (prctl(PR_GET_NAME, name) == 0 && strcmp(name, shim_config.fail_thread) == 0);
 }
 
-/* The first write that matters, from the wanted one on. */
-static int fails_now(struct held_file *file, uint64_t count) {
+/* The first write of the chosen thread, from the wanted one on. */
+static int fails_now(uint64_t count) {
     uint64_t none = 0;
-    return shim_config.fail_write && count >= shim_config.fail_write && !may_be_missing(file) &&
+    return shim_config.fail_write && count >= shim_config.fail_write && is_failing_thread() &&
            atomic_compare_exchange_strong(&shim_stats->failures_injected, &none, 1);
 }
 
@@ -160,7 +156,7 @@ ssize_t held_pwrite(struct held_file *file, const void *from, size_t len, off_t 
         return -1;
     }
     uint64_t count = atomic_fetch_add(&shim_stats->writes, 1) + 1;
-    if (fails_now(file, count)) {
+    if (fails_now(count)) {
         errno = EIO;
         return -1;
     }

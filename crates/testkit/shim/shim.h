@@ -31,6 +31,7 @@
  *   RINGFORT_SHIM_QUOTA          path of a file: while it is there, a sync of a file that has grown since its last one fails
  *                                with EDQUOT, as on network disks that reserve nothing when they are written to
  *   RINGFORT_SHIM_FAIL_WRITE     the n-th write to a file fails with EIO
+ *   RINGFORT_SHIM_FAIL_THREAD    name of a thread: its first write from the n-th on fails instead
  *   RINGFORT_SHIM_SYNC_DELAY_US  every sync takes this much longer
  *   RINGFORT_SHIM_HOLD_SYNCS     path of a named pipe: every sync waits until the pipe is opened for writing; once it is
  *                                deleted, none waits
@@ -71,6 +72,7 @@ struct shim_config {
     const char *names; /* NULL: names are not followed */
     uint64_t fail_sync;
     uint64_t fail_write;
+    const char *fail_thread; /* NULL: any thread */
     uint64_t sync_delay_us;
     const char *hold_syncs; /* NULL: no sync waits */
     const char *quota;      /* NULL: there is no quota */

@@ -35,7 +35,7 @@ fn fail(shim: &ShimOptions, load_seed: u64) -> Result<bool> {
     let injected = ShimOptions {
         fail_sync: if shim.fail_sync > 0 { syncs_at_start + shim.fail_sync } else { 0 },
         fail_write: if shim.fail_write > 0 { writes_at_start + shim.fail_write } else { 0 },
-        ..ShimOptions::default()
+        ..shim.clone()
     };
     let started = server.restart_with(|options| options.shim(injected));
     if let Err(error) = &started {
@@ -79,7 +79,8 @@ fn a_failed_sync_ends_the_process_without_another_acknowledgement() -> Result<()
 fn a_failed_write_ends_the_process_without_another_acknowledgement() -> Result<()> {
     let seed = seed_from_environment()?;
     println!("RINGFORT_SEED={seed}");
-    let shim = ShimOptions { fail_write: 100, ..ShimOptions::default() };
+    // Other threads write what a node can do without for a while, such as the next segment.
+    let shim = ShimOptions { fail_write: 100, fail_thread: "log", ..ShimOptions::default() };
     let early = fail(&shim, seed)?;
     ensure!(!early, "the failure came before there was load");
     Ok(())

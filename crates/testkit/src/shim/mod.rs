@@ -41,6 +41,8 @@ pub struct ShimOptions {
     pub fail_sync: u64,
     /// The number of the write that fails with an I/O error; 0 for none. Default 0.
     pub fail_write: u64,
+    /// The name of a thread: its first write from `fail_write` on fails instead. Default empty, for any thread.
+    pub fail_thread: &'static str,
     /// The additional duration of every sync, in microseconds. Default 0.
     pub sync_delay_us: u64,
     /// Every sync waits until [`Shim::let_syncs_go`] or [`Shim::release_syncs`]. Default false.
@@ -110,6 +112,7 @@ impl Shim {
             .env("RINGFORT_SHIM_QUOTA", &self.quota)
             .env("RINGFORT_SHIM_FAIL_SYNC", options.fail_sync.to_string())
             .env("RINGFORT_SHIM_FAIL_WRITE", options.fail_write.to_string())
+            .env("RINGFORT_SHIM_FAIL_THREAD", options.fail_thread)
             .env("RINGFORT_SHIM_SYNC_DELAY_US", options.sync_delay_us.to_string())
             .env("RINGFORT_SHIM_LEAK", options.leak_percent.to_string())
             .env("RINGFORT_SHIM_SEED", options.seed.to_string());

@@ -8,6 +8,8 @@
 //!
 //! Shards are asked for keys only, for a little more than their even share at a time. A value is read when its key is added to the page.
 //! Keys may be added and removed between two pieces of work, as the semantics of a listing allow. Each item is current when it is added.
+//!
+//! With an engine on disk, a shard is asked only for records that were *read ahead*. The page waits for them, and the worker does not.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -22,6 +24,21 @@ use ringfort_types::{Key, Monotonic, ShardId};
 const FETCH_UNITS: usize = 4;
 /// Bytes of a value that cost as much as one record.
 const UNIT_BYTES: usize = 1024;
+/// The most records that are read ahead in a shard at once.
+const AHEAD_RECORDS_MAX: usize = 1024;
+/// Records count as read ahead when their read was begun this many times, because the cache may be too small to keep them.
+const AHEAD_READS_MAX: u8 = 3;
+
+/// The state of records that are read ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ahead {
+    /// They are in memory.
+    Ready,
+    /// Their read has just begun.
+    Begun,
+    /// Their read began earlier.
+    UnderWay,
+}
 
 /// A request for keys of one shard.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +77,12 @@ struct Source {
     shard: ShardId,
     items: VecDeque<Item>,
     rest: Rest,
+    /// Records after the fetched items that are in memory.
+    ahead: usize,
+    /// Records that were examined for this page.
+    examined: usize,
+    /// Reads that were begun for the next records.
+    reads: u8,
 }
 
 /// What a source has after its fetched items.
@@ -82,6 +105,9 @@ impl Listing {
             shard,
             items: VecDeque::new(),
             rest: Rest::Behind(list.after.clone()),
+            ahead: 0,
+            examined: 0,
+            reads: 0,
         };
         let sources: Vec<_> = shards.into_iter().map(source).collect();
         Self {
@@ -149,6 +175,42 @@ impl Listing {
         self.begun
     }
 
+    /// Notes that all records are in memory.
+    pub(crate) fn set_in_memory(&mut self) {
+        for position in &self.unknown {
+            self.sources[*position].ahead = usize::MAX;
+        }
+    }
+
+    /// Reads ahead in up to `shards_max` shards that are asked next, and returns their number. `read` brings a number of records after a
+    /// key into memory.
+    pub(crate) fn read_ahead(
+        &mut self,
+        shards_max: usize,
+        mut read: impl FnMut(&List, ShardId, Fetch<'_>) -> Ahead,
+    ) -> usize {
+        let first = (2 * self.keys_per_fetch()).min(self.list.limit + 1);
+        for position in self.unknown.iter().rev().take(shards_max) {
+            let source = &mut self.sources[*position];
+            let (Rest::Behind(after), 0) = (&source.rest, source.ahead) else { continue };
+            // A shard that has more than its share probably has much more.
+            let records = first.max(4 * source.examined).min(AHEAD_RECORDS_MAX);
+            let part =
+                Fetch { after: after.as_ref(), keys: records, records, key_bytes: usize::MAX };
+            let state = read(&self.list, source.shard, part);
+            source.reads += u8::from(state == Ahead::Begun);
+            if state == Ahead::Ready || source.reads >= AHEAD_READS_MAX {
+                (source.ahead, source.reads) = (records, 0);
+            }
+        }
+        self.unknown.len().min(shards_max)
+    }
+
+    /// Whether the page cannot continue before records were read ahead.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.unknown.last().is_some_and(|position| self.sources[*position].ahead == 0)
+    }
+
     /// Continues the page with about `units` records' worth of work, and subtracts the work done. `fetch` returns keys of a shard in order.
     /// `complete` returns the present state of an item that is added, or nothing if its key is gone. Returns the page once it is complete.
     pub(crate) fn work<E>(
@@ -166,7 +228,7 @@ impl Listing {
                 self.page.more = true;
                 return Ok(Some(std::mem::take(&mut self.page)));
             }
-            if *units == 0 {
+            if *units == 0 || self.waits_for_disk() {
                 return Ok(None);
             }
             if let Some(position) = self.unknown.pop() {
@@ -181,6 +243,15 @@ impl Listing {
         }
     }
 
+    /// Keys are spread evenly, so a shard usually contributes a little more than an even share of the page at most.
+    fn share(&self, all: usize) -> usize {
+        all / self.sources.len().max(1) * 5 / 4
+    }
+
+    fn keys_per_fetch(&self) -> usize {
+        (self.share(self.list.limit) + 4).min(self.list.limit)
+    }
+
     /// Fetches more keys from a source.
     fn fetch<E>(
         &mut self,
@@ -188,20 +259,15 @@ impl Listing {
         records: usize,
         fetch: &mut impl FnMut(ShardId, Fetch<'_>) -> Result<ListPage, E>,
     ) -> Result<usize, E> {
-        // Keys are spread evenly, so a shard usually contributes a little more than an even share of the page at most.
-        let shards = self.sources.len();
-        let share = |all: usize| all / shards * 5 / 4;
+        let keys = self.keys_per_fetch();
+        let key_bytes = self.share(self.list.bytes_max) + KEY_BYTES_MAX;
         let source = &mut self.sources[position];
         let Rest::Behind(after) = &source.rest else { return Ok(0) };
-        let listed = fetch(
-            source.shard,
-            Fetch {
-                after: after.as_ref(),
-                keys: (share(self.list.limit) + 4).min(self.list.limit),
-                records,
-                key_bytes: share(self.list.bytes_max) + KEY_BYTES_MAX,
-            },
-        )?;
+        let records = records.min(source.ahead);
+        let listed =
+            fetch(source.shard, Fetch { after: after.as_ref(), keys, records, key_bytes })?;
+        source.ahead = source.ahead.saturating_sub(listed.records);
+        source.examined += listed.records;
         let cost = FETCH_UNITS + listed.records;
         source.items = listed.items.into();
         source.rest = listed.behind.map_or(Rest::End, |key| Rest::Behind(Some(key)));
@@ -328,6 +394,7 @@ mod tests {
             loop {
                 let mut listing =
                     Listing::new(list(limit, bytes_max, after), (0..7).map(ShardId), NOW);
+                listing.set_in_memory();
                 let page = loop {
                     let mut units = units_max;
                     let page = listing.work(
@@ -360,9 +427,49 @@ mod tests {
     }
 
     #[test]
+    fn a_page_examines_only_records_that_were_read_ahead() {
+        let all: Vec<String> = (0..300).map(|n| format!("{n:04}")).collect();
+        // All keys are in one of 64 shards.
+        let of = |shard: ShardId| all.iter().filter(move |_| shard.0 == 5);
+        let mut listing = Listing::new(list(100, 100_000, None), (0..64).map(ShardId), NOW);
+        listing.read_ahead(64, |_, _, _| Ahead::UnderWay);
+        assert!(listing.waits_for_disk());
+        let (mut in_memory, mut reads) = (Vec::new(), Vec::new());
+        let page = loop {
+            listing.read_ahead(16, |_, shard, part| {
+                reads.extend((shard.0 == 5).then_some(part.records));
+                in_memory.extend(fetch(of(shard), part).items);
+                Ahead::Ready
+            });
+            let checked = |shard, part: Fetch<'_>| {
+                let listed = fetch(of(shard), part);
+                assert!(listed.items.iter().all(|item| in_memory.contains(item)));
+                Ok::<_, ()>(listed)
+            };
+            let page = listing.work(NOW, &mut 100_000, checked, |_, item| Ok(Some(item)));
+            if let Some(page) = page.unwrap() {
+                break page;
+            }
+        };
+        assert_eq!(keys(&page), all[..100]);
+        assert_eq!(reads, [10, 40, 200]);
+    }
+
+    #[test]
+    fn a_page_continues_if_the_cache_keeps_nothing() {
+        let mut listing = Listing::new(list(3, 1000, None), [ShardId(0)], NOW);
+        for _ in 0..AHEAD_READS_MAX {
+            assert!(listing.waits_for_disk());
+            listing.read_ahead(1, |_, _, _| Ahead::Begun);
+        }
+        assert!(!listing.waits_for_disk());
+    }
+
+    #[test]
     fn a_key_removed_while_its_page_is_assembled_is_omitted() {
         let all: Vec<String> = (0..10).map(|n| n.to_string()).collect();
         let mut listing = Listing::new(list(3, 1000, None), [ShardId(0)], NOW);
+        listing.set_in_memory();
         let gone = |item: &Item| item.key.as_bytes() < b"5".as_slice();
         let page = listing.work(
             NOW,

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_replica::{ListQuery, fetch_command, fetch_key, fetch_list};
-use ringfort_types::request::{Consistency, Context, List, Operation, Request};
-use ringfort_types::{Code, GroupId, Key, Monotonic, NamespaceId, Refusal, ShardId};
+use ringfort_replica::{fetch_command, fetch_key};
+use ringfort_types::request::{Consistency, Context, Operation, Request};
+use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, ShardId};
 
 use super::requests::{Place, refused};
 use super::{Waiter, Worker};
@@ -114,13 +114,8 @@ impl<W> Worker<W> {
                     check(group, fetch_command(engine, group, &identity, [operation]));
                 }
             }
-            Request::List { list, shards } => {
-                let query = first_page(list);
-                for shard in shards {
-                    let group = GroupId::of_shard(*shard);
-                    check(group, fetch_list(self.replicas.engine.as_mut(), group, &query));
-                }
-            }
+            // A listing reads ahead while it proceeds.
+            Request::List { .. } => {}
         }
         missing
     }
@@ -205,19 +200,5 @@ impl<W> Worker<W> {
             (waiting.waiter, Err(refused(kind, Code::Timeout, detail)))
         };
         self.answer_all(late.into_iter().map(refuse).collect::<Vec<_>>());
-    }
-}
-
-/// What a listing reads first in each shard.
-fn first_page(list: &List) -> ListQuery {
-    ListQuery {
-        namespace: NamespaceId::default(),
-        prefix: list.prefix.clone(),
-        start: list.start.clone(),
-        end: list.end.clone(),
-        after: list.after.clone(),
-        limit: list.limit,
-        records_max: list.limit,
-        key_bytes_max: usize::MAX,
     }
 }

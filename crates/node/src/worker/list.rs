@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringfort_proto::RequestId;
-use ringfort_replica::{ListPage, ListQuery, MachineError, ProbeOutcome, Ticket};
+use ringfort_replica::{ListPage, ListQuery, MachineError, ProbeOutcome, Ticket, fetch_list};
 use ringfort_types::request::{
     Consistency, Context, Found, Item, List, Page, Principal, Request, Trace,
 };
@@ -17,8 +17,11 @@ use super::answers::Gathered;
 use super::requests::Place;
 use super::stale::milliseconds;
 use super::{Waiter, Worker};
-use crate::listing::{Fetch, Listing};
+use crate::listing::{Ahead, Fetch, Listing};
 use crate::pending::Kind;
+
+/// Shards in which all listings together read ahead. More would push each other's records out of the cache.
+const AHEAD_SHARDS_MAX: usize = 128;
 
 /// A listing that this worker answers.
 #[derive(Debug)]
@@ -160,6 +163,47 @@ impl<W> Worker<W> {
     /// Continues listings in order of arrival. One that has to wait for a shard lets others pass.
     pub(super) fn work_on_listings(&mut self, now: Monotonic) {
         self.listings.due = false;
+        self.continue_listings(now);
+        self.read_ahead_of_listings(now);
+    }
+
+    /// Has an engine on disk read what the first listings need next.
+    fn read_ahead_of_listings(&mut self, now: Monotonic) {
+        if !self.replicas.engine.blocks() {
+            return;
+        }
+        let mut queue = std::mem::take(&mut self.listings.queue);
+        let mut shards = AHEAD_SHARDS_MAX;
+        for asked in queue.iter_mut().take(AHEAD_SHARDS_MAX) {
+            if shards > 0 && self.ready(now, &asked.listing).is_ok() {
+                shards -= self.read_ahead(&mut asked.listing, shards);
+            }
+        }
+        self.listings.queue = queue;
+    }
+
+    /// Reads ahead in up to so many shards of a listing, and returns their number.
+    fn read_ahead(&mut self, listing: &mut Listing, shards_max: usize) -> usize {
+        let engine = self.replicas.engine.as_mut();
+        if !engine.blocks() {
+            listing.set_in_memory();
+            return 0;
+        }
+        listing.read_ahead(shards_max, |list, shard, part| {
+            let begun = engine.reads_begun();
+            if fetch_list(engine, GroupId::of_shard(shard), &query_of(list, part)) {
+                return Ahead::Ready;
+            }
+            if engine.reads_begun() == begun {
+                return Ahead::UnderWay;
+            }
+            // The next turn passes the read on to the host.
+            self.fetches.due = true;
+            Ahead::Begun
+        })
+    }
+
+    fn continue_listings(&mut self, now: Monotonic) {
         let mut units = self.config.limits.listing_units_per_turn;
         for _ in 0..self.listings.queue.len() {
             let Some(asked) = self.listings.queue.pop_front() else { return };
@@ -168,6 +212,9 @@ impl<W> Worker<W> {
                 continue;
             }
             let ready = self.ready(now, &listing).and_then(|()| self.record_expired(now, &listing));
+            if ready.is_ok() {
+                self.read_ahead(&mut listing, AHEAD_SHARDS_MAX);
+            }
             match ready.and_then(|()| self.work_on(now, &mut listing, &mut units)) {
                 Ok(Some(page)) => {
                     let stale = listing.list().consistency == Consistency::Stale;
@@ -176,13 +223,15 @@ impl<W> Worker<W> {
                 }
                 Ok(None) => {
                     self.stats.listings_put_off += 1;
+                    self.read_ahead(&mut listing, AHEAD_SHARDS_MAX);
+                    // The end of a read causes a turn.
+                    self.listings.due |= !listing.waits_for_disk();
                     self.listings.queue.push_front(ActiveListing {
                         ticket,
                         principal,
                         trace,
                         listing,
                     });
-                    self.listings.due = true;
                     return;
                 }
                 // The page starts again from its beginning, so that a waiting listing holds no items.
@@ -251,16 +300,7 @@ impl<W> Worker<W> {
         let stale = list.consistency == Consistency::Stale;
         let broken = |shard| move |error| ListError::Broken(shard, error);
         let fetch = |shard, part: Fetch<'_>| -> Result<ListPage, ListError> {
-            let query = ListQuery {
-                namespace: NamespaceId::default(),
-                prefix: list.prefix.clone(),
-                start: list.start.clone(),
-                end: list.end.clone(),
-                after: part.after.cloned(),
-                limit: part.keys,
-                records_max: part.records,
-                key_bytes_max: part.key_bytes,
-            };
+            let query = query_of(&list, part);
             let open = self.replicas.of_shard(shard).map_err(ListError::Refused)?;
             let replica = &open.replica;
             let listed =
@@ -381,6 +421,19 @@ impl<W> Worker<W> {
                 Refusal::new(Code::Unavailable, "a shard cannot be read yet")
             }
         }
+    }
+}
+
+fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {
+    ListQuery {
+        namespace: NamespaceId::default(),
+        prefix: list.prefix.clone(),
+        start: list.start.clone(),
+        end: list.end.clone(),
+        after: part.after.cloned(),
+        limit: part.keys,
+        records_max: part.records,
+        key_bytes_max: part.key_bytes,
     }
 }
 

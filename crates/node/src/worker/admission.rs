@@ -205,6 +205,9 @@ impl<W> Worker<W> {
     /// call.
     pub fn set_growth_max(&mut self, bytes: u64) -> bool {
         self.disk.change(|disk| disk.growth_max = bytes);
+        if self.is_full() {
+            self.flush_shrunk();
+        }
         std::mem::take(&mut self.disk.refused)
     }
 

@@ -9,6 +9,9 @@ use ringfort_types::{GroupId, Monotonic};
 use super::Worker;
 use crate::checkpoint::{Checkpoints, next_generation};
 
+/// On a full disk, a store is flushed when it has shrunk by one part in so many.
+const SHRUNK_SHARE: u64 = 32;
+
 /// What a submission records besides entries and hard states. It takes effect once the submission is durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Record {
@@ -31,6 +34,16 @@ pub(super) struct Flushes {
 }
 
 impl<W> Worker<W> {
+    /// Flushes the stores that have shrunk, which returns their space. The log does not ask for that: deletes hardly make it longer.
+    pub(super) fn flush_shrunk(&mut self) {
+        let has_shrunk = |group: &GroupId| {
+            self.replicas.get(*group).is_ok_and(|open| {
+                open.replica.size().bytes < open.flushed_bytes - open.flushed_bytes / SHRUNK_SHARE
+            })
+        };
+        self.flushes.checkpoints.want(self.replicas.groups().iter().copied().filter(has_shrunk));
+    }
+
     /// The next store to flush.
     fn next_flush(&mut self, now: Monotonic) -> Option<GroupId> {
         let (disk, engine) = (&self.disk, self.replicas.engine.as_ref());
@@ -61,6 +74,7 @@ impl<W> Worker<W> {
                 // same log.
                 return self.flushes.checkpoints.put_back(group);
             }
+            open.flushed_bytes = replica.size().bytes;
             let goes_on = replica.has_more_to_apply();
             if is_needless {
                 self.flushes.checkpoints.finish(group);
@@ -98,6 +112,7 @@ impl<W> Worker<W> {
         let base = Base { applied, generation: generation.0 };
         let flushing = open.flushing.is_some_and(|(flushing, _)| flushing == generation);
         if !flushing {
+            open.flushed_bytes = open.replica.size().bytes;
             return self.record_install(group, base, out);
         }
         if open.installing.is_some() {

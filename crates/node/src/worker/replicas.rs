@@ -54,6 +54,8 @@ pub(super) struct OpenReplica {
     pub(super) last_generation: Generation,
     /// The flush of applied state under way: its generation, and the bytes of log that it makes obsolete.
     pub(super) flushing: Option<(Generation, u64)>,
+    /// The size of the data in the newest generation, in bytes.
+    pub(super) flushed_bytes: u64,
     /// A snapshot from another replica that is in the store and not yet recorded in the log.
     pub(super) installing: Option<Installing>,
     /// It lost entries, and other replicas have to send them again. Its store is flushed once they have arrived.
@@ -159,6 +161,7 @@ impl Replicas {
     pub(super) fn open(&mut self, group: GroupId, replica: Replica, generation: Generation) {
         let healing = replica.has_lost_entries();
         let open = OpenReplica {
+            flushed_bytes: replica.size().bytes,
             replica,
             last_generation: generation,
             flushing: None,

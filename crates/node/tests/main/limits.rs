@@ -44,6 +44,29 @@ fn a_write_that_times_out_after_its_proposal_has_an_unknown_outcome() {
     assert_eq!(driver.listing().len(), 1);
 }
 
+#[test]
+fn deletes_on_a_full_disk_replace_the_snapshot() {
+    let mut driver = Driver::new(1);
+    let mut step = |write: Write, growth_max: u64, flush: &[ShardId]| {
+        let (now, node) = (driver.node.now, &mut driver.node);
+        node.worker().write(now, &context(now), &write, || 1).unwrap();
+        node.settle().unwrap();
+        node.want_flush(flush);
+        node.worker().set_growth_max(growth_max);
+        node.pass(Duration::from_secs(1)).unwrap();
+        node.settle().unwrap();
+        node.look().stats().flushes
+    };
+    let delete = || Write {
+        operation: Operation::Delete { key: key(1), condition: Condition::Always },
+        identity: Identity::None,
+    };
+    assert_eq!(step(put(1), u64::MAX, &[shard_of(&key(1))]), 1);
+    assert_eq!(step(delete(), u64::MAX, &[]), 1, "the disk has space");
+    assert_eq!(step(delete(), 0, &[]), 2);
+    assert_eq!(step(delete(), 0, &[]), 2, "nothing more is to gain");
+}
+
 /// After a refused write, a batch must not write the same key. If the client repeated the batch under its key, the refused write would be
 /// executed after the later one.
 #[test]

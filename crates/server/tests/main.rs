@@ -7,6 +7,7 @@
 //! - `RINGFORT_CRASH_SECONDS`: length of the same with three nodes; default 20.
 //! - `RINGFORT_SEED`: of all choices; default another each time, printed.
 //! - `RINGFORT_TEST_BINARY`, `RINGFORT_TEST_MUTANT`: executables to take instead of building them.
+//! - `RINGFORT_TEST_ROCKSDB`: the engine on disk is `rocksdb`, which `RINGFORT_TEST_BINARY` must have.
 //! - `RINGFORT_TEST_REQUIRE_ALL`: a test that cannot run here, for want of `strace` or of root, fails instead of being
 //!   skipped.
 
@@ -35,6 +36,11 @@ fn with_small_segments(options: ServerOptions) -> ServerOptions {
         .set("storage.log_bytes", "4MiB")
         .set("limits.max_request_bytes", "256KiB")
         .set("limits.max_value_bytes", "256KiB")
+}
+
+/// The engine for tests that work with any engine on disk.
+fn disk_engine() -> &'static str {
+    if std::env::var_os("RINGFORT_TEST_ROCKSDB").is_some() { "rocksdb" } else { "lsm" }
 }
 
 /// Says loudly that a test did not run; with `RINGFORT_TEST_REQUIRE_ALL` set, as in CI, that is a failure.

@@ -54,7 +54,7 @@ fn three_nodes_lose_no_acknowledged_write_and_read_nothing_stale() -> Result<()>
 
 #[test]
 fn three_nodes_with_tables_lose_no_acknowledged_write() -> Result<()> {
-    run("lsm")
+    run(crate::disk_engine())
 }
 
 fn run(engine: &'static str) -> Result<()> {

@@ -24,7 +24,7 @@ fn no_acknowledged_write_is_lost_to_kill_9() -> Result<()> {
 
 #[test]
 fn no_acknowledged_write_in_tables_is_lost_to_kill_9() -> Result<()> {
-    lose_nothing("lsm")
+    lose_nothing(crate::disk_engine())
 }
 
 fn lose_nothing(engine: &'static str) -> Result<()> {

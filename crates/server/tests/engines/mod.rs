@@ -77,7 +77,7 @@ fn expect_shown(server: &Server, engine: &str) -> Result<()> {
     let lines = metrics.lines().filter(|line| line.starts_with("ringfort_engine_table_files{"));
     let files = lines.map(|line| Ok(line.rsplit(' ').next().context("a value")?.parse::<u64>()?));
     let files: u64 = files.sum::<Result<_>>()?;
-    ensure!((files > 0) == (engine == "lsm"), "{files} files of tables with {engine}");
+    ensure!((files > 0) == (engine != "memory"), "{files} files of tables with {engine}");
     Ok(())
 }
 
@@ -106,7 +106,7 @@ fn versions_times_to_live_and_remembered_answers_survive_a_change() -> Result<()
         Ok(response.header("etag").context("a version")?.to_owned())
     };
     let before = version(&server)?;
-    for engine in ["lsm", "memory"] {
+    for engine in [crate::disk_engine(), "lsm", crate::disk_engine(), "memory"] {
         ensure!(server.terminate()?.success());
         server.restart_with(|options| options.set("storage.engine", engine))?;
         ensure!(version(&server)? == before, "the version has changed");

@@ -33,7 +33,7 @@ fn run(server: &mut Server) -> Result<()> {
 #[test]
 fn an_engine_on_disk_stores_more_than_fits_into_the_memory() -> Result<()> {
     let options = ServerOptions::new()
-        .set("storage.engine", "lsm")
+        .set("storage.engine", crate::disk_engine())
         .set("storage.cache_bytes", "1GiB")
         .set("limits.memory_bytes", "160MiB");
     let mut server = options.start()?;

@@ -187,7 +187,9 @@ async fn run(mode: &str, address: SocketAddr) -> std::io::Result<()> {
         } else {
             let door = door.clone();
             tokio::task::spawn_local(async move {
-                if let Err(error) = door.serve_connection(stream, pending()).await {
+                if let Err(error) =
+                    door.serve_connection(stream, ringfort_auth::Peer::default(), pending()).await
+                {
                     eprintln!("{error}");
                 }
             });

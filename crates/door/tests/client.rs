@@ -59,7 +59,7 @@ impl House {
                     std::future::pending::<()>().await;
                 }
             };
-            door.serve_connection(far, signal).await
+            door.serve_connection(far, ringfort_auth::Peer::default(), signal).await
         });
         Client { stream: near, shutdown: Some(shutdown), serving, unread: RefCell::default() }
     }

@@ -184,7 +184,11 @@ fn what_the_system_has_of_a_request_is_answered() {
         let (stream, _) = listener.accept().await.unwrap();
         let (shutdown, signal) = oneshot::channel::<()>();
         let signal = async { signal.await.unwrap() };
-        tokio::task::spawn_local(house.door.clone().serve_connection(stream, signal));
+        tokio::task::spawn_local(house.door.clone().serve_connection(
+            stream,
+            ringfort_auth::Peer::default(),
+            signal,
+        ));
         let put = request("PUT", "/v1/kv/a", "", b"1");
         client.write_all(&put).await.unwrap();
         assert_ne!(client.read(&mut [0; 1000]).await.unwrap(), 0);

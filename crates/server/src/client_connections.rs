@@ -68,8 +68,13 @@ pub(crate) async fn serve_one(
     };
     let _count = Counted::new(&host);
     // Clients learn that the connection ends from the time on at which leadership is handed over.
-    if let Err(error) =
-        Rc::clone(door).serve_connection(stream, reached(phases, Phase::HandingOver)).await
+    if let Err(error) = Rc::clone(door)
+        .serve_connection(
+            stream,
+            ringfort_auth::Peer::default(),
+            reached(phases, Phase::HandingOver),
+        )
+        .await
     {
         tracing::debug!("a connection ended early: {error}");
     }

@@ -135,7 +135,9 @@ async fn serve_one(
     };
     if has_request {
         // The door closes it after the first answer.
-        if let Err(error) = door.serve_connection(stream, pending()).await {
+        if let Err(error) =
+            door.serve_connection(stream, ringfort_auth::Peer::default(), pending()).await
+        {
             tracing::debug!("a connection ended early: {error}");
         }
         return;

@@ -5,7 +5,7 @@ use toml::{Table, Value};
 use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
-const ARROWS: [(&str, &[&str]); 22] = [
+const ARROWS: [(&str, &[&str]); 24] = [
     ("types", &[]),
     ("raft", &[]),
     ("gossip", &[]),
@@ -19,12 +19,14 @@ const ARROWS: [(&str, &[&str]); 22] = [
     ("node", &["raft", "gossip", "placement", "route", "env", "log", "engine", "replica", "proto"]),
     ("proto", &["raft", "gossip", "placement"]),
     ("dial", &[]),
-    ("door", &["proto"]),
-    ("server", &["node", "env", "tables", "dial", "door", "proto"]),
-    ("client", &["route", "dial", "proto"]),
+    ("auth", &[]),
+    ("tls", &[]),
+    ("door", &["auth", "proto"]),
+    ("server", &["node", "env", "tables", "dial", "auth", "tls", "door", "proto"]),
+    ("client", &["tls", "route", "dial", "proto"]),
     ("router", &["door", "client"]),
     ("bench", &["client", "dial", "proto"]),
-    ("ringfort", &["server", "router", "client", "bench"]),
+    ("ringfort", &["server", "auth", "tls", "router", "client", "bench"]),
     ("check", &[]),
     ("sim", ANY),
     ("testkit", &["client", "check"]),

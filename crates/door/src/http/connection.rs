@@ -14,6 +14,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::rt::tokio::TokioLocalExecutor;
 use hyper_util::server::conn::auto;
+use ringfort_auth::Peer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::bell::Bell;
@@ -49,6 +50,7 @@ impl<B: Backend> HttpDoor<B> {
     pub async fn serve_connection<I>(
         self: Rc<Self>,
         io: I,
+        _peer: Peer,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ConnectionError>
     where

@@ -1,0 +1,5 @@
+//! Users, roles and credentials.
+
+mod peer;
+
+pub use peer::{Peer, PeerCertificate};

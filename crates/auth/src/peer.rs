@@ -1,0 +1,23 @@
+//! What a connection knows about its client.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The other end of a client's connection.
+#[derive(Debug, Default)]
+pub struct Peer {
+    /// Its address. `None`: unknown.
+    pub address: Option<IpAddr>,
+    /// The certificate that it has presented.
+    pub certificate: Option<Box<dyn PeerCertificate>>,
+}
+
+/// A client's certificate, on a connection that may outlive the trust in it.
+pub trait PeerCertificate: fmt::Debug {
+    /// The user that the certificate names. Called for each request.
+    ///
+    /// # Errors
+    /// The certificate names no user, or is no longer trusted: a sentence for the client.
+    fn user(&self) -> Result<Arc<str>, String>;
+}

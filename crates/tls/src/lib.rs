@@ -1,1 +1,3 @@
 //! Certificates and TLS listeners.
+
+pub mod files;

@@ -1,10 +1,13 @@
-//! Certificates for the nodes of a test, as PEM files.
+//! Certificates for the nodes and clients of a test, as PEM files.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::Result;
-use rcgen::{BasicConstraints, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use anyhow::{Context, Result};
+use rcgen::{
+    BasicConstraints, CertificateRevocationListParams, CertifiedIssuer, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+};
 pub use rcgen::{CertificateParams, SanType};
 use tempfile::TempDir;
 
@@ -15,10 +18,10 @@ use crate::ServerOptions;
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: TempDir,
-    signed: AtomicUsize,
+    signed: AtomicU64,
 }
 
-/// The files for one node.
+/// The files for one node or client.
 #[derive(Clone, Debug)]
 pub struct CertificateFiles {
     /// The authority's certificate.
@@ -30,7 +33,17 @@ pub struct CertificateFiles {
 }
 
 impl CertificateFiles {
-    /// Configures a server to use these files.
+    /// Configures a server to show this certificate to clients, and to accept client certificates of its authority. See also
+    /// [`ServerOptions::client_tls`].
+    #[must_use]
+    pub fn serve_clients(&self, options: ServerOptions) -> ServerOptions {
+        options
+            .set("security.client_ca", &self.ca.display().to_string())
+            .set("security.client_cert", &self.cert.display().to_string())
+            .set("security.client_key", &self.key.display().to_string())
+    }
+
+    /// Configures a server to use these files between nodes.
     #[must_use]
     pub fn apply(&self, options: ServerOptions) -> ServerOptions {
         options
@@ -48,10 +61,12 @@ impl Authority {
     pub fn new() -> Result<Self> {
         let mut params = CertificateParams::new([])?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
         let dir = tempfile::tempdir()?;
+        // Revocation lists find their authority by its name, so each has another one.
+        params.distinguished_name.push(DnType::CommonName, dir.path().display().to_string());
+        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
         std::fs::write(dir.path().join("ca.pem"), issuer.pem())?;
-        Ok(Self { issuer, dir, signed: AtomicUsize::new(0) })
+        Ok(Self { issuer, dir, signed: AtomicU64::new(0) })
     }
 
     /// The authority's certificate as PEM.
@@ -68,6 +83,50 @@ impl Authority {
         self.sign(vec![SanType::DnsName(node_id.try_into()?)], |_| {})
     }
 
+    /// Signs a certificate for a server at `localhost` and 127.0.0.1.
+    ///
+    /// # Errors
+    /// See [`Self::sign`].
+    pub fn sign_server(&self) -> Result<CertificateFiles> {
+        let address = SanType::IpAddress([127, 0, 0, 1].into());
+        self.sign(vec![SanType::DnsName("localhost".try_into()?), address], |_| {})
+    }
+
+    /// Signs a certificate with the URI `user:NAME`.
+    ///
+    /// # Errors
+    /// See [`Self::sign`].
+    pub fn sign_user(&self, name: &str) -> Result<CertificateFiles> {
+        self.sign(vec![SanType::URI(format!("user:{name}").try_into()?)], |_| {})
+    }
+
+    /// A list that revokes these certificates, as PEM.
+    ///
+    /// # Errors
+    /// The files are not those that [`Self::sign`] returned, or the list cannot be signed.
+    pub fn revocation_list(&self, revoked: &[&CertificateFiles]) -> Result<String> {
+        let this_update = date_time_ymd(2020, 1, 1);
+        let entry = |files: &&CertificateFiles| {
+            // A file is named after its serial number.
+            let name = files.cert.file_stem().context("no file name")?.to_string_lossy();
+            Ok(RevokedCertParams {
+                serial_number: name.parse::<u64>()?.into(),
+                revocation_time: this_update,
+                reason_code: None,
+                invalidity_date: None,
+            })
+        };
+        let params = CertificateRevocationListParams {
+            this_update,
+            next_update: date_time_ymd(4000, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.iter().map(entry).collect::<Result<_>>()?,
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        Ok(params.signed_by(&self.issuer)?.pem()?)
+    }
+
     /// Signs a certificate with these names. `change` can modify its other properties.
     ///
     /// # Errors
@@ -82,9 +141,10 @@ impl Authority {
         params.subject_alt_names = names;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let number = self.signed.fetch_add(1, Ordering::Relaxed) + 1;
+        params.serial_number = Some(number.into());
         change(&mut params);
         let certificate = params.signed_by(&key, &self.issuer)?;
-        let number = self.signed.fetch_add(1, Ordering::Relaxed);
         let path = |name: &str| self.dir.path().join(name);
         let (cert, private) = (path(&format!("{number}.pem")), path(&format!("{number}.key")));
         std::fs::write(&cert, certificate.pem())?;

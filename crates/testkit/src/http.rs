@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::tls::ClientTls;
+
 /// Longer than any request can take: `Ringfort-Timeout-Ms` is at most a minute.
 const READ_TIMEOUT: Duration = Duration::from_secs(70);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -87,13 +89,21 @@ impl std::error::Error for HttpError {
     }
 }
 
+/// TCP, or TLS over TCP.
+trait Stream: Read + Write + Send + Sync + std::fmt::Debug {}
+
+impl<T: Read + Write + Send + Sync + std::fmt::Debug> Stream for T {}
+
+type Connection = BufReader<Box<dyn Stream>>;
+
 /// A client for one server.
 #[derive(Debug)]
 pub struct HttpClient {
     address: SocketAddr,
     timeout: Duration,
-    header: Option<(&'static str, String)>,
-    connection: Option<BufReader<TcpStream>>,
+    headers: Vec<(&'static str, String)>,
+    tls: Option<ClientTls>,
+    connection: Option<Connection>,
 }
 
 impl HttpClient {
@@ -103,7 +113,8 @@ impl HttpClient {
         Self {
             address: (Ipv4Addr::LOCALHOST, port).into(),
             timeout: READ_TIMEOUT,
-            header: None,
+            headers: Vec::new(),
+            tls: None,
             connection: None,
         }
     }
@@ -115,10 +126,18 @@ impl HttpClient {
         self
     }
 
-    /// Adds a header to every request.
+    /// Uses TLS for new connections.
+    #[must_use]
+    pub fn with_tls(mut self, tls: &ClientTls) -> Self {
+        self.tls = Some(tls.clone());
+        self
+    }
+
+    /// Adds a header to every request. It replaces an earlier one with this name.
     #[must_use]
     pub fn with_header(mut self, name: &'static str, value: &str) -> Self {
-        self.header = Some((name, value.to_owned()));
+        self.headers.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
+        self.headers.push((name, value.to_owned()));
         self
     }
 
@@ -131,8 +150,8 @@ impl HttpClient {
             Some(connection) => connection,
             None => self.connect().map_err(HttpError::NotSent)?,
         };
-        let own = self.header.as_ref().map(|(name, value)| (*name, value.as_str()));
-        let headers: Vec<_> = own.into_iter().chain(request.headers.iter().copied()).collect();
+        let own = self.headers.iter().map(|(name, value)| (*name, value.as_str()));
+        let headers: Vec<_> = own.chain(request.headers.iter().copied()).collect();
         let request = Request { headers: &headers, ..request.clone() };
         let exchange = exchange(&mut connection, &request, self.address);
         let (response, keep_alive) = exchange.map_err(HttpError::Broken)?;
@@ -171,17 +190,20 @@ impl HttpClient {
         })
     }
 
-    fn connect(&self) -> io::Result<BufReader<TcpStream>> {
+    fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect_timeout(&self.address, CONNECT_TIMEOUT)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(self.timeout))?;
         stream.set_write_timeout(Some(self.timeout))?;
-        Ok(BufReader::new(stream))
+        Ok(BufReader::new(match &self.tls {
+            Some(tls) => Box::new(tls.handshake(stream)?),
+            None => Box::new(stream),
+        }))
     }
 }
 
 fn exchange(
-    connection: &mut BufReader<TcpStream>,
+    connection: &mut Connection,
     request: &Request<'_>,
     host: SocketAddr,
 ) -> io::Result<(Response, bool)> {

@@ -5,7 +5,7 @@
 //! - [`Server`]: a `ringfort server` with its own process group and data directory. [`binary`] builds the executable if
 //!   necessary.
 //! - [`Cluster`]: several servers that form a cluster.
-//! - [`certificates`]: an authority that signs the nodes' certificates.
+//! - [`certificates`]: an authority that signs certificates of nodes and clients. [`tls`] connects with them.
 //! - [`shim`]: a preloaded library that discards unsynced data, so that `kill -9` has the effect of a power loss.
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
 //!   `ringfort-client`, so a bug there cannot hide one in the server.
@@ -29,6 +29,7 @@ mod random;
 mod server;
 pub mod shim;
 pub mod strace;
+pub mod tls;
 mod tmpfs;
 pub mod transcript;
 mod wait;

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::http::HttpClient;
 use crate::process::{Process, Signal};
+use crate::tls::ClientTls;
 use crate::{Random, Shim, ShimOptions, ShimStats, binary, free_ports, wait_until};
 
 /// Debug builds replay slowly, and the machine may be busy.
@@ -27,6 +28,8 @@ pub struct ServerOptions {
     environment: Vec<(String, String)>,
     shim: Option<ShimOptions>,
     wrapper: Vec<OsString>,
+    client_tls: Option<ClientTls>,
+    authorization: Option<String>,
 }
 
 impl ServerOptions {
@@ -76,6 +79,20 @@ impl ServerOptions {
     #[must_use]
     pub fn environment(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Makes [`Server::client`] use TLS. The waits of servers and clusters use that client.
+    #[must_use]
+    pub fn client_tls(mut self, tls: &ClientTls) -> Self {
+        self.client_tls = Some(tls.clone());
+        self
+    }
+
+    /// Makes [`Server::client`] send this value as `Authorization`.
+    #[must_use]
+    pub fn client_authorization(mut self, value: &str) -> Self {
+        self.authorization = Some(value.to_owned());
         self
     }
 
@@ -291,7 +308,14 @@ impl Server {
     /// Creates a client for this server.
     #[must_use]
     pub fn client(&self) -> HttpClient {
-        HttpClient::new(self.port())
+        let mut client = HttpClient::new(self.port());
+        if let Some(tls) = &self.options.client_tls {
+            client = client.with_tls(tls);
+        }
+        if let Some(value) = &self.options.authorization {
+            client = client.with_header("Authorization", value);
+        }
+        client
     }
 
     /// The log of all its starts.

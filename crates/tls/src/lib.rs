@@ -1,3 +1,34 @@
-//! Certificates and TLS listeners.
+//! Certificates and TLS listeners. The crate knows nothing about nodes or requests.
+//!
+//! ```text
+//!   files ─► Reloadable ─► ListenerTls ─► Acceptor (one for each thread) ─► stream, ClientCertificate
+//!             ▲ poll, reload     └───────────── trust of now ─────────────────────────────┘
+//! ```
+//!
+//! Invariants:
+//! - Certificate, key, CAs, revocation lists, ticket keys and session cache are replaced together, or not at all.
+//! - A client's certificate names a user only while the present CAs and lists accept it, however old its connection is.
+//! - Handshakes are bounded in time and number. A new one never waits for an old one.
+//! - No error contains a part of a key.
+//!
+//! Left out on purpose: OCSP, fetching revocation lists, early data, and several certificates chosen by SNI.
 
+mod acceptor;
+mod client_certificate;
+mod expiry;
 pub mod files;
+mod listener;
+mod names;
+mod places;
+mod reload;
+mod setting;
+mod trust;
+
+pub use acceptor::{Accepted, Acceptor, HandshakeError, HandshakeLimits};
+pub use client_certificate::ClientCertificate;
+pub use expiry::Expiry;
+pub use listener::{ClientCertificates, ListenerFiles, ListenerTls};
+pub use names::alternative_names;
+pub use reload::Reloadable;
+pub use setting::{FileSetting, SettingError};
+pub use trust::Trust;

@@ -4,10 +4,12 @@ use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-pub(crate) use ringfort_server::{Certificates, LOG_LINES_LOST};
 use ringfort_server::{
-    DataDirError, PeerTlsFiles, Server, ServerOptions, StartError, memory_limit, node_id_of,
+    AuthOptions, ClientTlsOptions, DataDirError, PeerTlsFiles, Server, ServerOptions, StartError,
+    memory_limit, node_id_of,
 };
+pub(crate) use ringfort_server::{Certificates, LOG_LINES_LOST};
+use ringfort_tls::ListenerFiles;
 
 use crate::config::settings::{Security, Settings};
 use crate::exit::Exit;
@@ -99,25 +101,50 @@ fn listen_advice(source: &io::Error) -> &'static str {
 }
 
 fn options(settings: &Settings) -> ServerOptions {
-    let Settings { node, listen, cluster, storage, server, limits, raft, security, .. } =
+    let Settings { node, listen, cluster, storage, server, limits, raft, security, auth, .. } =
         settings.clone();
+    let auth = AuthOptions { is_required: settings.must_protect_clients(), ..auth };
+    let client_tls = client_tls(security.clone());
     let peer_tls = peer_tls(security);
-    ServerOptions { node, listen, cluster, storage, server, limits, raft, peer_tls }
+    ServerOptions {
+        node,
+        listen,
+        cluster,
+        storage,
+        server,
+        limits,
+        raft,
+        peer_tls,
+        client_tls,
+        auth,
+    }
 }
 
-/// Why a node could not start with its certificates, and the setting to blame. Whether they name the node is known if its id is
+/// Why a node could not start with its peer certificates, and the setting to blame. Whether they name the node is known if its id is
 /// set, or if it has run before.
-pub(crate) fn unfit_certificates(settings: &Settings) -> Option<(&'static str, String)> {
+pub(crate) fn unfit_peer_certificates(settings: &Settings) -> Option<(&'static str, String)> {
     let files = peer_tls(settings.security.clone())?;
     let node_id = settings.node.id.clone().or_else(|| node_id_of(&settings.node.data_dir));
     let error = files.check(node_id.as_ref()).err()?;
     Some((error.setting(), explain(&error)))
 }
 
+/// Why a node could not start with its files of TLS for clients, and the setting to blame.
+pub(crate) fn unfit_client_certificates(settings: &Settings) -> Option<(&'static str, String)> {
+    let error = client_tls(settings.security.clone())?.files.load().err()?;
+    Some((error.setting, explain(&error)))
+}
+
+fn client_tls(security: Security) -> Option<ClientTlsOptions> {
+    let Security { client_cert, client_key, client_ca: ca, client_crl: crl, .. } = security;
+    let files = ListenerFiles { cert: client_cert?, key: client_key?, ca, crl };
+    Some(ClientTlsOptions { files, covers_health: !security.is_health_plain })
+}
+
 /// The files of TLS between nodes: all three, or none.
 fn peer_tls(security: Security) -> Option<PeerTlsFiles> {
-    let Security { peer_ca, peer_cert, peer_key, .. } = security;
-    Some(PeerTlsFiles { ca: peer_ca?, cert: peer_cert?, key: peer_key? })
+    let Security { peer_ca, peer_cert, peer_key, peer_crl, .. } = security;
+    Some(PeerTlsFiles { ca: peer_ca?, cert: peer_cert?, key: peer_key?, crl: peer_crl })
 }
 
 /// An error with its causes.

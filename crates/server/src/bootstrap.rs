@@ -71,7 +71,7 @@ pub(crate) fn bootstrap(
     let tls = match &options.peer_tls {
         Some(files) => {
             let tls = Arc::new(PeerTls::load(files.clone(), identity.name.id.clone())?);
-            certificates.set(&tls);
+            certificates.set_peers(&tls);
             Some(tls)
         }
         None => None,

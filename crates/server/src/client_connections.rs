@@ -4,12 +4,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use ringfort_door::{HttpDoor, HttpOptions};
+use ringfort_tls::Acceptor;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::accept::{REFUSED_TIMEOUT, Slot};
 use crate::backend::NodeBackend;
+use crate::client_handshake::{handshake, peer_of};
 use crate::host::Host;
 use crate::limits::ConnectionSlots;
 use crate::log_throttle::LogThrottle;
@@ -24,6 +26,7 @@ static FULL: LogThrottle = LogThrottle::new();
 pub(crate) struct Doors {
     served: Rc<HttpDoor<NodeBackend>>,
     refused: Rc<HttpDoor<NodeBackend>>,
+    tls: Option<Acceptor>,
     slots: ConnectionSlots,
 }
 
@@ -31,6 +34,7 @@ impl Doors {
     pub(crate) fn new(
         backend: &Rc<NodeBackend>,
         http: HttpOptions,
+        tls: Option<Acceptor>,
         slots: ConnectionSlots,
     ) -> Self {
         let refusing = HttpOptions {
@@ -41,7 +45,7 @@ impl Doors {
             ..http.clone()
         };
         let open = |http| Rc::new(HttpDoor::new(Rc::clone(backend), http));
-        Self { served: open(http), refused: open(refusing), slots }
+        Self { served: open(http), refused: open(refusing), tls, slots }
     }
 }
 
@@ -68,14 +72,20 @@ pub(crate) async fn serve_one(
     };
     let _count = Counted::new(&host);
     // Clients learn that the connection ends from the time on at which leadership is handed over.
-    if let Err(error) = Rc::clone(door)
-        .serve_connection(
-            stream,
-            ringfort_auth::Peer::default(),
-            reached(phases, Phase::HandingOver),
-        )
-        .await
-    {
+    let leaving = reached(phases.clone(), Phase::HandingOver);
+    let served = if let Some(acceptor) = &doors.tls {
+        let secured = tokio::select! {
+            biased;
+            secured = handshake(acceptor, stream) => secured,
+            () = reached(phases, Phase::Stopping) => None,
+        };
+        let Some((stream, peer)) = secured else { return };
+        Rc::clone(door).serve_connection(stream, peer, leaving).await
+    } else {
+        let peer = peer_of(&stream);
+        Rc::clone(door).serve_connection(stream, peer, leaving).await
+    };
+    if let Err(error) = served {
         tracing::debug!("a connection ended early: {error}");
     }
 }

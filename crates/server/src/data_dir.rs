@@ -1,10 +1,14 @@
 //! The data directory, locked by one process at a time.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::disk_cow;
+
+/// The file in the data directory that exists while the cluster has authentication on. The check of the configuration looks for it.
+pub const AUTH_MARKER: &str = "auth.on";
 
 const LOCK: &str = "LOCK";
 
@@ -38,7 +42,7 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory durably if it does not exist, and locks it.
+    /// Creates the directory durably if it does not exist, closes it to other users, and locks it.
     pub(crate) fn hold(path: &Path) -> Result<Self, DataDirError> {
         let unusable = |source| DataDirError::Unusable { path: path.to_owned(), source };
         make(path).map_err(unusable)?;
@@ -62,8 +66,24 @@ impl DataDir {
         if let Err(error) = writeln!(lock, "{:<10}", std::process::id()) {
             tracing::debug!("{}: {error}", lock_path.display());
         }
+        if let Err(error) = make_private(path) {
+            tracing::warn!(
+                "the data directory {} cannot be given mode 0700, so other users may be able to read it: {error}; make the user of this process its owner",
+                path.display()
+            );
+        }
         Ok(Self { _lock: lock })
     }
+}
+
+/// Sets mode 0700. A sticky directory, such as `/tmp`, is shared on purpose and stays as it is.
+fn make_private(path: &Path) -> io::Result<()> {
+    const STICKY: u32 = 0o1000;
+    let mode = path.metadata()?.permissions().mode();
+    if mode & STICKY != 0 || mode & 0o777 == 0o700 {
+        return Ok(());
+    }
+    std::fs::set_permissions(path, Permissions::from_mode(0o700))
 }
 
 /// Creates a directory and its missing parents. Each new name is durable before anything is created under it: a

@@ -20,6 +20,7 @@ use ringfort_types::{
 };
 use tokio::sync::oneshot;
 
+use crate::certificates::Certificates;
 use crate::clock;
 use crate::disk_space::DiskSpace;
 use crate::fatal;
@@ -76,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) shards: u32,
     pub(crate) inflight_bytes: usize,
     pub(crate) info: NodeInfo,
+    pub(crate) certificates: Certificates,
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryWatch,
     /// Bytes of the disk that each worker needs for its flushes, as of its last look.
@@ -86,6 +88,13 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// The present warnings of this node.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.certificates.warnings();
+        warnings.extend_from_slice(&self.info.warnings);
+        warnings
+    }
+
     /// The newest map that this node knows.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         Arc::clone(&self.map.read().unwrap_or_else(PoisonError::into_inner))

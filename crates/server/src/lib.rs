@@ -26,6 +26,7 @@
 //! | --- | --- |
 //! | the system | `disk`, `data_dir`, `identity`, `clock`, `limits`, `accept`, `fatal` |
 //! | other nodes | `peers`, `peer_connections`, `formation` |
+//! | TLS | `certificates`, `client_handshake` |
 //! | options and errors | `options`, `start_error`, `settings` |
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `listeners`, `bootstrap`, `startup_responder` |
@@ -41,6 +42,7 @@ mod bootstrap;
 mod cached_catalog;
 mod certificates;
 mod client_connections;
+mod client_handshake;
 mod clock;
 mod cluster_changes;
 mod data_dir;
@@ -85,15 +87,15 @@ mod worker_spawner;
 mod worker_thread;
 
 pub use certificates::Certificates;
-pub use data_dir::DataDirError;
+pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;
 pub use fatal::EXIT_DISK_FAILED;
 pub use identity::node_id_of;
 pub use memory::memory_limit;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
-    ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions, ProcessOptions,
-    RaftOptions, Reads, ServerOptions, StorageOptions,
+    AuthOptions, ClientTlsOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions,
+    NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions,
 };
 pub use peers::{PeerTlsFiles, TlsError};
 pub use server::Server;

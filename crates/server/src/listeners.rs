@@ -1,11 +1,17 @@
 //! The listening sockets of a node, and the options of the HTTP door over each.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ringfort_door::{BuildInfo, Hosts, HttpOptions, Surface};
+use ringfort_tls::{Acceptor, ClientCertificates, HandshakeLimits, ListenerTls};
+use tokio::sync::watch;
 
 use crate::accept::{Handoffs, SharedListener, no_handoffs};
+use crate::certificates::Certificates;
+use crate::limits::ConnectionSlots;
 use crate::options::ServerOptions;
+use crate::peers::TlsError;
 use crate::random;
 use crate::start_error::StartError;
 
@@ -15,22 +21,30 @@ pub(crate) struct Listeners {
     client: SharedListener,
     health: Option<SharedListener>,
     peer: SharedListener,
+    tls: Option<watch::Receiver<Arc<ListenerTls>>>,
 }
 
 /// A socket that clients connect to, for one thread.
 pub(crate) struct ClientListener {
     pub(crate) socket: std::net::TcpListener,
     pub(crate) http: HttpOptions,
+    /// `None`: plain text.
+    pub(crate) tls: Option<Acceptor>,
     /// Connections that another thread accepted and has not read from.
     pub(crate) handoffs: Handoffs,
 }
 
 impl Listeners {
-    /// Binds all addresses.
+    /// Reads the certificates for clients, and binds all addresses.
     ///
     /// # Errors
-    /// An address cannot be bound.
-    pub(crate) fn bind(options: &ServerOptions) -> Result<Self, StartError> {
+    /// The certificates cannot be used, or an address cannot be bound.
+    pub(crate) fn bind(
+        options: &ServerOptions,
+        certificates: &Certificates,
+    ) -> Result<Self, StartError> {
+        let tls = options.client_tls.as_ref().map(|tls| tls.files.load().map_err(TlsError::File));
+        let tls = tls.transpose()?.map(|tls| certificates.set_clients(tls).subscribe());
         let bind = |setting, address| {
             SharedListener::bind(address).map_err(|source| StartError::Listen {
                 setting,
@@ -41,7 +55,7 @@ impl Listeners {
         let client = bind("listen.client", options.listen.client)?;
         let health = options.listen.health.map(|address| bind("listen.health", address));
         let peer = bind("listen.peer", options.listen.peer)?;
-        Ok(Self { client, health: health.transpose()?, peer })
+        Ok(Self { client, health: health.transpose()?, peer, tls })
     }
 
     /// Where clients connect.
@@ -74,6 +88,7 @@ impl Listeners {
     pub(crate) fn for_clients(
         &self,
         options: &ServerOptions,
+        slots: ConnectionSlots,
         handoffs: &mut impl Iterator<Item = Handoffs>,
     ) -> std::io::Result<Vec<ClientListener>> {
         let all = [(Surface::Client, Some(&self.client)), (Surface::Health, self.health.as_ref())];
@@ -82,10 +97,27 @@ impl Listeners {
             Ok(ClientListener {
                 socket: listener.try_clone()?,
                 http: http_options(surface, listener.address, options)?,
+                tls: self.acceptor(surface, options, slots),
                 handoffs: handoffs.next().unwrap_or_else(no_handoffs),
             })
         };
         there.map(open).collect()
+    }
+
+    fn acceptor(
+        &self,
+        surface: Surface,
+        options: &ServerOptions,
+        slots: ConnectionSlots,
+    ) -> Option<Acceptor> {
+        let covers_health = options.client_tls.as_ref()?.covers_health;
+        let certificates = match surface {
+            Surface::Client => ClientCertificates::Requested,
+            Surface::Health if covers_health => ClientCertificates::NotRequested,
+            Surface::Health => return None,
+        };
+        let limits = HandshakeLimits::for_connections(slots.served);
+        Some(Acceptor::new(self.tls.clone()?, certificates, limits))
     }
 }
 

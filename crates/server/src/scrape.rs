@@ -64,5 +64,6 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     all.engine.name = host.shared.info.engine.name();
     all.engine.tables = host.shared.info.tables.as_ref().map(|tables| tables.stats());
     all.memory = host.shared.memory.figures();
+    all.certificates = host.shared.certificates.expiries();
     metrics::write(all, format)
 }

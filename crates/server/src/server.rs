@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::background;
 use crate::bootstrap::bootstrap;
-use crate::certificates::Certificates;
+use crate::certificates::{CertificateWatch, Certificates};
 use crate::clock;
 use crate::data_dir::DataDir;
 use crate::disk::FileDisk;
@@ -46,6 +46,7 @@ pub struct Server {
     log_thread: JoinHandle<()>,
     background: JoinHandle<()>,
     engine_threads: Vec<JoinHandle<()>>,
+    _certificate_watch: Option<CertificateWatch>,
     _data_dir: DataDir,
 }
 
@@ -60,7 +61,8 @@ impl Server {
         let (memory, ref options) = MemoryWatch::start(options);
         let data_dir = DataDir::hold(&options.node.data_dir)?;
         // Before the log is touched: a start fails early if an address is in use.
-        let listeners = Listeners::bind(options)?;
+        let listeners = Listeners::bind(options, certificates)?;
+        let certificate_watch = watch_certificates(options, certificates)?;
         // An error below drops the sender, and the threads that follow the phase end.
         let (phase, phases) = watch::channel(Phase::Forming);
         let (to_formation, inits) = mpsc::channel(1); // One request at a time.
@@ -91,6 +93,7 @@ impl Server {
             shards: membership.record.settings.shards,
             inflight_bytes: options.limits.inflight_bytes,
             info,
+            certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });
         let (opened, openings) = channel();
@@ -135,9 +138,7 @@ impl Server {
         }
         note_created_groups(&mut disk, &mut membership.identity)?;
         phase.send_replace(Phase::Electing);
-        for _ in &workers {
-            receive(&workers_done)?;
-        }
+        workers.iter().try_for_each(|_| receive(&workers_done))?;
         phase.send_replace(Phase::Serving);
         tracing::info!(address = %listeners.client_address(), "serving clients");
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
@@ -150,6 +151,7 @@ impl Server {
             log_thread,
             background,
             engine_threads,
+            _certificate_watch: certificate_watch,
             _data_dir: data_dir,
         })
     }
@@ -182,6 +184,15 @@ impl Server {
             let _ = self.workers_done.recv();
         }
     }
+}
+
+/// Watches the files of TLS, if there are any.
+fn watch_certificates(
+    options: &ServerOptions,
+    certificates: &Certificates,
+) -> Result<Option<CertificateWatch>, StartError> {
+    let has_tls = options.client_tls.is_some() || options.peer_tls.is_some();
+    has_tls.then(|| certificates.watch()).transpose().map_err(system("a thread"))
 }
 
 /// Records that all groups were created: from now on, a group that the log does not contain is lost, not new.

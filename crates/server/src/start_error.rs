@@ -32,7 +32,7 @@ pub enum StartError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The files of TLS between nodes cannot be used.
+    /// The files of TLS cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The node was stopped before it had a cluster.

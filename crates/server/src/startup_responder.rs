@@ -9,6 +9,8 @@
 //!             └─ silent until the node serves ────────────────────────────► handed off to a worker, as if accepted there
 //! ```
 //!
+//! The first byte of a TLS handshake counts as the beginning of a request.
+//!
 //! A request that is refused here was not executed: `not_applied` is always true. Requests are not counted: the node that
 //! serves would not have them in its counters.
 
@@ -18,6 +20,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_door::{Backend, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_tls::Acceptor;
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
     List, OperationResult, Page, ReadyCheck, Write,
@@ -28,8 +31,10 @@ use ringfort_types::{
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio_util::either::Either;
 
 use crate::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
+use crate::client_handshake::{handshake, peer_of};
 use crate::formation::Init;
 use crate::limits::ConnectionSlots;
 use crate::listeners::{ClientListener, Listeners};
@@ -53,8 +58,8 @@ pub(crate) fn start(
     formation: mpsc::Sender<Init>,
 ) -> std::io::Result<(JoinHandle<()>, Vec<Handoffs>)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listeners = listeners.for_clients(options, &mut std::iter::empty())?;
-    let slots = limits::slots_while_starting(listeners.len());
+    let slots = limits::slots_while_starting(listeners.client_count());
+    let listeners = listeners.for_clients(options, slots, &mut std::iter::empty())?;
     // A channel has room for every connection that can be open.
     let channels = listeners.iter().map(|_| mpsc::channel(slots.served + slots.refused));
     let (handoffs, receivers): (Vec<_>, Vec<_>) = channels.unzip();
@@ -91,6 +96,7 @@ impl StartupResponder {
             let http = HttpOptions { starting: true, ..listener.http };
             let head_timeout = http.head_timeout;
             let door = Rc::new(HttpDoor::new(Rc::clone(&backend), http));
+            let tls = listener.tls.map(Rc::new);
             let phases = self.phases.clone();
             let until = reached(phases.clone(), Phase::Serving);
             let serve_one = move |stream, slot| {
@@ -98,7 +104,8 @@ impl StartupResponder {
                     Slot::Served => head_timeout,
                     Slot::Refused => REFUSED_TIMEOUT,
                 };
-                serve_one(stream, Rc::clone(&door), handoffs.clone(), timeout, phases.clone())
+                let (door, tls) = (Rc::clone(&door), tls.clone());
+                serve_one(stream, door, tls, handoffs.clone(), timeout, phases.clone())
             };
             let accept =
                 accept::accept(listener.socket, no_handoffs(), self.slots, until, serve_one);
@@ -118,6 +125,7 @@ impl StartupResponder {
 async fn serve_one(
     stream: TcpStream,
     door: Rc<HttpDoor<StartingBackend>>,
+    tls: Option<Rc<Acceptor>>,
     handoffs: HandoffSender,
     timeout: Duration,
     phases: watch::Receiver<Phase>,
@@ -134,17 +142,25 @@ async fn serve_one(
         },
     };
     if has_request {
-        // The door closes it after the first answer.
-        if let Err(error) =
-            door.serve_connection(stream, ringfort_auth::Peer::default(), pending()).await
-        {
-            tracing::debug!("a connection ended early: {error}");
-        }
-        return;
+        return answer(stream, door, tls.as_deref()).await;
     }
     let sent = stream.into_std().map(|stream| handoffs.try_send(stream).is_ok());
     if !sent.is_ok_and(|sent| sent) {
         tracing::debug!("a connection was not handed off: the server is stopping");
+    }
+}
+
+/// Answers one request. The door closes the connection after it.
+async fn answer(stream: TcpStream, door: Rc<HttpDoor<StartingBackend>>, tls: Option<&Acceptor>) {
+    let (peer, stream) = match tls {
+        None => (peer_of(&stream), Either::Left(stream)),
+        Some(acceptor) => {
+            let Some((stream, peer)) = handshake(acceptor, stream).await else { return };
+            (peer, Either::Right(stream))
+        }
+    };
+    if let Err(error) = door.serve_connection(stream, peer, pending()).await {
+        tracing::debug!("a connection ended early: {error}");
     }
 }
 

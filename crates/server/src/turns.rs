@@ -98,7 +98,7 @@ impl Turns {
             if since_space >= SPACE_INTERVAL {
                 since_space = Duration::ZERO;
                 self.measure_space();
-                self.announce_sync();
+                self.announce_status();
             }
             if let Some(formation) = &self.formation {
                 peer_events::report_discovered(&self.host, formation);
@@ -107,12 +107,13 @@ impl Turns {
         }
     }
 
-    /// Passes the slowest recent sync of the log to the node's part in the catalog, which announces it.
-    fn announce_sync(&self) {
+    /// Passes the slowest recent sync of the log and the warnings to the node's part in the catalog, which announces them.
+    fn announce_status(&self) {
         let slowest = self.host.shared.log_stats.slowest_sync(clock::now());
         self.host.with_driver(|driver| {
             if let Some(member) = driver.member_mut() {
                 member.set_sync(slowest);
+                member.set_warnings(&self.host.shared.warnings());
             }
         });
     }

@@ -216,9 +216,10 @@ fn warnings_of_nodes(
     map: &ClusterMap,
     others: &BTreeMap<NodeNumber, Other>,
 ) -> Vec<String> {
+    let own = host.shared.warnings();
     let warnings = map.members().flat_map(|member| {
         let lines = match others.get(&member.number) {
-            None => &host.shared.info.warnings[..],
+            None => &own[..],
             Some(other) if other.is_up() => &other.warnings,
             Some(_) => &[],
         };

@@ -69,7 +69,7 @@ impl WorkerSpawner<'_> {
                 background: self.background.clone(),
                 engine_jobs: self.engine_jobs.clone(),
                 listeners: listeners
-                    .for_clients(options, &mut handoffs)
+                    .for_clients(options, slots, &mut handoffs)
                     .map_err(system("a socket"))?,
                 slots,
                 member: member.take(),

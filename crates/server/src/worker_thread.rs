@@ -98,7 +98,7 @@ impl WorkerStart {
         let Membership { identity, formation, number, boot, .. } = membership;
         let formation = FormationHost::new(formation, identity, self.disk.clone());
         let mut member = Member::new(number, control, boot, env!("CARGO_PKG_VERSION"));
-        member.set_warnings(&self.shared.info.warnings);
+        member.set_warnings(&self.shared.warnings());
         member.set_engine(self.shared.info.engine.name());
         (Some(member), Some(Rc::new(formation)))
     }
@@ -159,8 +159,8 @@ fn serve_clients(
 ) -> JoinSet<()> {
     let backend = Rc::new(NodeBackend { host: Rc::clone(host) });
     let mut serving = JoinSet::new();
-    for ClientListener { socket, http, handoffs } in listeners {
-        let doors = Rc::new(Doors::new(&backend, http, slots));
+    for ClientListener { socket, http, tls, handoffs } in listeners {
+        let doors = Rc::new(Doors::new(&backend, http, tls, slots));
         let (host, phases) = (Rc::clone(host), phases.clone());
         let until = reached(phases.clone(), Phase::Stopping);
         let serve_one = move |stream, slot| {

@@ -25,6 +25,7 @@ mod memory;
 mod metrics;
 mod starting;
 mod stopping;
+mod tls;
 mod trace;
 
 use ringfort_testkit::ServerOptions;

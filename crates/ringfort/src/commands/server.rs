@@ -85,7 +85,7 @@ fn serve(
         match next(&events)? {
             Event::Reload => {
                 reload(sources, log);
-                reload_certificates(&certificates);
+                certificates.reload("SIGHUP");
             }
             Event::Started(Ok(started)) => {
                 tracing::info!(version = env!("CARGO_PKG_VERSION"), "started");
@@ -227,17 +227,6 @@ fn reload(sources: &Sources, log: &Logging) {
                     "SIGHUP: the configuration was read again and is not valid: {problem}"
                 );
             }
-        }
-    }
-}
-
-/// Has the certificates read again from the files they came from.
-fn reload_certificates(certificates: &Certificates) {
-    match certificates.reload() {
-        Ok(false) => {}
-        Ok(true) => tracing::info!("SIGHUP: the certificates were read again"),
-        Err(error) => {
-            tracing::warn!("SIGHUP: the certificates in use are kept: {error}");
         }
     }
 }

@@ -12,6 +12,8 @@ use ringfort_types::limits;
 
 use super::effective::Effective;
 use super::origin::Problems;
+use super::rule::Rule;
+use super::security;
 use super::settings::Settings;
 use super::value::format_size;
 use crate::host;
@@ -20,17 +22,18 @@ use crate::logging::Output;
 /// With less memory, engines on disk would write tiny tables.
 const CACHE_BYTES_MIN: usize = 16 << 20;
 
-/// A rule: the setting it blames, the others it looks at, and what is wrong, if anything is.
-struct Rule {
-    key: &'static str,
-    with: &'static [&'static str],
-    what: fn(&Settings) -> Option<String>,
-}
-
 /// Adds what the rules find.
 pub(crate) fn check(effective: &Effective, problems: &mut Problems) {
+    apply(RULES.iter().chain(security::RULES), effective, problems);
+}
+
+fn apply(
+    rules: impl Iterator<Item = &'static Rule>,
+    effective: &Effective,
+    problems: &mut Problems,
+) {
     let mut found = Vec::new();
-    for rule in RULES {
+    for rule in rules {
         let unread =
             problems.concern(rule.key) || rule.with.iter().any(|key| problems.concern(key));
         if !unread && let Some(what) = (rule.what)(&effective.settings) {
@@ -48,12 +51,16 @@ pub(crate) fn check(effective: &Effective, problems: &mut Problems) {
     }
 }
 
-/// Adds why the node could not use its certificates, where nothing is known to be wrong with their settings.
-pub(crate) fn check_certificates(effective: &Effective, problems: &mut Problems) {
+/// Adds why the node could not use its certificates and other files, where nothing is known to be wrong with their settings.
+pub(crate) fn check_files(effective: &Effective, problems: &mut Problems) {
+    apply(security::FILE_RULES.iter(), effective, problems);
+    if let Some((key, what)) = host::unfit_client_certificates(&effective.settings) {
+        problems.add(effective.origin(key), key, what);
+    }
     // Only where they can be read: a pipe would be waited for.
     let unread = ["node.id", "security.peer_ca", "security.peer_cert", "security.peer_key"];
     if !unread.iter().any(|key| problems.concern(key))
-        && let Some((key, what)) = host::unfit_certificates(&effective.settings)
+        && let Some((key, what)) = host::unfit_peer_certificates(&effective.settings)
     {
         problems.add(effective.origin(key), key, what);
     }
@@ -61,19 +68,9 @@ pub(crate) fn check_certificates(effective: &Effective, problems: &mut Problems)
 
 static RULES: &[Rule] = &[
     Rule {
-        key: "listen.client",
-        with: &["security.insecure"],
-        what: |s| exposed(s, s.listen.client),
-    },
-    Rule {
         key: "listen.peer",
         with: &["security.insecure", "security.peer_ca", "security.peer_cert", "security.peer_key"],
         what: |s| exposed_to_nodes(s, s.listen.peer),
-    },
-    Rule {
-        key: "listen.health",
-        with: &["security.insecure"],
-        what: |s| exposed(s, s.listen.health?),
     },
     Rule {
         key: "listen.client",
@@ -215,16 +212,6 @@ static RULES: &[Rule] = &[
 
 fn spans_segments(settings: &Settings) -> bool {
     settings.limits.max_request_bytes as u64 > settings.storage.segment_bytes / 4
-}
-
-fn exposed(settings: &Settings, address: SocketAddr) -> Option<String> {
-    let refused = !address.ip().is_loopback() && !settings.security.insecure;
-    refused.then(|| {
-        format!(
-            "{address} can be reached from outside this machine, and neither TLS nor authentication is configured; \
-             security.insecure = true allows it"
-        )
-    })
 }
 
 fn exposed_to_nodes(settings: &Settings, address: SocketAddr) -> Option<String> {

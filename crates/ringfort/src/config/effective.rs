@@ -23,7 +23,7 @@ impl Effective {
     /// Everything that is wrong, at once.
     pub(crate) fn load(sources: &Sources) -> Result<Self, Problems> {
         let (effective, mut problems) = Self::read(sources);
-        check::check_certificates(&effective, &mut problems);
+        check::check_files(&effective, &mut problems);
         problems.or(effective)
     }
 

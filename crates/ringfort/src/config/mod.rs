@@ -21,9 +21,12 @@ pub(crate) mod check;
 pub(crate) mod effective;
 pub(crate) mod layers;
 pub(crate) mod origin;
+mod rule;
+mod security;
 pub(crate) mod settings;
 pub(crate) mod table;
 mod text;
+mod urls;
 pub(crate) mod value;
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use ringfort_server::{
-    ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions, ProcessOptions,
-    RaftOptions, Reads, StorageOptions,
+    AuthOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions,
+    ProcessOptions, RaftOptions, Reads, StorageOptions,
 };
 
 use crate::logging::{Filter, Format, Output};
@@ -20,8 +20,21 @@ pub(crate) struct Settings {
     pub(crate) limits: LimitOptions,
     pub(crate) raft: RaftOptions,
     pub(crate) security: Security,
+    /// The part of `[security]` about credentials.
+    pub(crate) auth: AuthOptions,
     pub(crate) logging: Logging,
 }
+
+impl Settings {
+    /// Whether the listener for clients needs TLS and authentication.
+    pub(crate) fn must_protect_clients(&self) -> bool {
+        !self.listen.client.ip().is_loopback() && !self.security.insecure
+    }
+}
+
+/// The algorithms that JWTs may be signed with. Those with a shared secret are left out on purpose.
+pub(crate) const JWT_ALGORITHMS: [&str; 9] =
+    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
 
 /// The names of the storage engines.
 pub(crate) const ENGINES: [(&str, EngineKind); 3] =
@@ -40,6 +53,15 @@ pub(crate) struct Security {
     pub(crate) peer_ca: Option<PathBuf>,
     pub(crate) peer_cert: Option<PathBuf>,
     pub(crate) peer_key: Option<PathBuf>,
+    pub(crate) peer_crl: Option<PathBuf>,
+    /// The certificate that clients see, with `client_key`: TLS for clients.
+    pub(crate) client_cert: Option<PathBuf>,
+    pub(crate) client_key: Option<PathBuf>,
+    /// Certificate authority of the clients.
+    pub(crate) client_ca: Option<PathBuf>,
+    pub(crate) client_crl: Option<PathBuf>,
+    /// The opposite of `health_tls`.
+    pub(crate) is_health_plain: bool,
 }
 
 impl Security {

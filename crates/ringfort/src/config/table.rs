@@ -6,7 +6,8 @@ use std::time::Duration;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
 
-use super::settings::{ENGINES, READS, Settings};
+use super::settings::{ENGINES, JWT_ALGORITHMS, READS, Settings};
+use super::urls;
 use super::value::{Value, Wrong, format_size, is_host_and_port};
 use crate::logging::{Filter, Format, Output};
 
@@ -256,6 +257,97 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| path(s.security.peer_key.as_ref()),
     },
     Setting {
+        key: "security.peer_crl",
+        set: set!(security.peer_crl, |value| Some(value.path()?)),
+        show: |s| path(s.security.peer_crl.as_ref()),
+    },
+    Setting {
+        key: "security.client_cert",
+        set: set!(security.client_cert, |value| Some(value.path()?)),
+        show: |s| path(s.security.client_cert.as_ref()),
+    },
+    Setting {
+        key: "security.client_key",
+        set: set!(security.client_key, |value| Some(value.path()?)),
+        show: |s| path(s.security.client_key.as_ref()),
+    },
+    Setting {
+        key: "security.client_ca",
+        set: set!(security.client_ca, |value| Some(value.path()?)),
+        show: |s| path(s.security.client_ca.as_ref()),
+    },
+    Setting {
+        key: "security.client_crl",
+        set: set!(security.client_crl, |value| Some(value.path()?)),
+        show: |s| path(s.security.client_crl.as_ref()),
+    },
+    Setting {
+        key: "security.health_tls",
+        set: set!(security.is_health_plain, |value| !value.boolean()?),
+        show: |s| json!(!s.security.is_health_plain),
+    },
+    Setting {
+        key: "security.root_password_file",
+        set: set!(auth.root_password_file, |value| Some(value.path()?)),
+        show: |s| path(s.auth.root_password_file.as_ref()),
+    },
+    Setting {
+        key: "security.token_ttl",
+        set: set!(auth.token_ttl, |value| {
+            value.duration(Duration::from_secs(1)..=Duration::from_hours(24))?
+        }),
+        show: |s| json!(format_duration(s.auth.token_ttl)),
+    },
+    Setting {
+        key: "security.auth_staleness",
+        set: set!(auth.auth_staleness, |value| {
+            value.duration(Duration::from_secs(3)..=Duration::from_hours(1))?
+        }),
+        show: |s| json!(format_duration(s.auth.auth_staleness)),
+    },
+    Setting {
+        key: "security.jwks_file",
+        set: set!(auth.jwks_file, |value| Some(value.path()?)),
+        show: |s| path(s.auth.jwks_file.as_ref()),
+    },
+    Setting {
+        key: "security.jwks_url",
+        set: set!(auth.jwks_url, |value| Some(value.read(urls::jwks_url)?)),
+        show: |s| json!(s.auth.jwks_url),
+    },
+    Setting {
+        key: "security.jwks_refresh",
+        set: set!(auth.jwks_refresh, |value| {
+            value.duration(Duration::from_secs(1)..=Duration::from_hours(24))?
+        }),
+        show: |s| json!(format_duration(s.auth.jwks_refresh)),
+    },
+    Setting {
+        key: "security.jwt_issuer",
+        set: set!(auth.jwt_issuer, |value| Some(value.text()?)),
+        show: |s| json!(s.auth.jwt_issuer),
+    },
+    Setting {
+        key: "security.jwt_audience",
+        set: set!(auth.jwt_audience, |value| Some(value.text()?)),
+        show: |s| json!(s.auth.jwt_audience),
+    },
+    Setting {
+        key: "security.jwt_roles_claim",
+        set: set!(auth.jwt_roles_claim, |value| value.text()?),
+        show: |s| json!(s.auth.jwt_roles_claim),
+    },
+    Setting {
+        key: "security.jwt_algorithms",
+        set: set!(auth.jwt_algorithms, |value| jwt_algorithms(value)?),
+        show: |s| json!(s.auth.jwt_algorithms),
+    },
+    Setting {
+        key: "security.allowed_origins",
+        set: set!(auth.allowed_origins, |value| urls::origins(value)?),
+        show: |s| json!(s.auth.allowed_origins),
+    },
+    Setting {
         key: "logging.level",
         set: set!(logging.level, |value| value.read(Filter::parse)?),
         show: |s| json!(s.logging.level.as_str()),
@@ -297,6 +389,15 @@ fn zone(value: &Value) -> Result<String, Wrong> {
     let expected =
         "must be 1 to 64 letters, digits, '.', '_' or '-', beginning with a letter or digit";
     value.parsed(expected, |text| NodeId::parse(text).ok().map(|zone| zone.as_str().to_owned()))
+}
+
+fn jwt_algorithms(value: &Value) -> Result<Vec<String>, Wrong> {
+    let names = value.strings()?;
+    if names.is_empty() {
+        return Err("must contain at least one algorithm".into());
+    }
+    let known = JWT_ALGORITHMS.map(|name| (name, name));
+    names.into_iter().map(|name| choice(&Value::Text(name), &known).map(String::from)).collect()
 }
 
 fn seeds(value: &Value) -> Result<Vec<String>, Wrong> {

@@ -253,7 +253,6 @@ fn settings_must_agree() {
             "listen.client: 192.0.2.1:7400 can be reached from outside",
         ),
         (&["listen.peer=192.0.2.1:7401"], "security.insecure = true allows it"),
-        (&["listen.health=[2001:db8::1]:7402"], "listen.health: [2001:db8::1]:7402 can be reached"),
         (
             &["listen.client=0.0.0.0:7400", "security.insecure=true"],
             "listen.client: 0.0.0.0:7400 is a wildcard address, which other machines cannot dial: set listen.advertise_client too",
@@ -316,6 +315,7 @@ fn settings_must_agree() {
     }
     for flags in [
         &["listen.client=[::1]:7400"][..],
+        &["listen.health=[2001:db8::1]:7402"],
         &["listen.client=127.0.0.1:0", "listen.peer=127.0.0.1:0"],
         &["listen.client=192.0.2.1:7400", "security.insecure=true"],
         &["listen.client=0.0.0.0:7400", "listen.advertise_client=a:7400", "security.insecure=true"],

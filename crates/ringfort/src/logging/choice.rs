@@ -14,6 +14,9 @@ pub(crate) struct Filter {
     targets: Targets,
 }
 
+/// The target of the audit log. Its events have the level `info` or a more severe one.
+const AUDIT: &str = "audit";
+
 const LEVELS: [(&str, LevelFilter); 6] = [
     ("off", LevelFilter::OFF),
     ("error", LevelFilter::ERROR),
@@ -50,8 +53,15 @@ impl Filter {
         &self.text
     }
 
+    /// The filter. It passes the audit log unless a directive names that.
     pub(crate) fn targets(&self) -> Targets {
-        self.targets.clone()
+        let targets = self.targets.clone();
+        if targets.iter().any(|(target, _)| target == AUDIT)
+            || targets.would_enable(AUDIT, &tracing::Level::INFO)
+        {
+            return targets;
+        }
+        targets.with_target(AUDIT, LevelFilter::INFO)
     }
 }
 
@@ -125,6 +135,16 @@ impl fmt::Display for Output {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_its_own_directive_silences_the_audit_log() {
+        for (text, expected) in
+            [("off", true), ("error,a=off", true), ("debug", true), ("audit=off,info", false)]
+        {
+            let targets = Filter::parse(text).unwrap().targets();
+            assert_eq!(targets.would_enable(AUDIT, &tracing::Level::INFO), expected, "{text}");
+        }
+    }
 
     #[test]
     fn a_mistyped_level_is_no_target() {

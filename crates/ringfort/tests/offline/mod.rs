@@ -1,5 +1,7 @@
 //! What needs no server of ours: usage, configuration, and servers that are not there or go away.
 
+mod security;
+
 use std::io::Read;
 use std::net::TcpListener;
 

@@ -6,6 +6,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_node::host::{LogStats, Status};
 use ringfort_node::{ForwardStats, ShardSummary, WorkerStats};
+use ringfort_tls::Expiry;
 use ringfort_types::request::TaskView;
 
 use super::encoding::{Encoded, counter, gauge};
@@ -15,7 +16,7 @@ use super::peers::PeerMetrics;
 use super::process::ProcessMetrics;
 use super::raft::RaftTotals;
 use super::requests::RequestMetrics;
-use super::{disk, forwards, log, memory, tasks};
+use super::{certificates, disk, forwards, log, memory, tasks};
 use crate::disk_space::DiskFigures;
 use crate::memory::MemoryFigures;
 
@@ -36,6 +37,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) engine: EngineMetrics,
     pub(crate) memory: MemoryFigures,
     pub(crate) peers: PeerMetrics,
+    pub(crate) certificates: Vec<Expiry>,
     pub(crate) tasks: Vec<TaskView>,
     pub(crate) process: ProcessMetrics,
 }
@@ -53,6 +55,7 @@ impl Collector for NodeMetrics {
         disk::encode(&self.disk, &mut encoder)?;
         memory::encode(&self.memory, &mut encoder)?;
         self.peers.encode(&mut encoder)?;
+        certificates::encode(&self.certificates, &mut encoder)?;
         tasks::encode(&self.tasks, &mut encoder)?;
         self.process.encode(encoder)
     }

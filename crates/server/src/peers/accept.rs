@@ -19,7 +19,8 @@ use tokio_util::either::Either;
 
 use super::accepted_starts::StartConnection;
 use super::connection::{
-    Connection, HELLO_BYTES_MAX, TLS_FIRST_BYTE, close, prepare, read_message, write_message,
+    Connection, HELLO_BYTES_MAX, TLS_FIRST_BYTE, close, prepare, read_message, revoked,
+    write_message,
 };
 use super::dial::{check_certificate, explain};
 use super::duplicates;
@@ -156,7 +157,7 @@ async fn secure(shared: &Shared, mut stream: TcpStream) -> Result<Connection, Re
     match (&shared.tls, first[0] == TLS_FIRST_BYTE) {
         (None, false) => Ok(Either::Left(stream)),
         (Some(tls), true) => {
-            let acceptor = TlsAcceptor::from(tls.configs().server);
+            let acceptor = TlsAcceptor::from(Arc::clone(&tls.configs().server));
             match acceptor.accept(stream).into_fallible().await {
                 Ok(stream) => Ok(Either::Right(Box::new(TlsStream::from(stream)))),
                 Err((error, stream)) => {
@@ -222,6 +223,7 @@ async fn serve_frames(
         std::future::pending().await
     };
     let channel = hello.channel.as_str();
+    let revoked = revoked(shared.tls.as_deref(), &connection);
     tokio::select! {
         ended = read_frames(shared, connection, hello, start) => match ended {
             Ok(()) => {}
@@ -237,6 +239,9 @@ async fn serve_frames(
         },
         () = start.replaced() => {
             tracing::warn!(node = %hello.node_id, channel, boot = %hello.boot_id, "a connection was closed: another start of this node is connected");
+        }
+        () = revoked => {
+            tracing::warn!(node = %hello.node_id, channel, "a connection was closed: the node's certificate is revoked");
         }
         refused = admitted => {
             tracing::warn!(node = %hello.node_id, channel, "a connection was closed: {}: {}", refused.code, refused.reason);

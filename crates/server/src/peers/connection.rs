@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-use super::tls::PeerCertificate;
+use super::tls::{PeerCertificate, PeerTls};
 
 /// Over TCP, or over TLS over TCP.
 pub(super) type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -30,6 +30,23 @@ pub(super) fn certificate(connection: &Connection) -> Option<PeerCertificate> {
     match connection {
         Either::Left(_) => None,
         Either::Right(tls) => PeerCertificate::of(tls.get_ref().1.peer_certificates()),
+    }
+}
+
+/// Completes when the certificate of the other side is revoked. Without TLS it never does.
+pub(super) fn revoked<'a>(
+    tls: Option<&'a PeerTls>,
+    connection: &Connection,
+) -> impl Future<Output = ()> + use<'a> {
+    let chain = match connection {
+        Either::Left(_) => None,
+        Either::Right(stream) => stream.get_ref().1.peer_certificates().map(<[_]>::to_vec),
+    };
+    async move {
+        match tls.zip(chain) {
+            Some((tls, chain)) => tls.revoked(&chain).await,
+            None => std::future::pending().await,
+        }
     }
 }
 

@@ -92,7 +92,8 @@ impl Dial<'_> {
         // Not sent, and not checked: certificates name nodes.
         let name =
             ServerName::try_from("ringfort").map_err(|error| DialError::Tls(error.to_string()))?;
-        let connected = TlsConnector::from(tls.configs().client).connect(name, stream).await;
+        let connected =
+            TlsConnector::from(tls.configs().client.clone()).connect(name, stream).await;
         let connection = connected.map_err(|error| DialError::Tls(explain(&error)))?;
         Ok(Either::Right(Box::new(TlsStream::from(connection))))
     }
@@ -124,12 +125,14 @@ pub(super) fn check_certificate(connection: &Connection, node_id: &NodeId) -> Re
     let Either::Right(_) = connection else {
         return Ok(());
     };
-    if certificate(connection).is_some_and(|certificate| certificate.names(node_id)) {
-        return Ok(());
-    }
+    let found = match certificate(connection) {
+        Some(certificate) if certificate.names(node_id) => return Ok(()),
+        Some(certificate) => certificate.shown(),
+        None => "no name".to_owned(),
+    };
     Err(RefusalCode::WrongCertificate.because(format_args!(
         "the certificate does not name {node_id}: it needs the subject alternative name DNS:{node_id} or \
-         URI:ringfort://node/{node_id}"
+         URI:ringfort://node/{node_id}, and has {found}; the common name does not count"
     )))
 }
 

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::accepted_starts::StartConnection;
 use super::backoff::Backoff;
-use super::connection::Connection;
+use super::connection::{Connection, revoked};
 use super::dial::{Dial, DialError};
 use super::directory::Peer;
 use super::duplicate_status::{DuplicateStatus, LinkStatus};
@@ -214,10 +214,12 @@ impl Link {
     /// Sends until the connection ends, or may be used no longer.
     async fn serve(&self, shared: &Shared, connection: Connection, start: &StartConnection) {
         self.go_up(shared);
+        let revoked = revoked(shared.tls.as_deref(), &connection);
         let end = tokio::select! {
             biased;
             () = start.replaced() => io::Error::other("another start of the node is connected"),
             () = self.process.suspected() => io::Error::other("another node refuses this process as a duplicate"),
+            () = revoked => io::Error::other("the node's certificate is revoked"),
             end = self.pump(connection) => end,
         };
         let (node_id, channel) = (&self.peer.node_id, self.key.1.as_str());

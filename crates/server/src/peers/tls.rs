@@ -9,26 +9,27 @@
 //! the files are read again. The one before it then stays in use.
 //!
 //! TLS 1.3 only. No session is resumed, so that every connection is checked with the certificates of now.
+//!
+//! An open connection ends when a reload revokes the other side's certificate. It outlives the expiry of that certificate and the
+//! removal of its CA: connections keep the certificates that they began with, so ending them would fail requests in every rotation.
 
-use std::fmt;
-use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use ringfort_tls::files::{read_certificates, read_key};
+use ringfort_tls::{Expiry, FileSetting, Reloadable, Trust, alternative_names};
 use ringfort_types::NodeId;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
 };
 
 use super::tls_error::TlsError;
-use super::tls_files::{CA, CERT, KEY, PeerTlsFiles};
+use super::tls_files::{CA, CERT, CRL, KEY, PeerTlsFiles};
 
 impl PeerTlsFiles {
     /// Reads them as a start does. Without the id of a node, their names are not looked at.
@@ -41,22 +42,17 @@ impl PeerTlsFiles {
 }
 
 /// What a node speaks TLS with. Shared by all threads.
+#[derive(Debug)]
 pub(crate) struct PeerTls {
-    files: PeerTlsFiles,
-    node_id: NodeId,
-    configs: RwLock<Configs>,
+    pub(crate) files: Reloadable<Configs, TlsError>,
 }
 
-impl fmt::Debug for PeerTls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerTls").field("files", &self.files).finish_non_exhaustive()
-    }
-}
-
-#[derive(Clone)]
-pub(super) struct Configs {
+/// The result of one reading of the files.
+pub(crate) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
+    verifier: Arc<ByChain>,
+    pub(crate) expiries: Vec<Expiry>,
 }
 
 impl PeerTls {
@@ -65,31 +61,39 @@ impl PeerTls {
     /// # Errors
     /// A file cannot be read, key and certificate do not fit, or other nodes would refuse the certificate.
     pub(crate) fn load(files: PeerTlsFiles, node_id: NodeId) -> Result<Self, TlsError> {
-        Self::load_at(files, node_id, UnixTime::now())
+        Self::load_with_clock(files, node_id, UnixTime::now)
     }
 
-    /// Reads them as [`Self::load`] does at this time.
-    pub(super) fn load_at(
+    /// Reads them as [`Self::load`] does, at the time of this clock.
+    pub(super) fn load_with_clock(
         files: PeerTlsFiles,
         node_id: NodeId,
-        now: UnixTime,
+        now: fn() -> UnixTime,
     ) -> Result<Self, TlsError> {
-        let configs = RwLock::new(read(&files, Some(&node_id), now)?);
-        Ok(Self { files, node_id, configs })
+        let all = [(CA, &files.ca), (CERT, &files.cert), (KEY, &files.key)];
+        let all = all.into_iter().chain(files.crl.iter().map(|crl| (CRL, crl)));
+        let all = all.map(|(setting, path)| FileSetting::new(setting, path)).collect();
+        Ok(Self { files: Reloadable::new(all, move || read(&files, Some(&node_id), now()))? })
     }
 
-    /// Reads the files again. Connections made from now on use them; those that are there stay.
-    ///
-    /// # Errors
-    /// As [`Self::load`]; then the certificates of before stay in use.
-    pub(crate) fn reload(&self) -> Result<(), TlsError> {
-        let configs = read(&self.files, Some(&self.node_id), UnixTime::now())?;
-        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = configs;
-        Ok(())
+    pub(super) fn configs(&self) -> Arc<Configs> {
+        self.files.current()
     }
 
-    pub(super) fn configs(&self) -> Configs {
-        self.configs.read().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Waits until the files revoke a chain that is valid now.
+    pub(super) async fn revoked(&self, chain: &[CertificateDer<'_>]) {
+        // At a later time, an expiry would hide the revocation.
+        let connected = UnixTime::now();
+        let mut configs = self.files.subscribe();
+        // They may have changed during the handshake.
+        configs.mark_changed();
+        while let (Some((own, between)), Ok(())) = (chain.split_first(), configs.changed().await) {
+            let verified = self.configs().verifier.verify(own, between, connected);
+            if verified == Err(CertificateError::Revoked.into()) {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 }
 
@@ -101,6 +105,11 @@ impl PeerCertificate {
     /// The first of a chain, as TLS gives it.
     pub(super) fn of(chain: Option<&[CertificateDer<'static>]>) -> Option<Self> {
         chain?.first().cloned().map(Self)
+    }
+
+    /// Its names, for a message.
+    pub(super) fn shown(&self) -> String {
+        alternative_names(&self.0)
     }
 
     /// Whether it belongs to this node.
@@ -120,78 +129,54 @@ fn read(
     node_id: Option<&NodeId>,
     now: UnixTime,
 ) -> Result<Configs, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for root in certificates(CA, &files.ca)? {
-        roots.add(root).map_err(|error| unusable(CA, &files.ca, &error))?;
-    }
-    let chain = certificates(CERT, &files.cert)?;
-    let key = PrivateKeyDer::from_pem_file(&files.key)
-        .map_err(|error| unusable(KEY, &files.key, &error))?;
-    let own = PeerCertificate::of(Some(&chain));
-    if let Some(node_id) = node_id
-        && !own.is_some_and(|own| own.names(node_id))
+    let crl = files.crl.as_ref().map(|crl| FileSetting::new(CRL, crl));
+    let trust = Trust::required(&FileSetting::new(CA, &files.ca), crl.as_ref())?;
+    let chain = FileSetting::new(CERT, &files.cert).read(read_certificates)?;
+    let key = FileSetting::new(KEY, &files.key).read(read_key)?;
+    if let (Some(node_id), Some(own)) = (node_id, PeerCertificate::of(Some(&chain)))
+        && !own.names(node_id)
     {
-        return Err(TlsError::Name { path: files.cert.clone(), node_id: node_id.clone() });
+        let (path, node_id) = (files.cert.clone(), node_id.clone());
+        return Err(TlsError::Name { path, node_id, found: own.shown() });
     }
-    configure(Arc::new(roots), chain, key, now).map_err(|error| TlsError::of(files, &error))
-}
-
-fn unusable(setting: &'static str, path: &Path, why: &dyn fmt::Display) -> TlsError {
-    TlsError::File { setting, path: path.to_owned(), why: why.to_string() }
-}
-
-/// At least one.
-fn certificates(
-    setting: &'static str,
-    path: &Path,
-) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let found = found.map_err(|error| unusable(setting, path, &error))?;
-    if found.is_empty() {
-        return Err(unusable(setting, path, &"it contains no certificate"));
-    }
-    Ok(found)
+    configure(trust, chain, key, now).map_err(|error| TlsError::of(files, &error))
 }
 
 /// Fails if key and chain do not fit, or if another node would refuse the chain at this time: as the node that it dials, or as
 /// the one that dials it.
 fn configure(
-    roots: Arc<RootCertStore>,
+    trust: Trust,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     now: UnixTime,
 ) -> Result<Configs, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let versions = [&rustls::version::TLS13];
-    let clients =
-        WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-            .build()
-            .map_err(|error| Error::General(error.to_string()))?;
+    let expiries = trust.expiries.iter().copied().chain(Expiry::of(CERT, &chain)).collect();
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)?
-        .with_client_cert_verifier(Arc::clone(&clients))
+        .with_client_cert_verifier(Arc::clone(&trust.verifier))
         .with_single_cert(chain.clone(), key.clone_key())?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    let verifier = Arc::new(ByChain { roots, provider: Arc::clone(&provider) });
+    let verifier = Arc::new(ByChain { trust, provider: Arc::clone(&provider) });
     let (own, between) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
     verifier.verify(own, between, now)?;
-    clients.verify_client_cert(own, between, now)?;
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)?
         .dangerous()
-        .with_custom_certificate_verifier(verifier)
+        .with_custom_certificate_verifier(verifier.clone())
         .with_client_auth_cert(chain, key)?;
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
-    Ok(Configs { client: Arc::new(client), server: Arc::new(server) })
+    Ok(Configs { client: Arc::new(client), server: Arc::new(server), verifier, expiries })
 }
 
 /// Checks that the CA signed the certificate of the node that was dialled, and that it is valid now. Which node it names is
 /// checked by the dialer: a node id is not a host name, and the expected one is not always known.
 #[derive(Debug)]
 struct ByChain {
-    roots: Arc<RootCertStore>,
+    trust: Trust,
     provider: Arc<CryptoProvider>,
 }
 
@@ -206,11 +191,13 @@ impl ByChain {
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(
             &certificate,
-            &self.roots,
+            &self.trust.roots,
             intermediates,
             now,
             algorithms,
-        )
+        )?;
+        // A node's certificate is also that of a client, and this check includes revocation.
+        self.trust.verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
     }
 }
 

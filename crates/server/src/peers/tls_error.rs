@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ringfort_tls::SettingError;
 use ringfort_types::NodeId;
 use rustls::{CertificateError, Error, ExtendedKeyPurpose, OtherError};
 
@@ -11,15 +12,8 @@ use super::tls_files::{CERT, PeerTlsFiles};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read, or holds no such thing.
-    #[error("{} cannot be used: {why}", path.display())]
-    File {
-        /// The setting that names it.
-        setting: &'static str,
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
+    #[error(transparent)]
+    File(#[from] SettingError),
     /// Other nodes would refuse the certificate, or it does not fit its key.
     #[error("the certificate {} cannot be used: {why}", path.display())]
     Certificate {
@@ -31,7 +25,7 @@ pub enum TlsError {
     /// Other nodes would refuse this node.
     #[error(
         "the certificate {} does not name this node: it needs the subject alternative name DNS:{node_id} or \
-         URI:ringfort://node/{node_id}",
+         URI:ringfort://node/{node_id}, and has {found}; the common name does not count",
         path.display()
     )]
     Name {
@@ -39,6 +33,8 @@ pub enum TlsError {
         path: PathBuf,
         /// This node.
         node_id: NodeId,
+        /// The names that the certificate has.
+        found: String,
     },
 }
 
@@ -47,7 +43,7 @@ impl TlsError {
     #[must_use]
     pub fn setting(&self) -> &'static str {
         match self {
-            Self::File { setting, .. } => setting,
+            Self::File(error) => error.setting,
             Self::Certificate { .. } | Self::Name { .. } => CERT,
         }
     }
@@ -94,6 +90,9 @@ fn explain(files: &PeerTlsFiles, error: &Error) -> String {
             if matches!(other.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
         {
             "it is the certificate of a CA: have that CA sign one for this node".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::Revoked) => {
+            "security.peer_crl revokes it: have a new one signed".to_owned()
         }
         other => other.to_string(),
     }

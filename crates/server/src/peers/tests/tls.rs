@@ -19,7 +19,7 @@ fn sign(
     change: impl FnOnce(&mut CertificateParams),
 ) -> PeerTlsFiles {
     let CertificateFiles { ca, cert, key } = authority.sign(names, change).unwrap();
-    PeerTlsFiles { ca, cert, key }
+    PeerTlsFiles { ca, cert, key, crl: None }
 }
 
 fn tls_of(authority: &Authority, name: &str) -> PeerTls {
@@ -132,8 +132,8 @@ fn an_expired_certificate_is_refused_on_both_sides() {
             params.not_after = date_time_ymd(2021, 1, 1);
         });
         // It was valid when the node started.
-        let then = UnixTime::since_unix_epoch(Duration::from_secs(1_590_000_000));
-        let one = secure(1, PeerTls::load_at(expired, id("n1"), then).unwrap());
+        let then = || UnixTime::since_unix_epoch(Duration::from_secs(1_590_000_000));
+        let one = secure(1, PeerTls::load_with_clock(expired, id("n1"), then).unwrap());
         let two = secure(2, tls_of(&authority, "n2"));
         let error = one.links.ask(&two.address.to_string(), b"?").await.unwrap_err();
         assert!(error.to_string().contains("CertificateExpired"), "{error}");
@@ -178,7 +178,7 @@ fn a_certificate_that_other_nodes_would_refuse_is_not_used() {
         // Nor does it take the place of the one in use.
         std::fs::copy(&files.cert, &good.cert).unwrap();
         std::fs::copy(&files.key, &good.key).unwrap();
-        assert!(tls.reload().unwrap_err().to_string().contains(detail), "{detail}");
+        assert!(tls.files.reload().unwrap_err().to_string().contains(detail), "{detail}");
         assert_eq!(in_use(&tls), before);
     };
     for (change, detail) in cases {
@@ -220,7 +220,7 @@ fn certificates_are_read_again() {
         assert!(one.links.ask(&address, b"?").await.is_err());
         // What cannot be used leaves things as they are.
         std::fs::write(&files.key, "nonsense").unwrap();
-        assert!(matches!(tls.reload(), Err(TlsError::File { path, .. }) if path == files.key));
+        assert_eq!(tls.files.reload().unwrap_err().setting(), "security.peer_key");
         let renewed = sign(&new, vec![dns("n1")], |_| {});
         for (from, to) in
             [(&renewed.ca, &files.ca), (&renewed.cert, &files.cert), (&renewed.key, &files.key)]
@@ -228,7 +228,7 @@ fn certificates_are_read_again() {
             std::fs::copy(from, to).unwrap();
         }
         assert!(one.links.ask(&address, b"?").await.is_err());
-        tls.reload().unwrap();
+        tls.files.reload().unwrap();
         one.links.ask(&address, b"?").await.unwrap();
     });
 }

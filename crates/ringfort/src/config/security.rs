@@ -1,0 +1,139 @@
+//! What the settings for TLS and for the authentication of clients must agree on.
+
+use std::path::Path;
+
+use ringfort_server::AUTH_MARKER;
+use ringfort_types::text_file;
+
+use super::rule::Rule;
+use super::settings::Settings;
+
+/// A larger file is neither a password nor a key set.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) static RULES: &[Rule] = &[
+    Rule {
+        key: "listen.client",
+        with: &[
+            "security.insecure",
+            "security.client_cert",
+            "security.client_key",
+            "security.root_password_file",
+            "node.data_dir",
+        ],
+        what: exposed,
+    },
+    Rule {
+        key: "security.client_cert",
+        with: &["security.client_key"],
+        what: |s| needs(&s.security.client_cert, &s.security.client_key, "client_key"),
+    },
+    Rule {
+        key: "security.client_key",
+        with: &["security.client_cert"],
+        what: |s| needs(&s.security.client_key, &s.security.client_cert, "client_cert"),
+    },
+    Rule {
+        key: "security.client_ca",
+        with: &["security.client_cert"],
+        what: |s| needs(&s.security.client_ca, &s.security.client_cert, "client_cert"),
+    },
+    Rule {
+        key: "security.client_crl",
+        with: &["security.client_ca"],
+        what: |s| needs(&s.security.client_crl, &s.security.client_ca, "client_ca"),
+    },
+    Rule {
+        key: "security.peer_crl",
+        with: &["security.peer_ca"],
+        what: |s| needs(&s.security.peer_crl, &s.security.peer_ca, "peer_ca"),
+    },
+    Rule {
+        key: "security.jwks_url",
+        with: &["security.jwks_file"],
+        what: |s| {
+            let both = s.auth.jwks_url.is_some() && s.auth.jwks_file.is_some();
+            both.then(|| "cannot be used together with security.jwks_file: set one of them".into())
+        },
+    },
+    Rule {
+        key: "security.jwt_issuer",
+        with: &["security.jwks_file", "security.jwks_url"],
+        what: |s| unfit_claim(s, s.auth.jwt_issuer.is_some(), "iss"),
+    },
+    Rule {
+        key: "security.jwt_audience",
+        with: &["security.jwks_file", "security.jwks_url"],
+        what: |s| unfit_claim(s, s.auth.jwt_audience.is_some(), "aud"),
+    },
+];
+
+/// Rules about the content of files. They apply to a start, and not to SIGHUP.
+pub(super) static FILE_RULES: &[Rule] = &[
+    Rule {
+        key: "security.root_password_file",
+        with: &[],
+        what: |s| {
+            unfit_file(s.auth.root_password_file.as_ref()?, |b| text_file::only_line(b).map(drop))
+        },
+    },
+    Rule {
+        key: "security.jwks_file",
+        with: &[],
+        what: |s| unfit_file(s.auth.jwks_file.as_ref()?, check_key_set),
+    },
+];
+
+fn exposed(settings: &Settings) -> Option<String> {
+    const TLS: &str = "TLS (set security.client_cert and client_key)";
+    const AUTH: &str = "authentication (set security.root_password_file, or first run `ringfort auth enable` on loopback)";
+    if !settings.must_protect_clients() {
+        return None;
+    }
+    let has_auth = settings.auth.root_password_file.is_some()
+        || settings.node.data_dir.join(AUTH_MARKER).exists();
+    let missing = match (settings.security.client_cert.is_some(), has_auth) {
+        (true, true) => return None,
+        (false, true) => TLS.to_owned(),
+        (true, false) => AUTH.to_owned(),
+        (false, false) => format!("{TLS} and {AUTH}"),
+    };
+    Some(format!(
+        "{} can be reached from outside this machine, and lacks {missing}; security.insecure = true allows it",
+        settings.listen.client
+    ))
+}
+
+fn needs<T>(given: &Option<T>, other: &Option<T>, name: &str) -> Option<String> {
+    (given.is_some() && other.is_none()).then(|| format!("needs security.{name} too"))
+}
+
+fn unfit_claim(settings: &Settings, is_given: bool, claim: &str) -> Option<String> {
+    match (settings.auth.jwks_file.is_some() || settings.auth.jwks_url.is_some(), is_given) {
+        (true, false) => Some(format!(
+            "is missing: set the claim \"{claim}\" that JWTs must have, or tokens for other services would be accepted"
+        )),
+        (false, true) => Some("has no effect without security.jwks_file or jwks_url".into()),
+        _ => None,
+    }
+}
+
+fn unfit_file(path: &Path, check: fn(&[u8]) -> Result<(), &'static str>) -> Option<String> {
+    // The kind of the file comes first: opening a pipe would wait for its writer.
+    let checked = path.metadata().and_then(|metadata| match metadata.is_file() {
+        false => Ok(Err("is not a regular file")),
+        true if metadata.len() > FILE_BYTES_MAX => Ok(Err("is larger than 1 MiB")),
+        true => Ok(check(&std::fs::read(path)?)),
+    });
+    match checked {
+        Ok(checked) => checked.err().map(|why| format!("{} {why}", path.display())),
+        Err(error) => Some(format!("{} cannot be read: {error}", path.display())),
+    }
+}
+
+fn check_key_set(bytes: &[u8]) -> Result<(), &'static str> {
+    match serde_json::from_str::<serde_json::Value>(&text_file::decode(bytes)?) {
+        Ok(document) if document["keys"].is_array() => Ok(()),
+        _ => Err("is not a JWKS: it must be a JSON object with a list \"keys\""),
+    }
+}

@@ -1,0 +1,66 @@
+//! What is known about a client before its first request: its address and, after a TLS handshake, its certificate.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ringfort_auth::{Peer, PeerCertificate};
+use ringfort_tls::{Accepted, Acceptor, ClientCertificate, HandshakeError};
+use rustls::pki_types::UnixTime;
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+
+use crate::log_throttle::LogThrottle;
+
+static FAILED: LogThrottle = LogThrottle::new();
+static REFUSED: LogThrottle = LogThrottle::new();
+
+/// The client of a connection, without a certificate.
+pub(crate) fn peer_of(stream: &TcpStream) -> Peer {
+    // There is no address if the client is gone already.
+    let address = stream.peer_addr().ok().map(|address| address.ip().to_canonical());
+    Peer { address, certificate: None }
+}
+
+/// Performs the handshake. If it fails, logs the reason and returns `None`.
+pub(crate) async fn handshake(
+    acceptor: &Acceptor,
+    stream: TcpStream,
+) -> Option<(Box<TlsStream<TcpStream>>, Peer)> {
+    let peer = peer_of(&stream);
+    // Boxed: its state is large, and not needed for the rest of the connection.
+    let accepted = Box::pin(acceptor.accept(stream)).await;
+    let Accepted { stream, certificate } = accepted.inspect_err(|error| log(&peer, error)).ok()?;
+    let certificate = certificate.map(|one| Box::new(Presented(one)) as Box<dyn PeerCertificate>);
+    Some((Box::new(stream), Peer { certificate, ..peer }))
+}
+
+#[derive(Debug)]
+struct Presented(ClientCertificate);
+
+impl PeerCertificate for Presented {
+    fn user(&self) -> Result<Arc<str>, String> {
+        self.0.user(UnixTime::now())
+    }
+}
+
+fn log(peer: &Peer, error: &HandshakeError) {
+    let address = peer.address.map(tracing::field::display);
+    tracing::debug!(address, "a connection ended before its first request: {error}");
+    match error {
+        HandshakeError::Unused => {}
+        HandshakeError::Certificate(_) => {
+            if let Some(suppressed) = REFUSED.due(Instant::now()) {
+                tracing::warn!(target: "audit", address, suppressed, "a connection was refused: {error}");
+            }
+        }
+        _ => {
+            if let Some(suppressed) = FAILED.due(Instant::now()) {
+                tracing::warn!(
+                    address,
+                    suppressed,
+                    "a TLS handshake with a client failed: {error}"
+                );
+            }
+        }
+    }
+}

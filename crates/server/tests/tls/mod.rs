@@ -1,0 +1,8 @@
+//! TLS for clients, the reload of certificates, and safe defaults.
+
+mod files;
+mod listeners;
+mod nodes;
+mod reload;
+mod support;
+mod users;

@@ -10,7 +10,8 @@ use ringfort_route::{RetryDecision, RetrySafety, RetryState};
 use tokio::time::Instant;
 
 use crate::endpoint::Endpoint;
-use crate::error::{Error, Failure};
+use crate::error::{ConnectError, Error, Failure};
+use crate::handshake::Mismatch;
 use crate::pool::{Connection, Pool};
 use crate::retry::{self, Retries};
 use crate::routing::KeyRoute;
@@ -25,7 +26,7 @@ const LARGE_BODY: usize = 64 << 10;
 const ROUNDS: u32 = 2;
 
 /// A request, in a form that can be sent repeatedly.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) method: Method,
     /// The encoded path and query.
@@ -35,6 +36,8 @@ pub(crate) struct Call {
     pub(crate) safety: RetrySafety,
     /// Whether the route supports `Ringfort-Timeout-Ms`.
     pub(crate) bounded: bool,
+    /// Whether a healthy server may need most of the timeout.
+    pub(crate) is_slow: bool,
 }
 
 impl Call {
@@ -46,12 +49,18 @@ impl Call {
             body: Bytes::new(),
             safety,
             bounded: false,
+            is_slow: false,
         }
     }
 
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
+    }
+
+    /// Whether one attempt gets all of the time: the request cannot be repeated, or takes long to send or to execute.
+    fn needs_all_time(&self) -> bool {
+        self.safety == RetrySafety::NotIdempotent || self.is_slow || self.body.len() >= LARGE_BODY
     }
 }
 
@@ -99,6 +108,7 @@ pub(crate) async fn execute(
     // With a route, attempts continue until the deadline.
     let attempts_max = if route.is_some() { usize::MAX } else { ROUNDS as usize * pools.len() };
     let first = retries.endpoint();
+    let mut mismatches = 0;
     for made in 0..attempts_max {
         let turn = made % pools.len();
         let endpoint = (first + turn) % pools.len();
@@ -121,12 +131,8 @@ pub(crate) async fn execute(
         let others = u32::try_from(pools.len() - turn).unwrap_or(u32::MAX);
         let share = deadline.saturating_duration_since(Instant::now()) / others;
         let bounds = Bounds { connect_timeout: bounds.connect_timeout.min(share), ..bounds };
-        // A request that cannot be repeated gets all of the time, and so does one that takes long to send.
-        let until = if call.safety == RetrySafety::NotIdempotent || call.body.len() >= LARGE_BODY {
-            deadline
-        } else {
-            deadline.min(Instant::now() + share)
-        };
+        let until =
+            if call.needs_all_time() { deadline } else { deadline.min(Instant::now() + share) };
         let failure = match attempt(pool, bounds, call, until, deadline).await {
             Ok(answer) if accepts(answer.status) => {
                 match (&route, &target) {
@@ -150,7 +156,10 @@ pub(crate) async fn execute(
             outcome: state.outcome(),
             attempts: u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1),
         };
+        let is_mismatch = error.connect_error().is_some_and(ConnectError::is_tls_mismatch);
+        mismatches = if is_mismatch && target.is_none() { mismatches + 1 } else { 0 };
         match decision {
+            _ if mismatches == pools.len() => break,
             RetryDecision::Retry { after } => pause = retry_after.unwrap_or(after),
             RetryDecision::GiveUp => break,
         }
@@ -205,6 +214,9 @@ fn build(pool: &Pool, call: &Call, deadline: Instant) -> Result<Request, Failure
     *request.headers_mut() = call.headers.clone();
     let headers = request.headers_mut();
     headers.insert(http::header::HOST, pool.authority());
+    if let Some(credentials) = pool.credentials() {
+        headers.insert(http::header::AUTHORIZATION, credentials.into_header());
+    }
     if call.bounded {
         let remaining = deadline.saturating_duration_since(Instant::now());
         let timeout = (remaining - GRACE.min(remaining / 10)).as_millis();
@@ -237,6 +249,10 @@ async fn send(
         Err(mut error) => {
             let request = error.take_message();
             let error = error.into_error();
+            if let Some(mismatch) = Mismatch::find(&error) {
+                let error = ConnectError::new(pool.endpoint().clone(), mismatch.clone().into());
+                return Err(SendError::Failed(Failure::NotSent(error.into())));
+            }
             return Err(match request {
                 Some(request) => SendError::NotSent(Box::new(request), error),
                 None => lost(error.into()),

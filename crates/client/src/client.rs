@@ -12,9 +12,11 @@ use crate::call::{self, Answer, Bounds, Call};
 use crate::cluster::{Cluster, Readiness, Route};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Failure};
-use crate::pool::Pool;
+use crate::pool::{Pool, Shared};
 use crate::retry::Retries;
 use crate::routing::{KeyRoute, Routing};
+use crate::security::{Credentials, Security};
+use crate::tls::Tls;
 use crate::wire;
 
 /// Options of a client.
@@ -45,6 +47,7 @@ impl Default for Options {
 /// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently, each on its own connection.
 pub struct Client {
     pools: Vec<Arc<Pool>>,
+    shared: Arc<Shared>,
     routing: Option<Routing>,
     retries: Retries,
     options: Options,
@@ -54,22 +57,55 @@ impl Client {
     /// Creates a client for these endpoints. It does not connect yet.
     ///
     /// # Errors
-    /// There is no endpoint, or the timeout is zero or longer than 60 s.
+    /// There is no endpoint, or the timeout is zero or longer than 60 s. Only some endpoints are `https`, or there is no CA to verify them.
     pub fn new(endpoints: &[Endpoint], options: Options) -> Result<Self, Error> {
+        Self::with_security(endpoints, options, Security::default())
+    }
+
+    /// Creates a client with TLS settings and credentials.
+    ///
+    /// ```no_run
+    /// use ringfort_client::{Client, Credentials, Options, Security, Tls};
+    ///
+    /// # let password = "";
+    /// let security = Security::default()
+    ///     .with_tls(Tls::from_files(Some("ca.pem".as_ref()), None)?)
+    ///     .with_credentials(Credentials::password("app", password)?);
+    /// let client = Client::with_security(&["https://db1.example.org".parse()?], Options::default(), security)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn with_security(
+        endpoints: &[Endpoint],
+        options: Options,
+        security: Security,
+    ) -> Result<Self, Error> {
+        if endpoints.iter().any(Endpoint::is_tls) {
+            if let Some(plain) = endpoints.iter().find(|endpoint| !endpoint.is_tls()) {
+                let detail =
+                    format!("{plain} has no TLS, but other endpoints do: use https:// for all");
+                return Err(Error::invalid(detail, false));
+            }
+            // The CAs of the system are read now, so that no call waits for files.
+            Tls::or_system(security.tls.as_ref())?;
+        }
         if endpoints.is_empty() {
             return Err(Error::invalid("no endpoint is given", false));
         }
         if options.timeout.is_zero() || options.timeout.as_millis() > u128::from(TIMEOUT_MS_MAX) {
             return Err(Error::invalid("the timeout must be more than 0 and at most 60s", false));
         }
+        let shared = Arc::new(Shared::new(security));
         let pools = endpoints.iter().map(|endpoint| {
-            Pool::new(endpoint.clone())
+            Pool::new(endpoint.clone(), Arc::clone(&shared))
                 .map(Arc::new)
                 .map_err(|_| Error::invalid(format!("{endpoint}: the host is malformed"), false))
         });
         let pools = pools.collect::<Result<_, _>>()?;
         let routing = options.route.then(Routing::new);
-        Ok(Self { pools, routing, retries: Retries::new(), options })
+        Ok(Self { pools, shared, routing, retries: Retries::new(), options })
     }
 
     /// Creates a client for one endpoint, with default options.
@@ -78,6 +114,11 @@ impl Client {
     /// As [`Client::new`].
     pub fn of(endpoint: Endpoint) -> Result<Self, Error> {
         Self::new(&[endpoint], Options::default())
+    }
+
+    /// Replaces the credentials for all later attempts, for example with a new token. Connections stay open.
+    pub fn set_credentials(&self, credentials: Option<Credentials>) {
+        self.shared.set_credentials(credentials);
     }
 
     /// The endpoints, in the given order.
@@ -102,6 +143,15 @@ impl Client {
         let answer = self.execute(&call, is_success).await?;
         let cluster = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
         Ok((cluster, answer.endpoint))
+    }
+
+    /// Returns the nodes and shards of the cluster. Unlike [`Client::cluster`], this needs no permission; other fields may be empty.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn nodes_and_shards(&self) -> Result<Cluster, Error> {
+        let Cluster { nodes, .. } = self.read_json("/v1/cluster/nodes".into()).await?;
+        Ok(Cluster { nodes, ..self.read_json("/v1/cluster/shards".into()).await? })
     }
 
     /// Returns the response to a GET request as JSON. `target` is an encoded path with a query.
@@ -145,7 +195,11 @@ impl Client {
     /// # Errors
     /// The node does not respond.
     pub async fn ready_at(&self, endpoint: &Endpoint) -> Result<Readiness, Error> {
-        Self::new(std::slice::from_ref(endpoint), self.options)?.ready().await
+        // The route needs no credentials, so an arbitrary endpoint does not receive them.
+        let security = Security { tls: self.shared.tls().cloned(), credentials: None };
+        let endpoint =
+            endpoint.clone().with_tls(endpoint.is_tls() || self.endpoints().any(Endpoint::is_tls));
+        Self::with_security(&[endpoint], self.options, security)?.ready().await
     }
 
     /// Returns the metrics of the node, in the Prometheus text format.
@@ -206,7 +260,10 @@ impl Client {
         Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
     }
 
-    async fn read_json<T: serde::de::DeserializeOwned>(&self, target: String) -> Result<T, Error> {
+    pub(crate) async fn read_json<T: serde::de::DeserializeOwned>(
+        &self,
+        target: String,
+    ) -> Result<T, Error> {
         let call = Call::new(Method::GET, target, RetrySafety::Read);
         let answer = self.execute(&call, is_success).await?;
         self.decode(&call, &answer, |answer| wire::json(&answer.body))

@@ -6,12 +6,13 @@ use std::str::FromStr;
 /// The default client port of a node.
 const PORT_DEFAULT: u16 = 7400;
 
-/// The address of a server: `http://host:port`. The host name is resolved for each connection.
+/// The address of a server: `http://host:port` or `https://host:port`. The host name is resolved for each connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     /// An IPv6 address has no brackets here.
     host: String,
     port: u16,
+    is_tls: bool,
 }
 
 /// A text is not a valid endpoint.
@@ -23,10 +24,22 @@ pub struct EndpointError {
 }
 
 impl Endpoint {
-    /// Creates an endpoint. The host is a name or an address; IPv6 addresses have no brackets.
+    /// Creates an `http` endpoint. The host is a name or an address; IPv6 addresses have no brackets.
     #[must_use]
     pub fn new(host: impl Into<String>, port: u16) -> Self {
-        Self { host: host.into(), port }
+        Self { host: host.into(), port, is_tls: false }
+    }
+
+    /// The same address with `https`, or with `http`.
+    #[must_use]
+    pub fn with_tls(self, is_tls: bool) -> Self {
+        Self { is_tls, ..self }
+    }
+
+    /// Whether the scheme is `https`.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        self.is_tls
     }
 
     /// The host. IPv6 addresses have no brackets.
@@ -60,7 +73,8 @@ impl Default for Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http://{}", self.authority())
+        let scheme = if self.is_tls { "https" } else { "http" };
+        write!(f, "{scheme}://{}", self.authority())
     }
 }
 
@@ -74,17 +88,26 @@ impl FromStr for Endpoint {
     type Err = EndpointError;
 
     fn from_str(text: &str) -> Result<Self, EndpointError> {
-        parse(text)
-            .map_err(|reason| EndpointError { text: text.chars().take(200).collect(), reason })
+        parse(text).map_err(|reason| EndpointError { text: without_secrets(text), reason })
     }
+}
+
+/// The text for an error, without the parts of a URL that may contain a password or a token.
+fn without_secrets(text: &str) -> String {
+    let shown = match (text.rfind('@'), text.find(['?', '#'])) {
+        (None, None) => text.to_owned(),
+        (Some(at), None) => format!("…{}", &text[at..]),
+        (None, Some(query)) => format!("{}…", &text[..=query]),
+        (Some(_), Some(_)) => "…".to_owned(),
+    };
+    shown.chars().take(200).collect()
 }
 
 fn parse(text: &str) -> Result<Endpoint, &'static str> {
     let rest = match text.split_once("://") {
         None => text,
-        Some(("http", rest)) => rest,
-        Some(("https", _)) => return Err("TLS is not supported yet; use http://"),
-        Some(_) => return Err("only http:// is supported"),
+        Some(("http" | "https", rest)) => rest,
+        Some(_) => return Err("only http:// and https:// are supported"),
     };
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     if authority.contains(['/', '?', '#', '@']) {
@@ -95,7 +118,7 @@ fn parse(text: &str) -> Result<Endpoint, &'static str> {
     if host.is_empty() || !host.bytes().all(known) {
         return Err("the host is missing or malformed");
     }
-    Ok(Endpoint::new(host, port))
+    Ok(Endpoint::new(host, port).with_tls(text.starts_with("https://")))
 }
 
 fn split_port(authority: &str) -> Result<(&str, u16), &'static str> {
@@ -135,6 +158,7 @@ mod tests {
             ("127.0.0.1:7410", "http://127.0.0.1:7410"),
             ("db.example.org", "http://db.example.org:7400"),
             ("http://[::1]:80", "http://[::1]:80"),
+            ("https://a", "https://a:7400"),
             ("[::1]", "http://[::1]:7400"),
         ] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), shown);
@@ -146,7 +170,6 @@ mod tests {
         for text in [
             "",
             "http://",
-            "https://a:1",
             "ftp://a",
             "http://a/b",
             "http://u@a",

@@ -6,6 +6,7 @@ use std::{fmt, io};
 use ringfort_types::{Code, Outcome, Refusal};
 
 use crate::endpoint::Endpoint;
+use crate::handshake::Mismatch;
 
 /// The cause of a failure.
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -67,6 +68,12 @@ impl ConnectError {
     #[must_use]
     pub fn kind(&self) -> io::ErrorKind {
         self.source.kind()
+    }
+
+    /// Whether a certificate was refused, or only one side uses TLS. Another attempt would fail in the same way.
+    #[must_use]
+    pub fn is_tls_mismatch(&self) -> bool {
+        Mismatch::find(&self.source).is_some()
     }
 
     /// Whether the host responded that no server listens at the endpoint.

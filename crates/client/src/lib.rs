@@ -13,24 +13,33 @@
 //! - **Outcomes.** Every error contains the outcome of the write ([`Error::outcome`]). It is `not_applied` only if no attempt can have been
 //!   applied. After one ambiguous attempt, every later failure is `unknown`, except for responses that the idempotency key ties to the
 //!   first attempt (412, 422).
-//! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails.
+//! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails. The only exception is a
+//!   server that refuses the TLS handshake.
 //! - **Deadlines.** A call ends by its deadline. The server receives a slightly earlier one, so that its response arrives in time.
 //! - **Connections.** A connection is reused only after its response was read completely.
+//! - **No downgrade.** A client with `https` endpoints makes no connection without TLS, also not to the nodes of the map.
+//! - **Secrets.** No password, token or private key appears in an error or in `Debug` output.
 //!
-//! Not included: hedged requests and TLS.
+//! Not included: hedged requests, and the automatic renewal of tokens (see [`Client::set_credentials`]).
 
+mod auth;
 mod call;
 mod changes;
 mod client;
 mod cluster;
 mod endpoint;
 mod error;
+mod handshake;
 mod keys;
 mod pool;
 mod retry;
 mod routing;
+mod security;
+mod stream;
+mod tls;
 mod wire;
 
+pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
 pub use changes::{ClusterOverview, ClusterSettings, ClusterTask, EngineTables};
 pub use client::{Client, Options};
 pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
@@ -40,3 +49,6 @@ pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,
 };
+pub use security::{Credentials, Security};
+pub use stream::Stream;
+pub use tls::Tls;

@@ -9,7 +9,7 @@
 //! Requests are not pipelined, so the failure of a connection affects only one request.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
+use crate::security::{Credentials, Security};
+use crate::stream::Stream;
+use crate::tls::Tls;
 
 /// The maximum number of idle connections. Others are closed after their response.
 const IDLE_MAX: usize = 256;
@@ -34,7 +37,29 @@ pub(crate) type Connection = SendRequest<Full<Bytes>>;
 pub(crate) struct Pool {
     endpoint: Endpoint,
     authority: http::HeaderValue,
+    shared: Arc<Shared>,
     idle: Mutex<Vec<Idle>>,
+}
+
+/// What all pools of a client share.
+pub(crate) struct Shared {
+    tls: Option<Tls>,
+    /// The value is replaced as a whole, so a poisoned lock is usable.
+    credentials: RwLock<Option<Credentials>>,
+}
+
+impl Shared {
+    pub(crate) fn new(security: Security) -> Self {
+        Self { tls: security.tls, credentials: RwLock::new(security.credentials) }
+    }
+
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    pub(crate) fn set_credentials(&self, credentials: Option<Credentials>) {
+        *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;
+    }
 }
 
 /// A connection without a request.
@@ -48,12 +73,26 @@ impl Pool {
     ///
     /// # Errors
     /// The host name is not valid in a header.
-    pub(crate) fn new(endpoint: Endpoint) -> Result<Self, http::header::InvalidHeaderValue> {
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        shared: Arc<Shared>,
+    ) -> Result<Self, http::header::InvalidHeaderValue> {
         Ok(Self {
             authority: http::HeaderValue::try_from(endpoint.authority())?,
             endpoint,
+            shared,
             idle: Mutex::default(),
         })
+    }
+
+    /// Creates an empty pool of the same client. `None`: the host name is not valid in a header.
+    pub(crate) fn sibling(&self, endpoint: Endpoint) -> Option<Self> {
+        Self::new(endpoint, Arc::clone(&self.shared)).ok()
+    }
+
+    /// The current credentials of the client.
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.shared.credentials.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -83,9 +122,8 @@ impl Pool {
     /// Opens a new connection. Its driver runs as a task and ends with the connection.
     pub(crate) async fn connect(&self) -> Result<Connection, ConnectError> {
         let failed = |error: io::Error| ConnectError::new(self.endpoint.clone(), error);
-        let stream = ringfort_dial::connect((self.endpoint.host(), self.endpoint.port())).await;
-        let stream = stream.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
+        let stream =
+            Stream::connect(&self.endpoint, self.shared.tls.as_ref()).await.map_err(failed)?;
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (connection, driver) = handshake.map_err(|error| failed(io::Error::other(error)))?;
         // The open request receives any error of the driver. Without a request, the error does not matter.

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::call::{self, Bounds, Call};
 use crate::cluster::{Cluster, ReplicaStatus};
+use crate::endpoint::Endpoint;
 use crate::error::Failure;
 use crate::pool::Pool;
 use crate::wire;
@@ -177,10 +178,12 @@ impl State {
             let (Some(number), Ok(endpoint)) = (numbers.get(&*node.id), node.client.parse()) else {
                 continue;
             };
+            // The scheme is that of the given endpoints, whatever the map says.
+            let endpoint = Endpoint::with_tls(endpoint, pools[0].endpoint().is_tls());
             // Existing connections are kept and shared with those to the endpoints.
             let known = self.nodes.get(number).into_iter().chain(pools);
             let pool = known.into_iter().find(|pool| *pool.endpoint() == endpoint).cloned();
-            if let Some(pool) = pool.or_else(|| Pool::new(endpoint).ok().map(Arc::new)) {
+            if let Some(pool) = pool.or_else(|| pools[0].sibling(endpoint).map(Arc::new)) {
                 nodes.insert(*number, pool);
             }
         }

@@ -155,7 +155,10 @@ pub(crate) struct PageAnswer {
 }
 
 /// Decodes a key or value, which is text or base64.
-fn bytes_of(text: Option<String>, base64: Option<&str>) -> Result<Option<Bytes>, String> {
+pub(crate) fn bytes_of(
+    text: Option<String>,
+    base64: Option<&str>,
+) -> Result<Option<Bytes>, String> {
     match (text, base64) {
         (Some(_), Some(_)) => Err("both text and base64 are given".into()),
         (Some(text), None) => Ok(Some(text.into())),
@@ -213,7 +216,7 @@ pub(crate) struct OperationRequest {
 }
 
 /// Encodes bytes as text if they are valid UTF-8, otherwise as base64.
-fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
+pub(crate) fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use ringfort_client::{Client, Endpoint, Options};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 
 /// How the server responds to a request after it has read it completely.
 #[derive(Clone, Debug)]
@@ -51,14 +52,27 @@ pub(crate) struct Fake {
 impl Fake {
     /// Starts a server. Each request, on any connection, takes the next act. After the last one, the server closes all connections.
     pub(crate) async fn start(acts: Vec<Act>) -> Self {
+        Self::start_with(acts, None).await
+    }
+
+    /// The same, optionally with TLS.
+    pub(crate) async fn start_with(acts: Vec<Act>, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let fake = Self { endpoint: listener.local_addr().unwrap().into(), seen: Arc::default() };
+        let endpoint = Endpoint::from(listener.local_addr().unwrap()).with_tls(tls.is_some());
+        let fake = Self { endpoint, seen: Arc::default() };
         let acts = Arc::new(Mutex::new(VecDeque::from(acts)));
         let seen = Arc::clone(&fake.seen);
         tokio::spawn(async move {
             for connection in 0.. {
                 let (stream, _) = listener.accept().await.unwrap();
-                tokio::spawn(serve(connection, stream, Arc::clone(&acts), Arc::clone(&seen)));
+                let (acts, seen, tls) = (Arc::clone(&acts), Arc::clone(&seen), tls.clone());
+                tokio::spawn(async move {
+                    let Some(tls) = tls else { return serve(connection, stream, acts, seen).await };
+                    // Tests look at a failed handshake from the client's side.
+                    if let Ok(stream) = tls.accept(stream).await {
+                        serve(connection, stream, acts, seen).await;
+                    }
+                });
             }
         });
         fake
@@ -87,7 +101,7 @@ pub(crate) async fn unreachable_endpoint() -> Endpoint {
 
 async fn serve(
     connection: usize,
-    mut stream: TcpStream,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
     acts: Arc<Mutex<VecDeque<Act>>>,
     seen: Arc<Mutex<Vec<Seen>>>,
 ) {
@@ -123,7 +137,7 @@ fn render(status: u16, headers: &str, body: &str) -> String {
     format!("HTTP/1.1 {status} X\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
 }
 
-async fn read_head(stream: &mut TcpStream) -> Option<String> {
+async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);

@@ -24,7 +24,7 @@ fn once() -> PutOptions {
 }
 
 /// A map with one shard, whose replicas are on the given nodes.
-fn map(nodes: &[&Endpoint], leader: usize, term: u64) -> Act {
+pub(crate) fn map(nodes: &[&Endpoint], leader: usize, term: u64) -> Act {
     let node = |(number, endpoint): (usize, &&Endpoint)| {
         format!(r#"{{"id":"n{number}","client":"{}"}}"#, endpoint.authority())
     };

@@ -1,0 +1,6 @@
+//! Users, roles, tokens and signing keys: the routes of `/v1/auth`.
+
+mod calls;
+mod documents;
+
+pub use documents::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::arguments::{Arguments, Workload};
 use crate::drive::Until;
-use crate::drivers::{AnyClient, Client, Endpoint, Failure, connect};
+use crate::drivers::{AnyClient, Client, Failure, Servers, connect};
 use crate::progress::Progress;
 use crate::workload::{Kind, Operation, Operations, PREFIX, Values};
 
@@ -31,20 +31,20 @@ pub(crate) struct Trail {
 }
 
 /// Whether the keys that the run writes should remain. This can depend on whether they already exist.
-pub(crate) async fn stays(arguments: &Arguments, endpoints: &[Endpoint], values: &Values) -> bool {
+pub(crate) async fn stays(arguments: &Arguments, servers: &Servers, values: &Values) -> bool {
     match arguments.workload {
         _ if arguments.clean || arguments.keep => arguments.keep,
         Workload::Load => true,
         // They write nothing.
         Workload::Get | Workload::Scan | Workload::Delete if !arguments.load => true,
-        _ => is_loaded(arguments, endpoints, values).await,
+        _ => is_loaded(arguments, servers, values).await,
     }
 }
 
 /// Whether all keys exist, judged by a sample. If the server does not respond, the run reports it.
-async fn is_loaded(arguments: &Arguments, endpoints: &[Endpoint], values: &Values) -> bool {
+async fn is_loaded(arguments: &Arguments, servers: &Servers, values: &Values) -> bool {
     let strict = Arguments { allow_absent: false, route: false, ..arguments.clone() };
-    let Ok(clients) = connect(&strict, endpoints, 1).await else { return false };
+    let Ok(clients) = connect(&strict, servers, 1).await else { return false };
     let Some(mut client) = clients.into_iter().next() else { return false };
     let last = arguments.keys - 1;
     for probe in 0..PROBES {
@@ -66,7 +66,7 @@ async fn is_loaded(arguments: &Arguments, endpoints: &[Endpoint], values: &Value
 /// Some keys remain. The error says why, and how to remove them.
 pub(crate) async fn remove(
     arguments: &Arguments,
-    endpoints: &[Endpoint],
+    servers: &Servers,
     values: &Rc<Values>,
     trail: &Trail,
     interrupt: impl Future<Output = std::io::Result<()>>,
@@ -87,7 +87,7 @@ pub(crate) async fn remove(
     });
     let progress = Progress::new("clean", Until::Operations(count));
     let ended = tokio::select! {
-        ended = removal.run(arguments, endpoints, values, lanes) => ended,
+        ended = removal.run(arguments, servers, values, lanes) => ended,
         never = progress.follow(Instant::now(), || removal.removed.get()) => match never {},
         _ = interrupt => Err("interrupted".into()),
     };
@@ -113,11 +113,11 @@ impl Removal {
     async fn run(
         self: &Rc<Self>,
         arguments: &Arguments,
-        endpoints: &[Endpoint],
+        servers: &Servers,
         values: &Rc<Values>,
         count: usize,
     ) -> Result<(), String> {
-        let clients = connect(arguments, endpoints, count).await;
+        let clients = connect(arguments, servers, count).await;
         let mut lanes = JoinSet::new();
         for client in clients.map_err(|error| error.to_string())? {
             lanes.spawn_local(Rc::clone(self).run_lane(client, Rc::clone(values)));

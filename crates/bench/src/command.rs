@@ -5,13 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
+use ringfort_client::Security;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 
 use crate::arguments::{Arguments, Workload};
 use crate::clean::{self, Trail};
 use crate::drive::{Measured, Phase, Until, drive};
-use crate::drivers::{Endpoint, endpoint};
+use crate::drivers::{Servers, endpoint};
 use crate::report::Report;
 use crate::workload::{Operations, Random, Values};
 
@@ -19,7 +20,15 @@ use crate::workload::{Operations, Random, Values};
 ///
 /// # Errors
 /// No server responds at the endpoint, or a given process cannot be read. Invalid arguments are a [`crate::UsageError`].
-pub fn execute(mut arguments: Arguments) -> anyhow::Result<Report> {
+pub fn execute(arguments: Arguments) -> anyhow::Result<Report> {
+    execute_with(arguments, Security::default())
+}
+
+/// As [`execute`], with TLS settings and credentials for Ringfort.
+///
+/// # Errors
+/// As [`execute`].
+pub fn execute_with(mut arguments: Arguments, security: Security) -> anyhow::Result<Report> {
     arguments.check()?;
     if arguments.endpoints.is_empty() {
         arguments.endpoints = vec![endpoint::default_of(arguments.target).to_owned()];
@@ -29,13 +38,14 @@ pub fn execute(mut arguments: Arguments) -> anyhow::Result<Report> {
         .iter()
         .map(|text| endpoint::parse(text, arguments.target))
         .collect::<Result<Vec<_>, _>>()?;
+    let servers = Servers { endpoints, security };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // The default of 61 polls would look for I/O too seldom: only lanes run here.
         .event_interval(127)
         .build()
         .context("cannot start the runtime")?;
-    let report = run_and_clean(&arguments, &endpoints, interrupted);
+    let report = run_and_clean(&arguments, &servers, interrupted);
     let report = LocalSet::new().block_on(&runtime, report);
     // Dropping the runtime would wait for unfinished DNS queries.
     runtime.shutdown_background();
@@ -57,18 +67,18 @@ async fn interrupted() -> std::io::Result<()> {
 /// the removal.
 async fn run_and_clean<I: Future<Output = std::io::Result<()>>>(
     arguments: &Arguments,
-    endpoints: &[Endpoint],
+    servers: &Servers,
     interrupted: impl Fn() -> I,
 ) -> anyhow::Result<Report> {
     let values = Values::new(arguments.value_bytes, &mut Random::new(arguments.seed));
     let values = Rc::new(values);
-    let stays = clean::stays(arguments, endpoints, &values).await;
+    let stays = clean::stays(arguments, servers, &values).await;
     let trail = Trail::default();
-    let report = run_phases(arguments, endpoints, &values, &trail, pin!(interrupted())).await;
+    let report = run_phases(arguments, servers, &values, &trail, pin!(interrupted())).await;
     if stays {
         return report;
     }
-    match clean::remove(arguments, endpoints, &values, &trail, interrupted()).await {
+    match clean::remove(arguments, servers, &values, &trail, interrupted()).await {
         Ok(()) => report,
         Err(left) => match report {
             Ok(report) => Ok(Report { keys_left: Some(left), ..report }),
@@ -80,7 +90,7 @@ async fn run_and_clean<I: Future<Output = std::io::Result<()>>>(
 /// Runs the optional load and the measured run. An interrupt between the two ends the second.
 async fn run_phases(
     arguments: &Arguments,
-    endpoints: &[Endpoint],
+    servers: &Servers,
     values: &Rc<Values>,
     trail: &Trail,
     mut interrupt: impl Future<Output = std::io::Result<()>> + Unpin,
@@ -95,7 +105,7 @@ async fn run_phases(
     let mut loaded: Option<Measured> = None;
     if arguments.load {
         let phase = load(&trail.loaded);
-        let measured = drive(arguments, endpoints, values, phase, &mut interrupt).await?;
+        let measured = drive(arguments, servers, values, phase, &mut interrupt).await?;
         anyhow::ensure!(
             !measured.interrupted,
             "interrupted while keys were loaded; nothing was measured"
@@ -115,7 +125,7 @@ async fn run_phases(
             rate: arguments.rate,
         }
     };
-    let measured = drive(arguments, endpoints, values, phase, &mut interrupt).await?;
+    let measured = drive(arguments, servers, values, phase, &mut interrupt).await?;
     let mut report = Report::new(arguments, measured)?;
     if let Some(loaded) = loaded {
         let load_report = Report::new(arguments, loaded)?;
@@ -159,7 +169,7 @@ pub(crate) mod tests {
             (&["--workload", "scan", "--target", "redis"], "--target"),
             (&["--workload", "scan", "--route"], "--route"),
             (&["--workload", "scan", "--value-bytes", "901"], "--value-bytes"),
-            (&["--endpoint", "https://x:1"], "TLS"),
+            (&["--target", "etcd", "--endpoint", "https://127.0.0.1:1"], "TLS"),
         ] {
             let error = execute(arguments(line)).unwrap_err();
             assert!(error.is::<UsageError>(), "{line:?}: {error}");
@@ -171,12 +181,13 @@ pub(crate) mod tests {
     #[test]
     fn an_interrupted_load_is_followed_by_no_run() {
         let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let endpoints = [mute.local_addr().unwrap().into()];
+        let endpoints = vec![mute.local_addr().unwrap().into()];
+        let servers = Servers { endpoints, security: Security::default() };
         let line = ["--load", "--connections", "2", "--timeout", "50ms"];
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let interrupted = || std::future::ready(Ok(()));
         let arguments = arguments(&line);
-        let report = run_and_clean(&arguments, &endpoints, interrupted);
+        let report = run_and_clean(&arguments, &servers, interrupted);
         let error = format!("{:#}", LocalSet::new().block_on(&runtime, report).unwrap_err());
         assert!(error.contains("interrupted while keys were loaded"), "{error}");
     }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::arguments::Arguments;
 use crate::cost::{Cost, CostSources, own_cpu_us};
-use crate::drivers::{AnyClient, Client, Endpoint, Failure, connect};
+use crate::drivers::{AnyClient, Client, Failure, Servers, connect};
 use crate::pace::Pacer;
 use crate::progress::Progress;
 use crate::record::Recorder;
@@ -153,14 +153,14 @@ async fn run_lane(run: Rc<Run>, values: Rc<Values>, mut client: impl Client) {
 /// No server responds at the endpoint, or a given server process cannot be read.
 pub(crate) async fn drive(
     arguments: &Arguments,
-    endpoints: &[Endpoint],
+    servers: &Servers,
     values: &Rc<Values>,
     phase: Phase,
     interrupt: &mut (impl Future<Output = std::io::Result<()>> + Unpin),
 ) -> anyhow::Result<Measured> {
     // All lanes connect first, so that no operation is due before it can be sent.
-    let clients = connect(arguments, endpoints, arguments.connections).await?;
-    let costs = CostSources::new(arguments, endpoints);
+    let clients = connect(arguments, servers, arguments.connections).await?;
+    let costs = CostSources::new(arguments, servers);
     let mut before = costs.sample().await?;
     let mut own_before = own_cpu_us();
     let run = Rc::new(Run {

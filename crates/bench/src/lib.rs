@@ -20,7 +20,7 @@
 //!   of the run. The costs of the server are read at the beginning and at the end of the measurement.
 //! - All keys have a special prefix. A run removes the keys that it wrote (see `clean`), unless `--keep` is set or they existed before.
 //!
-//! Not included: pipelining, TLS, and several threads.
+//! Not included: pipelining, several threads, and TLS for etcd and Redis.
 
 mod arguments;
 mod clean;
@@ -35,5 +35,5 @@ mod report;
 mod workload;
 
 pub use arguments::{Arguments, Distribution, Output, TargetKind, UsageError, Workload};
-pub use command::execute;
+pub use command::{execute, execute_with};
 pub use report::{Latency, Report, ServerCost};

@@ -25,7 +25,7 @@ const ARROWS: [(&str, &[&str]); 24] = [
     ("server", &["node", "env", "tables", "dial", "auth", "tls", "door", "proto"]),
     ("client", &["tls", "route", "dial", "proto"]),
     ("router", &["door", "client"]),
-    ("bench", &["client", "dial", "proto"]),
+    ("bench", &["client", "proto"]),
     ("ringfort", &["server", "auth", "tls", "router", "client", "bench"]),
     ("check", &[]),
     ("sim", ANY),

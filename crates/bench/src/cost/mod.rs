@@ -8,8 +8,10 @@ mod process;
 
 use std::time::Duration;
 
+use ringfort_client::Security;
+
 use crate::arguments::{Arguments, TargetKind};
-use crate::drivers::{Endpoint, Failure, fetch};
+use crate::drivers::{Endpoint, Failure, Servers, fetch};
 
 pub(crate) use process::own_cpu_us;
 
@@ -94,16 +96,16 @@ impl Cost {
 #[derive(Clone, Debug)]
 pub(crate) struct CostSources {
     target: TargetKind,
-    endpoints: Vec<Endpoint>,
+    servers: Servers,
     pids: Vec<u32>,
     timeout: Duration,
 }
 
 impl CostSources {
-    pub(crate) fn new(arguments: &Arguments, endpoints: &[Endpoint]) -> Self {
+    pub(crate) fn new(arguments: &Arguments, servers: &Servers) -> Self {
         Self {
             target: arguments.target,
-            endpoints: endpoints.to_vec(),
+            servers: servers.clone(),
             pids: arguments.server_pids.clone(),
             timeout: arguments.timeout,
         }
@@ -116,8 +118,10 @@ impl CostSources {
     pub(crate) async fn sample(&self) -> anyhow::Result<Cost> {
         let mut from_metrics: Option<Cost> = None;
         if self.target != TargetKind::Redis {
-            for endpoint in &self.endpoints {
-                let told = tokio::time::timeout(self.timeout, scrape(endpoint)).await;
+            for endpoint in &self.servers.endpoints {
+                let told =
+                    tokio::time::timeout(self.timeout, scrape(endpoint, &self.servers.security))
+                        .await;
                 let cost = told.ok().and_then(Result::ok).unwrap_or_default();
                 from_metrics = Some(from_metrics.map_or(cost, |sum| sum.plus(cost)));
             }
@@ -138,8 +142,8 @@ impl CostSources {
     }
 }
 
-async fn scrape(endpoint: &Endpoint) -> Result<Cost, Failure> {
-    let document = fetch(endpoint, "/metrics").await?;
+async fn scrape(endpoint: &Endpoint, security: &Security) -> Result<Cost, Failure> {
+    let document = fetch(endpoint, security, "/metrics").await?;
     Ok(metrics::cost(&String::from_utf8_lossy(&document)))
 }
 

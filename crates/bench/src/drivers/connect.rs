@@ -1,7 +1,7 @@
 //! Connects to servers of any kind.
 
 use super::{
-    Client, Endpoint, EtcdClient, Failure, HttpCodec, RespCodec, RoutedClient, WireClient,
+    Client, EtcdClient, Failure, HttpCodec, RespCodec, RoutedClient, Servers, WireClient,
     connect_channels,
 };
 use crate::arguments::{Arguments, TargetKind};
@@ -21,10 +21,10 @@ pub(crate) enum AnyClient {
 /// An endpoint cannot be reached.
 pub(crate) async fn connect(
     arguments: &Arguments,
-    endpoints: &[Endpoint],
+    servers: &Servers,
     count: usize,
 ) -> anyhow::Result<Vec<AnyClient>> {
-    let connected = connect_all(arguments, endpoints, count).await;
+    let connected = connect_all(arguments, servers, count).await;
     connected.map_err(|failure| {
         let listed = arguments.endpoints.join(", ");
         anyhow::anyhow!("cannot connect to {listed}: {}", failure.detail)
@@ -33,21 +33,22 @@ pub(crate) async fn connect(
 
 async fn connect_all(
     arguments: &Arguments,
-    endpoints: &[Endpoint],
+    servers: &Servers,
     count: usize,
 ) -> Result<Vec<AnyClient>, Failure> {
     let (timeout, allow_absent) = (arguments.timeout, arguments.allow_absent);
+    let Servers { endpoints, security } = servers;
     let mut clients = Vec::with_capacity(count);
     match arguments.target {
         TargetKind::Ringfort if arguments.route => {
-            let client = RoutedClient::new(endpoints, timeout, allow_absent)?;
+            let client = RoutedClient::new(servers, timeout, allow_absent)?;
             clients.resize_with(count, || AnyClient::Routed(client.clone()));
         }
         TargetKind::Ringfort => {
             for endpoint in endpoints.iter().cycle().take(count) {
-                let codec = HttpCodec::new(endpoint);
+                let codec = HttpCodec::new(endpoint, security.credentials.as_ref());
                 let client = WireClient::new(codec, endpoint.clone(), timeout, allow_absent);
-                clients.push(AnyClient::Http(client));
+                clients.push(AnyClient::Http(client.with_tls(security.tls.clone())));
             }
         }
         TargetKind::Redis => {

@@ -6,10 +6,17 @@ use crate::arguments::{TargetKind, UsageError};
 
 /// Parses an endpoint. It has the same form as for all commands, with `redis://` for Redis.
 pub(crate) fn parse(text: &str, target: TargetKind) -> Result<Endpoint, UsageError> {
+    if text.contains('@') {
+        // The text may contain a password, so it is not repeated.
+        return Err(UsageError("an endpoint has only a host and a port, without a user".into()));
+    }
     let wrong = |why: &str| UsageError(format!("endpoint {text:?}: {why}"));
     let rest = match text.split_once("://") {
         Some(("redis", rest)) if target == TargetKind::Redis => rest,
         Some(_) if target == TargetKind::Redis => return Err(wrong("expected redis://host:port")),
+        Some(("https", _)) if target == TargetKind::Etcd => {
+            return Err(wrong("TLS requires --target ringfort"));
+        }
         _ => text,
     };
     // The default port is that of a Ringfort node.
@@ -45,7 +52,7 @@ mod tests {
             assert_eq!(parse(text, target).unwrap().authority(), authority);
         }
         for (text, target, part) in [
-            ("https://127.0.0.1:1", TargetKind::Ringfort, "TLS"),
+            ("https://127.0.0.1:1", TargetKind::Etcd, "TLS"),
             ("http://127.0.0.1:1", TargetKind::Redis, "redis://"),
             ("redis://127.0.0.1:1", TargetKind::Etcd, "http://"),
             ("http://127.0.0.1", TargetKind::Etcd, "port"),

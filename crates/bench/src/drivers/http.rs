@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use bytes::BytesMut;
+use ringfort_client::{Credentials, Security, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::wire::{Codec, Decoded};
@@ -17,17 +18,24 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
 /// Encodes requests, and decodes responses.
-#[derive(Debug)]
 pub(crate) struct HttpCodec {
     /// The part of a request's head between the key and the length.
-    host_line: Vec<u8>,
+    after_key: Vec<u8>,
 }
 
 impl HttpCodec {
-    pub(crate) fn new(endpoint: &Endpoint) -> Self {
-        let host_line = format!(" HTTP/1.1\r\nHost: {}\r\n", endpoint.authority()).into_bytes();
-        Self { host_line }
+    pub(crate) fn new(endpoint: &Endpoint, credentials: Option<&Credentials>) -> Self {
+        Self { after_key: [&b" HTTP/1.1\r\n"[..], &common_headers(endpoint, credentials)].concat() }
     }
+}
+
+/// The lines that the head of every request contains.
+fn common_headers(endpoint: &Endpoint, credentials: Option<&Credentials>) -> Vec<u8> {
+    let mut lines = format!("Host: {}\r\n", endpoint.authority()).into_bytes();
+    if let Some(credentials) = credentials {
+        lines.extend([b"Authorization: ", credentials.authorization(), b"\r\n"].concat());
+    }
+    lines
 }
 
 impl Codec for HttpCodec {
@@ -40,7 +48,7 @@ impl Codec for HttpCodec {
         };
         out.extend_from_slice(method);
         out.extend_from_slice(&operation.key);
-        out.extend_from_slice(&self.host_line);
+        out.extend_from_slice(&self.after_key);
         match operation.kind {
             Kind::Get | Kind::Scan | Kind::Delete => out.extend_from_slice(b"\r\n"),
             Kind::Put => {
@@ -162,13 +170,18 @@ fn parse_head(input: &[u8]) -> Result<Option<Head>, Failure> {
 }
 
 /// Fetches a document, such as metrics, over a separate connection.
-pub(crate) async fn fetch(endpoint: &Endpoint, path: &str) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn fetch(
+    endpoint: &Endpoint,
+    security: &Security,
+    path: &str,
+) -> Result<Vec<u8>, Failure> {
     let failed = |error: std::io::Error| Failure::new("connection", error.to_string());
-    let mut stream =
-        ringfort_dial::connect((endpoint.host(), endpoint.port())).await.map_err(failed)?;
-    let authority = endpoint.authority();
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.map_err(failed)?;
+    let mut stream = Stream::connect(endpoint, security.tls.as_ref()).await.map_err(failed)?;
+    let line = format!("GET {path} HTTP/1.0\r\n");
+    let headers = common_headers(endpoint, security.credentials.as_ref());
+    let request = [line.as_bytes(), &headers, b"Connection: close\r\n\r\n"].concat();
+    stream.write_all(&request).await.map_err(failed)?;
+    stream.flush().await.map_err(failed)?;
     let mut input = BytesMut::new();
     while stream.read_buf(&mut input).await.map_err(failed)? > 0 {
         if input.len() > DOCUMENT_BYTES_MAX {

@@ -8,7 +8,7 @@ fn values() -> Values {
 }
 
 fn codec() -> HttpCodec {
-    HttpCodec::new(&Endpoint::default())
+    HttpCodec::new(&Endpoint::default(), None)
 }
 
 fn decode(kind: Kind, input: &[u8]) -> Result<Option<Decoded>, Failure> {

@@ -21,6 +21,13 @@ use wire::WireClient;
 use crate::record::ErrorCode;
 use crate::workload::{KEY_BYTES, Kind, Operation, Values};
 
+/// The servers under test, and how to be admitted by them.
+#[derive(Clone, Debug)]
+pub(crate) struct Servers {
+    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) security: ringfort_client::Security,
+}
+
 /// Sends operations one after the other. Each waits for the response to the previous one.
 pub(crate) trait Client {
     /// Prepares a connection, so that the next [`Client::exchange`] can start immediately.

@@ -9,7 +9,7 @@ use ringfort_types::Key;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 use ringfort_types::request::Consistency;
 
-use super::{Client, Endpoint, Expected, Failure};
+use super::{Client, Expected, Failure, Servers};
 use crate::workload::{Kind, Operation, Values};
 
 /// A lane. All lanes share a client and its copy of the map, as in an application.
@@ -22,13 +22,15 @@ pub(crate) struct RoutedClient {
 
 impl RoutedClient {
     pub(crate) fn new(
-        endpoints: &[Endpoint],
+        servers: &Servers,
         timeout: Duration,
         allow_absent: bool,
     ) -> Result<Self, Failure> {
         let timeout = timeout.min(Duration::from_millis(TIMEOUT_MS_MAX));
         let options = Options { timeout, route: true, ..Options::default() };
-        let client = ThinClient::new(endpoints, options).map_err(|error| failed(&error))?;
+        let client =
+            ThinClient::with_security(&servers.endpoints, options, servers.security.clone())
+                .map_err(|error| failed(&error))?;
         Ok(Self { client: Rc::new(client), allow_absent, value: Vec::new() })
     }
 }

@@ -9,8 +9,8 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use ringfort_client::{Stream, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
 use super::{Client, Endpoint, Expected, Failure};
@@ -46,10 +46,10 @@ pub(crate) struct Decoded {
 }
 
 /// A client over a single TCP connection.
-#[derive(Debug)]
 pub(crate) struct WireClient<C> {
     codec: C,
     endpoint: Endpoint,
+    tls: Option<Tls>,
     timeout: Duration,
     allow_absent: bool,
     connection: Option<Connection>,
@@ -58,14 +58,27 @@ pub(crate) struct WireClient<C> {
 
 #[derive(Debug)]
 struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     input: BytesMut,
     alarm: Pin<Box<Sleep>>,
 }
 
 impl<C: Codec> WireClient<C> {
     pub(crate) fn new(codec: C, endpoint: Endpoint, timeout: Duration, allow_absent: bool) -> Self {
-        Self { codec, endpoint, timeout, allow_absent, connection: None, request: Vec::new() }
+        Self {
+            codec,
+            endpoint,
+            tls: None,
+            timeout,
+            allow_absent,
+            connection: None,
+            request: Vec::new(),
+        }
+    }
+
+    /// Sets the settings for an `https` endpoint.
+    pub(crate) fn with_tls(self, tls: Option<Tls>) -> Self {
+        Self { tls, ..self }
     }
 
     async fn answer(&mut self, expected: &Expected<'_>) -> Result<(), Failure> {
@@ -74,7 +87,11 @@ impl<C: Codec> WireClient<C> {
         };
         let started = Instant::now();
         let Connection { stream, input, alarm } = connection;
-        within(alarm, started, self.timeout, stream.write_all(&self.request)).await?;
+        let send = async {
+            stream.write_all(&self.request).await?;
+            stream.flush().await
+        };
+        within(alarm, started, self.timeout, send).await?;
         loop {
             if let Some(decoded) = self.codec.decode(expected, input)? {
                 if decoded.consumed != input.len() {
@@ -111,13 +128,12 @@ impl<C: Codec> Client for WireClient<C> {
             };
             Failure::new("connection", detail)
         };
-        let connecting = ringfort_dial::connect((self.endpoint.host(), self.endpoint.port()));
+        let connecting = Stream::connect(&self.endpoint, self.tls.as_ref());
         let late = || format!("no connection to {}", self.endpoint.authority());
         let stream = tokio::time::timeout(self.timeout, connecting)
             .await
             .map_err(|_| Failure::new("timeout", late()))?
             .map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
         self.connection = Some(Connection {
             stream,
             input: BytesMut::with_capacity(READ_BUFFER_BYTES),

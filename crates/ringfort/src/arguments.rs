@@ -1,29 +1,32 @@
 //! The command line, as clap reads it.
 
-use std::env::VarError;
 use std::ffi::{OsStr, OsString};
-use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use ringfort_client::{Client, Endpoint, Error, Options};
 use ringfort_types::NodeId;
-use ringfort_types::limits::TIMEOUT_MS_MAX;
 
-use crate::exit::Failure;
+use crate::access::AccessArguments;
 use crate::output::Format;
-use crate::{paths, starting};
+use crate::paths;
 
+mod auth;
+mod certs;
 mod cluster;
+mod connection;
 
+pub(crate) use auth::{
+    AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, UserArguments, UserCommand,
+};
+pub(crate) use certs::{
+    AuthorityArguments, CertsCommand, IssueArguments, RevokeArguments, ShowArguments,
+};
 pub(crate) use cluster::{
     ChangeArguments, ClusterArguments, ClusterCommand, DrainArguments, RemoveArguments,
     SetArguments,
 };
-
-/// Where endpoints come from when no flag names one.
-const ENDPOINT_VARIABLE: &str = "RINGFORT_ENDPOINT";
+pub(crate) use connection::Connection;
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 done; 1 the answer is no (absent, condition failed); 2 usage or configuration;
@@ -59,14 +62,17 @@ pub(crate) enum Command {
     /// Check whether one node is ready: for containers and load balancers
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArguments),
-    /// Create the certificates with which nodes prove their identity to each other
-    #[command(subcommand, after_help = CERTS_EXAMPLES)]
+    /// Administer authentication, users and roles
+    #[command(subcommand, after_help = auth::EXAMPLES)]
+    Auth(AuthCommand),
+    /// Create, show and revoke the certificates of nodes and users
+    #[command(subcommand, after_help = certs::EXAMPLES)]
     Certs(CertsCommand),
     /// Check a configuration file and show the resulting settings
     #[command(after_help = CHECK_EXAMPLES)]
     CheckConfig(CheckArguments),
     /// Generate load against any endpoint
-    Bench(ringfort_bench::Arguments),
+    Bench(BenchArguments),
     /// Print shell completions
     #[command(after_help = "Example:\n  source <(ringfort completions bash)")]
     Completions {
@@ -158,33 +164,12 @@ pub(crate) struct HealthArguments {
     pub(crate) connection: Connection,
 }
 
-const CERTS_EXAMPLES: &str = "\
-Examples:
-  ringfort certs init a b c --dir certs
-  ringfort server --set node.id=a --set security.peer_ca=certs/ca.pem \\
-    --set security.peer_cert=certs/a.pem --set security.peer_key=certs/a.key";
-
-/// Certificates of a private authority.
-#[derive(Debug, Subcommand)]
-pub(crate) enum CertsCommand {
-    /// Create an authority, and a certificate and key for each of these nodes. What exists already is kept, so this can run before
-    /// each start
-    Init(CertsArguments),
-    /// Replace the certificates and keys of these nodes, or create them
-    Issue(CertsArguments),
-}
-
 #[derive(Debug, Args)]
-pub(crate) struct CertsArguments {
-    /// The ids of the nodes
-    #[arg(value_name = "NODE", required = true, value_parser = node_id)]
-    pub(crate) nodes: Vec<NodeId>,
-    /// Where the files are: ca.pem, and NODE.pem and NODE.key for each node
-    #[arg(long, value_name = "DIR", default_value = "certs", value_parser = paths::parser())]
-    pub(crate) dir: PathBuf,
-    /// The key of the authority, which no node needs [default: ca.key in the directory]
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    pub(crate) ca_key: Option<PathBuf>,
+pub(crate) struct BenchArguments {
+    #[command(flatten)]
+    pub(crate) load: ringfort_bench::Arguments,
+    #[command(flatten)]
+    pub(crate) access: AccessArguments,
 }
 
 fn node_id(text: &str) -> Result<NodeId, String> {
@@ -205,95 +190,6 @@ pub(crate) struct CheckArguments {
     /// How the result is printed
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: Format,
-}
-
-/// Which server, how long, and how to print.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Connection {
-    /// Address of the server; repeat it for others that are tried in order [env: RINGFORT_ENDPOINT]
-    /// [default: http://127.0.0.1:7400]
-    #[arg(long = "endpoint", value_name = "URL")]
-    endpoints: Vec<Endpoint>,
-    /// How the result is printed
-    #[arg(short, long, value_enum, default_value_t)]
-    pub(crate) output: Format,
-    /// Time limit of the whole request, at most 60s [default: 5s]
-    #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
-    timeout: Option<Duration>,
-}
-
-impl Connection {
-    /// A client of the endpoints named by flags, else by the environment, else of the default one.
-    pub(crate) fn client(&self) -> Result<Client, Failure> {
-        self.client_with(self.request_timeout())
-    }
-
-    /// As [`Connection::client`], for a command whose time limit is for many requests and may be longer than that of one.
-    pub(crate) fn waiting_client(&self) -> Result<Client, Failure> {
-        self.client_with(self.request_timeout().min(Duration::from_millis(TIMEOUT_MS_MAX)))
-    }
-
-    /// The time limit, if the user gave one.
-    pub(crate) fn given_timeout(&self) -> Option<Duration> {
-        self.timeout
-    }
-
-    fn request_timeout(&self) -> Duration {
-        self.timeout.unwrap_or(Options::default().timeout)
-    }
-
-    fn client_with(&self, timeout: Duration) -> Result<Client, Failure> {
-        let options = Options { timeout, ..Options::default() };
-        let endpoints = self.endpoints()?;
-        Client::new(&endpoints, options).map_err(|error| Failure::of_call(&error, self.output))
-    }
-
-    fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
-        if !self.endpoints.is_empty() {
-            return Ok(self.endpoints.clone());
-        }
-        Ok(endpoints_of_environment()?.unwrap_or_else(|| vec![Endpoint::default()]))
-    }
-
-    /// Makes a call and turns what fails into an exit. A local server that is still starting is waited for.
-    pub(crate) async fn call<T>(
-        &self,
-        client: &Client,
-        call: impl AsyncFn() -> Result<T, Error>,
-    ) -> Result<T, Failure> {
-        self.call_raw(client, call).await.map_err(|error| Failure::of_call(&error, self.output))
-    }
-
-    /// As [`Connection::call`], with the error as it came.
-    pub(crate) async fn call_raw<T>(
-        &self,
-        client: &Client,
-        call: impl AsyncFn() -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        starting::call(client, self.request_timeout(), call).await
-    }
-}
-
-/// The endpoints that the environment names; `None`: the variable is not set.
-///
-/// # Errors
-/// It is set and names none: a default would send a command to another server than the one that was meant.
-pub(crate) fn endpoints_of_environment() -> Result<Option<Vec<Endpoint>>, Failure> {
-    let wrong = |what: &dyn Display| Failure::usage(format_args!("{ENDPOINT_VARIABLE}: {what}"));
-    let named = match std::env::var(ENDPOINT_VARIABLE) {
-        Ok(named) => named,
-        Err(VarError::NotPresent) if std::env::var_os("RINGFORT_ENDPOINTS").is_some() => {
-            return Err(wrong(&"it is not set, but RINGFORT_ENDPOINTS is: leave out the last S"));
-        }
-        Err(VarError::NotPresent) => return Ok(None),
-        Err(error @ VarError::NotUnicode(_)) => return Err(wrong(&error)),
-    };
-    if named.trim().is_empty() {
-        return Err(wrong(&"it is set, but empty: name an endpoint, or unset it for the default"));
-    }
-    let endpoints = named.split(',').map(|text| text.trim().parse::<Endpoint>());
-    let endpoints: Result<_, _> = endpoints.collect();
-    endpoints.map(Some).map_err(|error| wrong(&error))
 }
 
 const KV_EXAMPLES: &str = "\

@@ -76,7 +76,11 @@ impl Failure {
                 "attempts": error.attempts,
             }))
         });
-        Self { exit, message: what.unwrap_or_else(|| error.to_string()), document }
+        let mut message = what.unwrap_or_else(|| error.to_string());
+        if let Some(hint) = error.code().and_then(hint) {
+            message += &format!("\n{hint}");
+        }
+        Self { exit, message, document }
     }
 
     /// The same failure in this output format.
@@ -96,6 +100,19 @@ impl Failure {
         };
         // If standard error is closed, the exit code still reports the failure.
         io::stderr().write_all(text.as_bytes()).unwrap_or_default();
+    }
+}
+
+/// What the user can do about a refusal for lack of credentials or rights.
+pub(crate) fn hint(code: Code) -> Option<&'static str> {
+    match code {
+        Code::Unauthenticated => Some(
+            "Give valid credentials with --user, --token-file, or --cert and --key. `ringfort auth token` replaces an expired token.",
+        ),
+        Code::PermissionDenied => Some(
+            "`ringfort auth whoami` shows your rights. An administrator grants more with `ringfort auth role` and `ringfort auth user`.",
+        ),
+        _ => None,
     }
 }
 

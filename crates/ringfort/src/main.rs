@@ -4,12 +4,15 @@
 //!   server        configuration ──► logging ──► a running node ──► signals
 //!   dev           a child process per node, watched
 //!   kv, cluster   over the HTTP client
+//!   auth          users and roles, also over the HTTP client
+//!   certs         a private authority in a directory
 //!   bench         the load generator
 //!   check-config  the configuration, checked and explained
 //! ```
 //!
 //! Exit codes are part of the outside contract; [`exit::Exit`] names them, and every command ends with one.
 
+mod access;
 mod allocator;
 mod arguments;
 mod commands;

@@ -122,6 +122,17 @@ pub(crate) fn put_bytes(
     };
 }
 
+/// Names that users chose, escaped and separated by commas. `-` if there are none.
+pub(crate) fn list(names: &[String]) -> String {
+    if names.is_empty() { "-".into() } else { escape(names.join(", ").as_bytes()) }
+}
+
+/// Seconds since 1970 as a time in UTC (RFC 3339). `-` beyond the year 9999.
+pub(crate) fn date(seconds: i64) -> String {
+    let Ok(time) = time::OffsetDateTime::from_unix_timestamp(seconds) else { return "-".into() };
+    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
+}
+
 /// A number with its thousands apart.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();

@@ -2,13 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod auth;
 mod certs;
 mod changes;
 mod cluster;
+mod credentials;
 mod dev;
 mod guide;
 mod kv;
 mod offline;
+mod secured;
 mod server;
 mod several;
 mod support;

@@ -120,6 +120,13 @@ pub(crate) struct ChangeArguments {
     pub(crate) connection: Connection,
 }
 
+impl ChangeArguments {
+    /// Whether the user sees what would be done: in a dry run, or to confirm it.
+    pub(crate) fn shows_plan(&self) -> bool {
+        self.dry_run || !self.yes
+    }
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct SetArguments {
     /// The settings to change

@@ -1,28 +1,34 @@
 //! `ringfort bench`: the load generator.
 
-use std::time::Duration;
+use ringfort_bench::{Output, TargetKind, UsageError};
+use ringfort_client::{Client, ConnectError, Error, Options, Security};
+use ringfort_types::Code;
 
-use ringfort_bench::{Arguments, Output, TargetKind, UsageError};
-use ringfort_client::{Client, Endpoint, Options};
-
-use crate::arguments::endpoints_of_environment;
-use crate::exit::{Exit, Failure};
-use crate::{output, starting};
+use crate::access::{Access, AccessArguments};
+use crate::arguments::BenchArguments;
+use crate::exit::{self, Exit, Failure};
+use crate::output::{self, Format};
+use crate::starting;
 
 /// Runs the load and prints the result: not done if an operation was not answered as expected or none was answered at all, or
 /// if keys of the run are left.
-pub(crate) fn run(mut arguments: Arguments) -> Result<Exit, Failure> {
+pub(crate) fn run(arguments: BenchArguments) -> Result<Exit, Failure> {
+    let BenchArguments { load: mut arguments, access } = arguments;
     let format = arguments.output;
     arguments.check().map_err(Failure::usage)?;
-    if arguments.target == TargetKind::Ringfort {
-        if arguments.endpoints.is_empty() {
-            let named = endpoints_of_environment()?.into_iter().flatten();
-            arguments.endpoints = named.map(|endpoint| endpoint.to_string()).collect();
-        }
-        super::block_on(await_start(&arguments.endpoints))?;
-    }
+    let security = if arguments.target == TargetKind::Ringfort {
+        let access = access.resolve(&arguments.endpoints)?;
+        arguments.endpoints = access.endpoints.iter().map(ToString::to_string).collect();
+        super::block_on(await_admission(&access))??;
+        access.security
+    } else if access == AccessArguments::default() {
+        // The credentials in the environment and the profile are not for other databases.
+        Security::default()
+    } else {
+        return Err(Failure::usage("credentials, --ca and --profile require --target ringfort"));
+    };
     let failed = |error| Failure::not_done(format_args!("bench: {error:#}"));
-    let report = ringfort_bench::execute(arguments)
+    let report = ringfort_bench::execute_with(arguments, security)
         .map_err(|error| error.downcast::<UsageError>().map_or_else(failed, Failure::usage))?;
     let text = match format {
         Output::Table => report.to_string(),
@@ -31,22 +37,27 @@ pub(crate) fn run(mut arguments: Arguments) -> Result<Exit, Failure> {
         }
     };
     output::print_answer(&text.trim_end());
+    report.errors.keys().filter_map(|code| exit::hint(Code::parse(code)?)).for_each(output::say);
     if let Some(left) = &report.keys_left {
         return Err(Failure::not_done(format_args!("bench: {left}")));
     }
     Ok(if report.is_clean() { Exit::Done } else { Exit::NotDone })
 }
 
-/// Waits a little for a local server that is still starting. What is wrong otherwise is for the run to say.
-async fn await_start(endpoints: &[String]) {
-    let endpoints: Result<Vec<Endpoint>, _> = endpoints.iter().map(|text| text.parse()).collect();
-    let endpoints = match endpoints {
-        Ok(none) if none.is_empty() => vec![Endpoint::default()],
-        Ok(endpoints) => endpoints,
-        Err(_) => return,
-    };
-    let timeout = Duration::from_secs(5);
-    if let Ok(client) = Client::new(&endpoints, Options { timeout, ..Options::default() }) {
-        drop(starting::call(&client, timeout, async || client.cluster().await).await);
+/// Waits a little for a local server that is still starting, and checks the credentials, so that a run is not a flood of failed logins.
+async fn await_admission(access: &Access) -> Result<(), Failure> {
+    let options = Options::default();
+    let client = Client::with_security(&access.endpoints, options, access.security.clone());
+    let client = client.map_err(Failure::usage)?;
+    let nodes = async || client.json("/v1/cluster/nodes").await;
+    match starting::call(&client, options.timeout, nodes).await {
+        Err(error) if is_not_admitted(&error) => Err(Failure::of_call(&error, Format::Table)),
+        // The run reports other failures.
+        Ok(_) | Err(_) => Ok(()),
     }
+}
+
+fn is_not_admitted(error: &Error) -> bool {
+    error.code() == Some(Code::Unauthenticated)
+        || error.connect_error().is_some_and(ConnectError::is_tls_mismatch)
 }

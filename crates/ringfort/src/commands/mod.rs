@@ -1,5 +1,6 @@
 //! The commands. Each module is one, from its arguments to its exit code.
 
+mod auth;
 mod bench;
 mod certs;
 mod check_config;
@@ -25,6 +26,7 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
         Command::Kv(command) => block_on(kv::run(command))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,
         Command::Health(arguments) => block_on(health::run(arguments))?,
+        Command::Auth(command) => block_on(auth::run(command))?,
         Command::Certs(command) => certs::run(&command),
         Command::CheckConfig(arguments) => check_config::run(arguments),
         Command::Bench(arguments) => bench::run(arguments),

@@ -3,7 +3,9 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::support::{Ran, run};
+use serde_json::json;
+
+use crate::support::{Ran, run, run_in};
 
 /// Checks a configuration in which a node uses the files of another one.
 fn check(dir: &Path, node: &str, files_of: &str) -> Ran {
@@ -61,4 +63,60 @@ fn the_key_of_the_authority_may_be_elsewhere_and_is_needed_for_new_certificates(
     certs(&["init", "a"]).exits(0);
     assert!(certs(&["init", "b"]).exits(3).stderr.contains("ca.key"));
     assert!(certs(&["init", "b/c"]).exits(2).stderr.contains("b/c"));
+}
+
+fn shown(home: &Path, file: &str) -> serde_json::Value {
+    run_in(home, &format!("certs show certs/{file}.pem -o json")).exits(0).json()["certificates"][0]
+        .take()
+}
+
+#[test]
+fn a_renewal_keeps_the_hosts_and_a_user_is_no_node() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, dir) = (home.path(), home.path().join("certs"));
+    run_in(home, "certs init a 7 --host db.example.org,192.0.2.1 --user a --user ../ä").exits(0);
+    run_in(home, "certs issue a --days 30").exits(0).says("--serial");
+    let node = shown(home, "a");
+    assert_eq!(
+        node["names"],
+        json!(["a", "db.example.org", "192.0.2.1", "localhost", "127.0.0.1", "::1"])
+    );
+    assert!(matches!(node["days_left"].as_i64(), Some(29 | 30)), "{node}");
+    assert_eq!(shown(home, "users/..%2F%C3%A4")["names"], json!(["user:..%2F%C3%A4"]));
+    check(&dir, "7", "7").exits(0);
+    check(&dir, "a", "users/a").exits(2);
+    assert_eq!(dir.join("users/a.key").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(run_in(home, "certs show").exits(0).text().matches("days left").count(), 5);
+    for wrong in [
+        "issue",
+        "issue ca",
+        "issue a --host a:1",
+        "issue a --ca-key certs/a.key",
+        "show certs/a.key",
+    ] {
+        run_in(home, &format!("certs {wrong}")).exits(2);
+    }
+}
+
+#[test]
+fn revocations_add_up_and_leave_those_of_another_authority() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, list) = (home.path(), home.path().join("certs/ca.crl"));
+    let certs = |line: &str| run_in(home, &format!("certs {line}"));
+    certs("init a b c").exits(0);
+    certs("init a --dir certs/old").exits(0);
+    certs("revoke certs/old/a.pem --dir certs/old").exits(0);
+    let both = [&list, &home.join("certs/old/ca.crl")].map(|path| std::fs::read(path).unwrap());
+    std::fs::write(&list, both.concat()).unwrap();
+    certs("revoke certs/a.pem").exits(0);
+    certs(&format!("revoke --serial {}", shown(home, "b")["serial"].as_str().unwrap())).exits(0);
+    certs("init a").exits(0);
+    certs("revoke certs/a.pem").exits(0).says("revoked certificates: 2");
+    for wrong in ["certs/old/a.pem", "certs/ca.pem", "--serial xyz"] {
+        certs(&format!("revoke certs/c.pem {wrong}")).exits(2);
+    }
+    let states = ["a", "b", "old/a", "c"].map(|file| shown(home, file)["state"].take());
+    assert_eq!(states, ["revoked", "revoked", "revoked", "valid"]);
+    std::fs::write(&list, "damaged").unwrap();
+    certs("revoke certs/c.pem").exits(2).says("ca.crl");
 }

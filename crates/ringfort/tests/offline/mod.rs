@@ -85,7 +85,7 @@ fn wrong_usage_exits_2() {
         &["kv", "put", "k", "v", "--ttl", "0s"],
         &["kv", "put", "k", "v", "--tll=30s"],
         &["kv", "put", "k", "v", "--if-absent", "--if-version", "3"],
-        &["kv", "get", "k", "--endpoint", "https://127.0.0.1:1"],
+        &["kv", "get", "k", "--endpoint", "ftp://127.0.0.1:1"],
         &["kv", "get", "k", "--timeout", "61s"],
         &["kv", "get", "k", "-o", "yaml"],
         &["kv", "scan", "--limit", "0"],

@@ -1,8 +1,8 @@
 //! Runs the executable under test and keeps what it said.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ringfort_testkit::{Server, ServerOptions};
@@ -31,6 +31,13 @@ impl Ran {
         serde_json::from_slice(&self.stdout).unwrap()
     }
 
+    /// The command, if its standard error contains this text.
+    #[track_caller]
+    pub(crate) fn says(self, text: &str) -> Self {
+        assert!(self.stderr.contains(text), "{text:?} is not in {:?}", self.stderr);
+        self
+    }
+
     /// The command, if it ended so.
     #[track_caller]
     pub(crate) fn exits(self, code: i32) -> Self {
@@ -39,16 +46,28 @@ impl Ran {
     }
 }
 
-/// A command without Ringfort's variables from the environment of the test run.
+/// A command without Ringfort's variables from the environment of the test run, and without the developer's profile.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(executable());
-    command.args(arguments);
+    command.args(arguments).env("XDG_CONFIG_HOME", "/dev/null");
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("RINGFORT_") {
             command.env_remove(name);
         }
     }
     command
+}
+
+/// A command in a directory, with the words of a line as its arguments.
+pub(crate) fn command_in(dir: &Path, line: &str) -> Command {
+    let mut command = command(&Vec::from_iter(line.split_whitespace()));
+    command.current_dir(dir);
+    command
+}
+
+/// Runs such a command to its end.
+pub(crate) fn run_in(dir: &Path, line: &str) -> Ran {
+    finish(command_in(dir, line), b"")
 }
 
 /// Runs a command to its end.
@@ -106,15 +125,27 @@ impl Target {
 pub(crate) fn scripted(
     mut answer: impl FnMut(&str) -> (&'static str, String) + Send + 'static,
 ) -> String {
+    scripted_by_request(move |request| answer(request.lines().next().unwrap()))
+}
+
+/// The same, by the whole request.
+pub(crate) fn scripted_by_request(
+    mut answer: impl FnMut(&str) -> (&'static str, String) + Send + 'static,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let stream = stream.unwrap();
-            let mut lines = BufReader::new(&stream).lines().map(Result::unwrap);
-            let first = lines.next().unwrap();
-            assert!(lines.any(|line| line.is_empty()), "the head ends");
-            let (status, body) = answer(&first);
+            let (mut reader, mut request) = (BufReader::new(&stream), String::new());
+            while !request.ends_with("\r\n\r\n") {
+                assert!(reader.read_line(&mut request).unwrap() > 0, "the head ends");
+            }
+            let length = request
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            reader.take(length.unwrap_or(0)).read_to_string(&mut request).unwrap();
+            let (status, body) = answer(&request);
             let length = body.len();
             let head =
                 format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}");

@@ -5,8 +5,8 @@ use ringfort_types::NodeId;
 use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterSettingsChange};
 use serde_json::json;
 
+use super::settings;
 use super::wait::{self, Goal};
-use super::{ask, settings};
 use crate::arguments::{ChangeArguments, DrainArguments, RemoveArguments, SetArguments};
 use crate::commands::confirm::{Decision, confirm};
 use crate::exit::{Exit, Failure};
@@ -29,7 +29,7 @@ pub(super) async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
 }
 
 async fn show_settings(arguments: &ChangeArguments) -> Result<Exit, Failure> {
-    let settings = ask(&arguments.connection, Client::settings).await?;
+    let settings = arguments.connection.ask(Client::settings).await?;
     match arguments.connection.output {
         Format::Json => output::print_json(&json!(settings))?,
         Format::Table => output::print(settings::text(&settings).as_bytes())?,
@@ -61,7 +61,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<Exit, Failure>
     let RemoveArguments { node, wait, change } = arguments;
     let client = client(change, wait.wait)?;
     let request = ClusterChange::Remove { node: node.clone() };
-    if change.dry_run || !change.yes {
+    if change.shows_plan() {
         let outcome = send(&client, change, &request, true).await?;
         if change.dry_run {
             print_outcome(change, &outcome)?;

@@ -14,13 +14,13 @@ mod wait;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use ringfort_client::{Client, Cluster, Error, ShardStatus};
+use ringfort_client::{Client, Cluster, Endpoint, Error, ShardStatus};
 use ringfort_types::{Code, Key};
 use serde_json::json;
 
 use self::health::{Health, State};
 use super::confirm::{Decision, decide};
-use crate::arguments::{ChangeArguments, ClusterArguments, ClusterCommand, Connection};
+use crate::arguments::{ChangeArguments, ClusterArguments, ClusterCommand};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -43,13 +43,14 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
     }
 }
 
-/// Calls the server and turns what fails into an exit.
-async fn ask<T>(
-    connection: &Connection,
-    call: impl AsyncFn(&Client) -> Result<T, Error>,
-) -> Result<T, Failure> {
-    let client = connection.client()?;
-    connection.call(&client, async || call(&client).await).await
+/// The cluster as far as the user may see it. Every user may see its nodes and shards.
+async fn visible_cluster(client: &Client) -> Result<Cluster, Error> {
+    match client.cluster().await {
+        Err(error) if error.code() == Some(Code::PermissionDenied) => {
+            client.nodes_and_shards().await
+        }
+        other => other,
+    }
 }
 
 /// Shows how the cluster is. One that serves nothing is "not done" for a script that asks whether it can go on.
@@ -58,7 +59,7 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
     let failed = |error: Error| Failure::of_call(&error, arguments.connection.output);
     // Of several nodes the one that speaks of the cluster, or has none to show, says whether it is ready.
     let overview = arguments.connection.call_raw(&client, async || client.overview().await);
-    let (overview, endpoint) = match overview.await {
+    let (mut overview, endpoint) = match overview.await {
         Ok(answer) => answer,
         Err(error) => {
             if arguments.connection.output == Format::Table
@@ -77,6 +78,7 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
     match arguments.connection.output {
         Format::Json => output::print_json(&status::document(&overview, &readiness))?,
         Format::Table => {
+            add_scheme(&mut overview.cluster, &client);
             let has_bars = output::has_bars(&std::io::stdout());
             let text = status::text(&overview, &readiness, has_bars);
             output::print(output::with_coloured_state(&text).as_bytes())?;
@@ -91,12 +93,11 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
 async fn nodes(arguments: &ClusterArguments) -> Result<Exit, Failure> {
     if arguments.connection.output == Format::Json {
         let document =
-            ask(&arguments.connection, async |client| client.json("/v1/cluster/nodes").await)
-                .await?;
+            arguments.connection.ask(async |client| client.json("/v1/cluster/nodes").await).await?;
         output::print_json(&document)?;
         return Ok(Exit::Done);
     }
-    let cluster = ask(&arguments.connection, Client::cluster).await?;
+    let cluster = arguments.connection.ask(visible_cluster).await?;
     let mut table = output::unbroken_table([
         "NODE", "STATE", "CLIENT", "PEER", "ZONE", "CAPACITY", "SHARDS", "VERSION",
     ]);
@@ -120,11 +121,11 @@ async fn nodes(arguments: &ClusterArguments) -> Result<Exit, Failure> {
 
 async fn shards(node: Option<&str>, arguments: &ClusterArguments) -> Result<Exit, Failure> {
     if arguments.connection.output == Format::Json {
-        let document = ask(&arguments.connection, async |client| client.shards(node).await).await?;
+        let document = arguments.connection.ask(async |client| client.shards(node).await).await?;
         output::print_json(&document)?;
         return Ok(Exit::Done);
     }
-    let cluster = ask(&arguments.connection, Client::cluster).await?;
+    let cluster = arguments.connection.ask(visible_cluster).await?;
     if let Some(node) = node.filter(|node| !cluster.nodes.iter().any(|known| known.id == *node)) {
         return Err(unknown_node(&cluster, node));
     }
@@ -152,13 +153,25 @@ async fn route(key: &OsString, arguments: &ClusterArguments) -> Result<Exit, Fai
     Key::new(key.as_bytes().to_vec()).map_err(Failure::usage)?;
     let route = async |client: &Client| client.route(key.as_bytes()).await;
     if arguments.connection.output == Format::Json {
-        output::print_json(&json!(ask(&arguments.connection, route).await?))?;
+        output::print_json(&json!(arguments.connection.ask(route).await?))?;
         return Ok(Exit::Done);
     }
-    let both = async |client: &Client| Ok((route(client).await?, client.cluster().await?));
-    let (route, cluster) = ask(&arguments.connection, both).await?;
+    let both = async |client: &Client| Ok((route(client).await?, visible_cluster(client).await?));
+    let client = arguments.connection.client()?;
+    let (route, mut cluster) =
+        arguments.connection.call(&client, async || both(&client).await).await?;
+    add_scheme(&mut cluster, &client);
     output::print(route::text(key.as_bytes(), &route, &cluster).as_bytes())?;
     Ok(Exit::Done)
+}
+
+/// Marks the addresses of nodes as `https` if the client uses TLS, so that suggested commands work.
+fn add_scheme(cluster: &mut Cluster, client: &Client) {
+    if client.endpoints().any(Endpoint::is_tls) {
+        for node in cluster.nodes.iter_mut().filter(|node| !node.client.is_empty()) {
+            node.client.insert_str(0, "https://");
+        }
+    }
 }
 
 fn unknown_node(cluster: &Cluster, node: &str) -> Failure {

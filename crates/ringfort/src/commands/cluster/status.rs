@@ -209,7 +209,8 @@ fn quarantined(cluster: &Cluster, replica: &ReplicaStatus) -> String {
 fn ask(cluster: &Cluster, node: &str) -> Option<String> {
     let is_asked = |known: &&NodeStatus| known.id == node && known.id != cluster.answered_by;
     let node = cluster.nodes.iter().find(is_asked).filter(|node| is_there(node))?;
-    Some(format!("`ringfort cluster status --endpoint http://{}`", node.client))
+    let scheme = if node.client.contains("://") { "" } else { "http://" };
+    Some(format!("`ringfort cluster status --endpoint {scheme}{}`", node.client))
 }
 
 /// Of a shard without a leader and with a single replica, on another node that is there: that node, and how to ask it. It has

@@ -1,0 +1,104 @@
+//! The arguments of every command that calls a server.
+
+use std::cell::OnceCell;
+use std::time::Duration;
+
+use clap::Args;
+use ringfort_client::{Client, Error, Options};
+use ringfort_types::limits::TIMEOUT_MS_MAX;
+
+use crate::access::{Access, AccessArguments};
+use crate::exit::Failure;
+use crate::output::Format;
+use crate::starting;
+
+/// Which server, how long, and how to print.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Connection {
+    /// Address of the server; repeat it for others that are tried in order [env: RINGFORT_ENDPOINT]
+    /// [default: http://127.0.0.1:7400; https with --ca or --cert]
+    #[arg(long = "endpoint", value_name = "URL")]
+    // Text, because clap would repeat a URL with a password in its error.
+    endpoints: Vec<String>,
+    /// How the result is printed
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Format,
+    /// Time limit of the whole request, at most 60s [default: 5s]
+    #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    access: AccessArguments,
+    #[arg(skip)]
+    resolved: OnceCell<Access>,
+}
+
+impl Connection {
+    /// A client with the endpoints and credentials of the flags, the environment and the profile.
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
+        self.client_with(self.request_timeout())
+    }
+
+    /// As [`Connection::client`], for a command whose time limit is for many requests and may be longer than that of one.
+    pub(crate) fn waiting_client(&self) -> Result<Client, Failure> {
+        self.client_with(self.request_timeout().min(Duration::from_millis(TIMEOUT_MS_MAX)))
+    }
+
+    /// A client for the user `root` with a new password, and that password.
+    pub(crate) fn client_of_new_root(&self) -> Result<(Client, String), Failure> {
+        let (access, password) = self.access.resolve_new_root(&self.endpoints)?;
+        Ok((self.client_of(&access, self.request_timeout())?, password))
+    }
+
+    /// The time limit, if the user gave one.
+    pub(crate) fn given_timeout(&self) -> Option<Duration> {
+        self.timeout
+    }
+
+    fn request_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Options::default().timeout)
+    }
+
+    fn client_with(&self, timeout: Duration) -> Result<Client, Failure> {
+        let access = match self.resolved.get() {
+            Some(access) => access,
+            None => {
+                let access = self.access.resolve(&self.endpoints)?;
+                self.resolved.get_or_init(|| access)
+            }
+        };
+        self.client_of(access, timeout)
+    }
+
+    fn client_of(&self, access: &Access, timeout: Duration) -> Result<Client, Failure> {
+        let options = Options { timeout, ..Options::default() };
+        Client::with_security(&access.endpoints, options, access.security.clone())
+            .map_err(|error| Failure::of_call(&error, self.output))
+    }
+
+    /// As [`Connection::call`], with a new client.
+    pub(crate) async fn ask<T>(
+        &self,
+        call: impl AsyncFn(&Client) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        let client = self.client()?;
+        self.call(&client, async || call(&client).await).await
+    }
+
+    /// Makes a call and turns what fails into an exit. A local server that is still starting is waited for.
+    pub(crate) async fn call<T>(
+        &self,
+        client: &Client,
+        call: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        self.call_raw(client, call).await.map_err(|error| Failure::of_call(&error, self.output))
+    }
+
+    /// As [`Connection::call`], with the error as it came.
+    pub(crate) async fn call_raw<T>(
+        &self,
+        client: &Client,
+        call: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        starting::call(client, self.request_timeout(), call).await
+    }
+}

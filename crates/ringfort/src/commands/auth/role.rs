@@ -1,0 +1,110 @@
+//! `ringfort auth role`.
+
+use std::os::unix::ffi::OsStrExt;
+
+use ringfort_client::{Client, Grant, Role};
+use serde_json::json;
+
+use super::receipt;
+use crate::arguments::{ChangeArguments, Connection, RoleArguments};
+use crate::commands::confirm::{Decision, decide};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+
+pub(super) async fn list(connection: &Connection) -> Result<Exit, Failure> {
+    let roles = connection.ask(Client::roles).await?;
+    match connection.output {
+        Format::Json => output::print_json(&json!({ "roles": roles }))?,
+        Format::Table => print_table(&roles)?,
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn show(name: &str, connection: &Connection) -> Result<Exit, Failure> {
+    let role = existing(name, connection).await?;
+    match connection.output {
+        Format::Json => output::print_json(&json!(role))?,
+        Format::Table => print_table(&[role])?,
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn add(name: &str, arguments: &RoleArguments) -> Result<Exit, Failure> {
+    let (grants, connection) = (grants(arguments)?, &arguments.connection);
+    if connection.ask(async |client| client.role(name).await).await?.is_some() {
+        let what = format!("role {name:?} exists already; `ringfort auth role set` changes it");
+        return Err(Failure::new(Exit::No, what));
+    }
+    let receipt = connection.ask(async |client| client.put_role(name, &grants).await).await?;
+    Ok(receipt::print(connection, &format!("role {name:?} is added"), &receipt))
+}
+
+pub(super) async fn set(name: &str, arguments: &RoleArguments) -> Result<Exit, Failure> {
+    let (grants, connection) = (grants(arguments)?, &arguments.connection);
+    existing(name, connection).await?;
+    let receipt = connection.ask(async |client| client.put_role(name, &grants).await).await?;
+    Ok(receipt::print(connection, &format!("role {name:?} has only these grants now"), &receipt))
+}
+
+pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit, Failure> {
+    let connection = &change.connection;
+    if change.shows_plan() {
+        existing(name, connection).await?;
+        let users = connection.ask(Client::users).await?.users;
+        let holders = users.iter().filter(|user| user.roles.iter().any(|role| role == name));
+        let what = format!("remove role {name:?} (users with it: {})", holders.count());
+        if let Decision::Stop(exit) = decide(&what, change)? {
+            return Ok(exit);
+        }
+    }
+    let receipt = connection.ask(async |client| client.delete_role(name).await).await?;
+    Ok(receipt::print_removal(connection, &format!("role {name:?}"), &receipt))
+}
+
+/// A grant for people. The quotes show where a prefix ends.
+pub(super) fn grant_text(grant: &Grant) -> String {
+    let verbs = output::list(&grant.allow);
+    match grant.prefix.as_deref() {
+        None => verbs,
+        Some([]) => format!("{verbs} on all keys"),
+        Some(prefix) => format!("{verbs} on \"{}\"", output::escape(prefix).replace('"', "\\\"")),
+    }
+}
+
+fn grants(arguments: &RoleArguments) -> Result<Vec<Grant>, Failure> {
+    let mut grants = Vec::new();
+    for (prefixes, verbs) in [
+        (&arguments.read, &["read"][..]),
+        (&arguments.write, &["write"]),
+        (&arguments.read_write, &["read", "write"]),
+    ] {
+        for prefix in prefixes {
+            grants.push(Grant::on_prefix(prefix.as_bytes().to_vec(), verbs.iter().copied()));
+        }
+    }
+    if !arguments.allow.is_empty() {
+        grants.push(Grant::global(&arguments.allow));
+    }
+    if grants.is_empty() && !arguments.no_grants {
+        return Err(Failure::usage(
+            "say what the role allows: --read, --write, --read-write, --allow or --no-grants",
+        ));
+    }
+    Ok(grants)
+}
+
+async fn existing(name: &str, connection: &Connection) -> Result<Role, Failure> {
+    let role = connection.ask(async |client| client.role(name).await).await?;
+    role.ok_or_else(|| Failure::new(Exit::No, format_args!("there is no role {name:?}")))
+}
+
+fn print_table(roles: &[Role]) -> std::io::Result<()> {
+    let mut table = output::unbroken_table(["ROLE", "GRANT"]);
+    for role in roles {
+        let none = role.grants.is_empty().then(|| "-".to_owned());
+        for grant in role.grants.iter().map(grant_text).chain(none) {
+            table.add_row([output::escape(role.name.as_bytes()), grant]);
+        }
+    }
+    output::print_table(table)
+}

@@ -1,0 +1,123 @@
+//! `ringfort auth user`.
+
+use ringfort_client::{Client, User, UserChange};
+use serde_json::json;
+
+use super::receipt;
+use crate::access::secret;
+use crate::arguments::{ChangeArguments, Connection, UserArguments};
+use crate::commands::confirm::{Decision, decide};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+
+pub(super) async fn list(connection: &Connection) -> Result<Exit, Failure> {
+    let all = connection.ask(Client::users).await?;
+    match connection.output {
+        Format::Json => output::print_json(&json!(all))?,
+        Format::Table => {
+            print_table(&all.users)?;
+            if !all.revoked.is_empty() {
+                output::print_line(&format!("\nbarred: {}", output::list(&all.revoked)))?;
+            }
+        }
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn show(name: &str, connection: &Connection) -> Result<Exit, Failure> {
+    let user = existing(name, connection).await?;
+    match connection.output {
+        Format::Json => output::print_json(&json!(user))?,
+        Format::Table => print_table(&[user])?,
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn add(name: &str, arguments: &UserArguments) -> Result<Exit, Failure> {
+    if arguments.connection.ask(async |client| client.user(name).await).await?.is_some() {
+        let what = format!("user {name:?} exists already; `ringfort auth user set` changes it");
+        return Err(Failure::new(Exit::No, what));
+    }
+    put(name, arguments, arguments.ask_password || !is_external(name), "added").await
+}
+
+pub(super) async fn set(name: &str, arguments: &UserArguments) -> Result<Exit, Failure> {
+    let UserArguments { roles, no_roles, new_password_file, ask_password, no_password, connection } =
+        arguments;
+    if roles.is_empty() && new_password_file.is_none() && !(no_roles | ask_password | no_password) {
+        return Err(Failure::usage(
+            "say what to change: --role, --no-roles, --new-password-file, --ask-password or --no-password",
+        ));
+    }
+    existing(name, connection).await?;
+    put(name, arguments, *ask_password, "set").await
+}
+
+pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit, Failure> {
+    let connection = &change.connection;
+    if change.shows_plan() {
+        let what = match connection.ask(async |client| client.user(name).await).await? {
+            _ if is_external(name) => format!("bar {name:?} until that user is added again"),
+            Some(_) => {
+                format!("remove user {name:?}, and refuse its password, tokens and certificates")
+            }
+            None => return Err(absent(name)),
+        };
+        if let Decision::Stop(exit) = decide(&what, change)? {
+            return Ok(exit);
+        }
+    }
+    let receipt = connection.ask(async |client| client.delete_user(name).await).await?;
+    Ok(match is_external(name) {
+        true => receipt::print(connection, &format!("{name:?} is barred"), &receipt),
+        false => receipt::print_removal(connection, &format!("user {name:?}"), &receipt),
+    })
+}
+
+async fn put(
+    name: &str,
+    arguments: &UserArguments,
+    asks: bool,
+    done: &str,
+) -> Result<Exit, Failure> {
+    let mut change = UserChange::default();
+    if arguments.no_roles || !arguments.roles.is_empty() {
+        change = change.with_roles(&arguments.roles);
+    }
+    let file = arguments.new_password_file.as_deref();
+    if arguments.no_password {
+        change = change.without_password();
+    } else if asks || file.is_some() {
+        let remedy = "--new-password-file or --no-password";
+        change = change.with_password(secret::new_password(name, file, remedy)?);
+    }
+    let connection = &arguments.connection;
+    let receipt = connection.ask(async |client| client.put_user(name, &change).await).await?;
+    Ok(receipt::print(connection, &format!("user {name:?} is {done}"), &receipt))
+}
+
+async fn existing(name: &str, connection: &Connection) -> Result<User, Failure> {
+    connection.ask(async |client| client.user(name).await).await?.ok_or_else(|| absent(name))
+}
+
+fn absent(name: &str) -> Failure {
+    Failure::new(Exit::No, format_args!("there is no user {name:?}"))
+}
+
+/// Whether the name is that of a subject of the identity provider.
+fn is_external(name: &str) -> bool {
+    name.starts_with("jwt:")
+}
+
+fn print_table(users: &[User]) -> std::io::Result<()> {
+    let mut table = output::unbroken_table(["USER", "PASSWORD", "ROLES"]);
+    for user in users {
+        let password = if user.has_password { "yes" } else { "no" };
+        table.add_row([
+            output::escape(user.name.as_bytes()),
+            password.into(),
+            output::list(&user.roles),
+        ]);
+    }
+    output::print_table(table)
+}

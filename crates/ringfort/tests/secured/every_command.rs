@@ -1,0 +1,128 @@
+//! Every command that the help lists, with every kind of identity.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use self::Needs::{Identity, Nothing, Password, Permission};
+use super::{APP, Secured};
+use crate::support::{Ran, run_in};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Needs {
+    Nothing,
+    Identity,
+    Password,
+    Permission,
+}
+
+/// The commands that take no credentials.
+const OFFLINE: &[&str] = &[
+    "server",
+    "dev",
+    "check-config",
+    "completions",
+    "certs init",
+    "certs issue",
+    "certs show",
+    "certs revoke",
+];
+
+/// It always acts as root, with the new password.
+const ENABLE: &str = "auth enable";
+
+/// Each command with arguments, what it needs, and its exit code on a single node if it is admitted. They run in this order.
+const CONNECTING: &[(&str, &str, Needs, i32)] = &[
+    ("health", "", Nothing, 0),
+    ("kv put", "k v", Permission, 0),
+    ("kv get", "k", Permission, 0),
+    ("kv scan", "k", Permission, 0),
+    ("kv del", "k", Permission, 0),
+    ("bench", "--requests 2 --connections 1 --warmup 0ms", Permission, 0),
+    ("cluster status", "", Permission, 0),
+    ("cluster nodes", "", Identity, 0),
+    ("cluster shards", "", Identity, 0),
+    ("cluster route", "k", Identity, 0),
+    ("cluster init", "--yes", Permission, 3),
+    ("cluster set", "moves_max=3", Permission, 0),
+    ("cluster drain", "a", Permission, 3),
+    ("cluster remove", "a --yes", Permission, 3),
+    ("cluster recover", "--yes", Permission, 3),
+    ("auth whoami", "", Identity, 0),
+    ("auth token", "", Password, 0),
+    ("auth role add", "r --read a/", Permission, 0),
+    ("auth role set", "r --write a/ --allow metrics", Permission, 0),
+    ("auth role show", "r", Permission, 0),
+    ("auth role list", "", Permission, 0),
+    ("auth user add", "u --no-password", Permission, 0),
+    ("auth user set", "u --role r", Permission, 0),
+    ("auth user show", "u", Permission, 0),
+    ("auth user list", "", Permission, 0),
+    ("auth user remove", "u --yes", Permission, 0),
+    ("auth role remove", "r --yes", Permission, 0),
+    ("auth key list", "", Permission, 0),
+    ("auth key rotate", "", Permission, 0),
+    ("auth key remove", "999999 --yes", Permission, 1),
+    ("auth disable", "--yes", Permission, 0),
+];
+
+/// The commands at and below this one that have no subcommands, and whether each takes credentials.
+fn leaves(command: &str) -> BTreeSet<(String, bool)> {
+    let help = run_in(Path::new("."), &format!("{command} --help")).exits(0);
+    let Some((_, list)) = help.text().split_once("\nCommands:\n") else {
+        return [(command.trim().to_owned(), help.text().contains("--token-file"))].into();
+    };
+    let names = list.lines().map_while(|line| line.strip_prefix("  ")?.split(' ').next());
+    names
+        .filter(|name| !matches!(*name, "" | "help"))
+        .flat_map(|name| leaves(&format!("{command} {name}")))
+        .collect()
+}
+
+/// The exit code, and the status of the refusal that the hint shows.
+fn outcome(ran: &Ran) -> (i32, Option<u16>) {
+    let mut hints = [("Give valid credentials", 401), ("shows your rights", 403)].into_iter();
+    (ran.code, hints.find(|(hint, _)| ran.stderr.contains(hint)).map(|(_, status)| status))
+}
+
+#[test]
+fn every_command_is_classified() {
+    let connecting =
+        CONNECTING.iter().map(|row| row.0).chain([ENABLE]).map(|name| (name.to_owned(), true));
+    let known = connecting.chain(OFFLINE.iter().map(|name| ((*name).to_owned(), false))).collect();
+    assert_eq!(&leaves("") ^ &known, BTreeSet::new());
+}
+
+#[test]
+fn commands_are_refused_without_credentials_or_rights() {
+    let secured = Secured::with_authentication();
+    secured.add_user("app", "");
+    for &(command, arguments, needs, code) in CONNECTING {
+        for (login, is_refused, status) in
+            [("", needs != Nothing, 401), (APP, needs == Permission, 403)]
+        {
+            let ran = secured.run(login, &format!("{command} {arguments}"));
+            let expected = if is_refused { (3, Some(status)) } else { (code, None) };
+            assert_eq!(outcome(&ran), expected, "{command} {login}: {ran:?}");
+        }
+    }
+    std::fs::write(secured.home.path().join("other"), "another password").unwrap();
+    secured.run("--password-file other", ENABLE).exits(3).says("on already");
+    secured.run("--password-file password", ENABLE).exits(3);
+}
+
+#[test]
+fn commands_work_with_password_token_and_certificate() {
+    for kind in 0..3 {
+        let secured = Secured::with_authentication();
+        let login = &secured.add_user("admin", "--role root")[kind];
+        for &(command, arguments, needs, code) in CONNECTING {
+            let ran = secured.run(login, &format!("{command} {arguments}"));
+            if needs == Password && !login.contains("--password-file") {
+                assert!(ran.exits(3).stdout.is_empty());
+            } else {
+                assert_eq!(outcome(&ran), (code, None), "{command} {login}: {ran:?}");
+            }
+        }
+        secured.run("", "kv put k v").exits(0);
+    }
+}

@@ -39,6 +39,8 @@ cargo xtask COMMAND
   engines [--records N] [--rounds N] [--seconds S] [--quick] [-o table|json]
                            compare the storage engines of the executable, and write the result to
                            docs/benchmarks.md; --quick: a short run that only prints
+  security [--rounds N] [--seconds S]
+                           measure what TLS, tokens and passwords cost a single node
   restart [--records N] [-o table|json]
                            only the restart part of `compare`
   failover [--kills N] [--rounds N] [--interval-ms N] [-o table|json]
@@ -68,6 +70,7 @@ fn main() -> ExitCode {
         "compare-cluster" => lab::compare_cluster(&root, rest),
         "compare-builds" => lab::compare_builds(&root, rest),
         "engines" => lab::engines(&root, rest),
+        "security" => lab::security(&root, rest),
         "restart" => lab::restart(&root, rest),
         "failover" => lab::failover(&root, rest),
         "help" | "--help" | "-h" => {

@@ -14,7 +14,7 @@ x-node: &node
       condition: service_completed_successfully
 
 x-settings: &settings
-  # Clients have no TLS yet. Their ports are published on the loopback address only.
+  # Clients have no TLS here. Their ports are published on the loopback address only.
   RINGFORT_SECURITY__INSECURE: "true"
   RINGFORT_LISTEN__CLIENT: 0.0.0.0:7400
   RINGFORT_LISTEN__PEER: 0.0.0.0:7401

@@ -24,6 +24,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token, Trust};
 use ringfort_door::{Backend, HttpDoor, HttpOptions, MetricsFormat, Observation};
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Done, Found, Get, Got,
@@ -41,6 +42,7 @@ struct Null {
     revision: Cell<u64>,
     values: RefCell<HashMap<Key, (Version, Bytes)>>,
     answered: Cell<u64>,
+    authenticator: Authenticator,
 }
 
 impl Null {
@@ -119,6 +121,18 @@ impl Backend for Null {
         Self::unsupported()
     }
 
+    fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
+    }
+
+    async fn change_accounts(&self, _: &Context, _: Change) -> Result<Receipt, Refusal> {
+        Self::unsupported()
+    }
+
+    async fn issue_token(&self, _: &Context, _: &Caller) -> Result<Token, Refusal> {
+        Self::unsupported()
+    }
+
     async fn readiness(&self) -> Vec<ReadyCheck> {
         Vec::new()
     }
@@ -170,6 +184,7 @@ async fn run(mode: &str, address: SocketAddr) -> std::io::Result<()> {
         revision: Cell::new(0),
         values: RefCell::default(),
         answered: Cell::new(0),
+        authenticator: Authenticator::new(Trust::ALWAYS, None),
     };
     let door = Rc::new(HttpDoor::new(Rc::new(backend), HttpOptions::default()));
     // Tokio's listener sets SO_REUSEADDR.

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
     List, OperationResult, Page, ReadyCheck, Write,
@@ -122,6 +123,23 @@ pub trait Backend: 'static {
     /// # Errors
     /// The node has a cluster already, or too few nodes agreed by the deadline (they may yet).
     fn init_cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterId, Refusal>>;
+
+    /// Finds the callers of requests. The door checks their permissions before it calls any other method with a context.
+    fn authenticator(&self) -> &Authenticator;
+
+    /// Changes users, roles or signing keys. The answer comes when every reachable node enforces the change.
+    fn change_accounts(
+        &self,
+        context: &Context,
+        change: Change,
+    ) -> impl Future<Output = Result<Receipt, Refusal>>;
+
+    /// Signs a token for a caller.
+    fn issue_token(
+        &self,
+        context: &Context,
+        caller: &Caller,
+    ) -> impl Future<Output = Result<Token, Refusal>>;
 
     /// Whether the node can serve, check by check.
     fn readiness(&self) -> impl Future<Output = Vec<ReadyCheck>>;

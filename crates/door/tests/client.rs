@@ -128,7 +128,12 @@ impl Client {
         // Otherwise a cache on the way would give a value after a write, or an absence.
         let is_read = matches!(method, "GET" | "HEAD");
         let cached = answer.header("cache-control");
-        assert_eq!(cached, is_read.then_some("no-cache"), "{method} {target}: {answer:?}");
+        let of_token = (target == "/v1/auth/token").then_some("no-store");
+        assert_eq!(
+            cached,
+            is_read.then_some("no-cache").or(of_token),
+            "{method} {target}: {answer:?}"
+        );
         answer
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_door::{BuildInfo, HttpOptions, OPENAPI, ROUTES};
+use ringfort_door::{BuildInfo, HttpOptions, OPENAPI, Permission, ROUTES};
 use ringfort_types::{Code, Refusal};
 use serde_json::{Value, json};
 
@@ -129,7 +129,7 @@ fn a_node_without_a_place_answers_about_its_health_and_refuses_the_rest() {
     });
 }
 
-fn document() -> Value {
+pub(crate) fn document() -> Value {
     serde_json::from_str(OPENAPI).unwrap()
 }
 
@@ -175,7 +175,10 @@ fn the_document_has_every_code_and_every_reference_leads_somewhere() {
     let document = document();
     let codes: Vec<_> = Code::ALL.iter().map(|code| json!(code.as_str())).collect();
     assert_eq!(document["components"]["schemas"]["Code"]["enum"], json!(codes));
-    let mut used = BTreeSet::new();
+    let schemes = document["security"].as_array().unwrap().iter();
+    let schemes = schemes.flat_map(|choice| choice.as_object().unwrap().keys());
+    let mut used: BTreeSet<_> =
+        schemes.map(|name| format!("#/components/securitySchemes/{name}")).collect();
     let mut rest = vec![&document];
     while let Some(value) = rest.pop() {
         if let Some(path) = value["$ref"].as_str() {
@@ -276,10 +279,10 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
         "Content-Type: application/json\r\n",
         "LONG",
     ),
-    ("/v1/cluster/nodes/{id}/drain", "POST", "/v1/cluster/nodes/a/drain", "", ""),
+    ("/v1/cluster/nodes/{id}/drain", "POST", "/v1/cluster/nodes/a/drain", "", "{}"),
     ("/v1/cluster/init", "POST", "/v1/cluster/init", "Content-Type: application/json\r\n", ""),
     ("/v1/cluster/init", "POST", "/v1/cluster/init", "Content-Type: application/json\r\n", "LONG"),
-    ("/v1/cluster/init", "POST", "/v1/cluster/init", "", ""),
+    ("/v1/cluster/init", "POST", "/v1/cluster/init", "", "{}"),
     ("/livez", "GET", "/livez", "", ""),
     ("/readyz", "GET", "/readyz", "", ""),
     ("/metrics", "GET", "/metrics", "", ""),
@@ -308,7 +311,7 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
 
 type Seen = BTreeMap<(String, String), BTreeSet<String>>;
 
-fn note(seen: &mut Seen, path: &str, method: &str, answer: &Answer, document: &Value) {
+pub(crate) fn note(seen: &mut Seen, path: &str, method: &str, answer: &Answer, document: &Value) {
     let status = answer.status.to_string();
     let pointer =
         format!("/paths/{}/{}/responses/{status}", path.replace('/', "~1"), method.to_lowercase());
@@ -370,11 +373,20 @@ fn the_document_has_the_statuses_that_are_served() {
                 format!("/paths/{}/{}/responses", path.replace('/', "~1"), method.to_lowercase());
             let described = document.pointer(&pointer).unwrap().as_object().unwrap();
             let everywhere = ["421", "500", "504"].map(str::to_owned);
-            let expected: BTreeSet<_> = statuses.iter().cloned().chain(everywhere).collect();
+            let route = ROUTES.iter().find(|route| route.path == path).unwrap();
+            let by_credentials: &[&str] = match route.permission {
+                Permission::Public => &[],
+                Permission::Identity => &["401", "429", "503"],
+                Permission::Keys | Permission::Verb(_) => &["401", "403", "429", "503"],
+            };
+            let mut expected: BTreeSet<_> = statuses.iter().cloned().chain(everywhere).collect();
+            expected.extend(by_credentials.iter().map(|status| (*status).to_owned()));
             let described: BTreeSet<_> = described.keys().cloned().collect();
             assert_eq!(described, expected, "{method} {path}");
         }
-        let operations: usize = ROUTES.iter().map(|route| route.methods.len()).sum();
+        // The tests of `/v1/auth` compare its answers with the document.
+        let routes = ROUTES.iter().filter(|route| !route.path.starts_with("/v1/auth"));
+        let operations: usize = routes.map(|route| route.methods.len()).sum();
         assert_eq!(seen.len(), operations);
     });
 }

@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_auth::{
+    Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
+};
 use ringfort_door::{Backend, MetricsFormat, Observation};
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterSettingsView, ClusterView, Condition,
@@ -45,6 +48,7 @@ type Identified = (Bytes, Vec<u8>);
 /// The backend.
 pub(crate) struct Fake {
     origin: Instant,
+    pub(crate) authenticator: Authenticator,
     stored: RefCell<BTreeMap<Vec<u8>, Stored>>,
     revision: Cell<u64>,
     remembered: RefCell<BTreeMap<Identified, Result<OperationResult, Refusal>>>,
@@ -71,6 +75,7 @@ impl Fake {
     pub(crate) fn new() -> Self {
         Self {
             origin: Instant::now(),
+            authenticator: Authenticator::new(Trust::ALWAYS, None),
             stored: RefCell::default(),
             revision: Cell::new(16),
             remembered: RefCell::default(),
@@ -88,6 +93,15 @@ impl Fake {
             changes: RefCell::default(),
             seen: Cell::new(|_| {}),
         }
+    }
+
+    /// Changes the accounts.
+    pub(crate) fn apply(&self, change: &Change) -> Result<Receipt, Refusal> {
+        let before = self.authenticator.accounts();
+        let after = before.changed(change, unix_seconds())?;
+        let changed = after != *before;
+        self.authenticator.set_accounts(after);
+        Ok(Receipt { changed, ..Receipt::default() })
     }
 
     pub(crate) fn set_mood(&self, mood: Mood) {
@@ -367,6 +381,22 @@ impl Backend for Fake {
         self.begin(context).await?;
         self.clusters_formed.set(self.clusters_formed.get() + 1);
         Ok(ClusterId(0xabc))
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
+    }
+
+    async fn change_accounts(&self, context: &Context, change: Change) -> Result<Receipt, Refusal> {
+        self.begin(context).await?;
+        self.apply(&change)
+    }
+
+    async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {
+        self.begin(context).await?;
+        let key = SigningKey::generate("a", std::time::Duration::from_secs(900))?;
+        self.apply(&Change::AddKey(key.public().clone()))?;
+        Ok(key.sign(&self.authenticator.accounts(), caller)?.unwrap())
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

@@ -8,7 +8,7 @@
 //!                   map, membership changes, catalog.bin, frames
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,9 +21,9 @@ use ringfort_types::{
 
 use crate::control::{
     Addresses, CatalogCopy, ClusterMap, CommandId, CommandRequest, CommandResult, ControlEffect,
-    ControlPlane, Gossip, GroupReport, MembershipChange, NodeName, PeerStatus, ProposalId,
-    ProposalOutcome, Record, RecordUpdate, Task, get_answer, get_command, get_tasks, put_answer,
-    put_command,
+    ControlPlane, Freshness, Gossip, GroupReport, MembershipChange, NodeName, PeerStatus,
+    ProposalId, ProposalOutcome, Record, RecordUpdate, Task, get_answer, get_command, get_tasks,
+    put_answer, put_command,
 };
 use crate::worker::Worker;
 use crate::worker::catalog::record_key;
@@ -73,6 +73,11 @@ pub struct Member {
     /// Records of the local catalog replica up to this version were passed to the control plane.
     applied: Version,
     leads_catalog: bool,
+    freshness: Freshness,
+    /// The host needs to know how old the copy of the catalog is.
+    stays_fresh: bool,
+    /// On the catalog's leader: the oldest unanswered check of each node, and when it arrived.
+    checks: BTreeMap<NodeNumber, (u64, Monotonic)>,
     frames: VecDeque<(NodeNumber, Frame)>,
     effects: VecDeque<MemberEffect>,
 }
@@ -91,6 +96,9 @@ impl Member {
             engines: BTreeMap::new(),
             applied: Version::ABSENT,
             leads_catalog: false,
+            freshness: Freshness::new(boot),
+            stays_fresh: false,
+            checks: BTreeMap::new(),
             frames: VecDeque::new(),
             effects: VecDeque::new(),
         }
@@ -130,6 +138,8 @@ impl Member {
         let mut malformed = 0;
         if let Some(gossip) = frame.gossip.take() {
             self.engines.insert(from, printable(&gossip.engine));
+            self.handle_check(now, from, gossip.check);
+            self.freshness.handle_answer(gossip.checked, Epoch(gossip.epoch));
             match decode_gossip(gossip) {
                 Some(gossip) => self.control.handle_gossip(now, from, gossip),
                 None => malformed += 1,
@@ -201,6 +211,22 @@ impl Member {
         self.control.catalog()
     }
 
+    /// The copy of the catalog contains everything that was committed before this time. `None`: unknown since the start.
+    #[must_use]
+    pub fn confirmed(&self) -> Option<Monotonic> {
+        self.freshness.confirmed()
+    }
+
+    /// Sets whether the copy of the catalog is confirmed about once a second.
+    pub fn set_stays_fresh(&mut self, stays_fresh: bool) {
+        self.stays_fresh = stays_fresh;
+    }
+
+    /// Tries to advance [`Self::confirmed`] to `now`, until a deadline.
+    pub fn confirm(&mut self, now: Monotonic, deadline: Monotonic) {
+        self.freshness.want(now, deadline);
+    }
+
     /// Handles an address that a node of this cluster gave while seeds were contacted.
     pub fn handle_discovered(
         &mut self,
@@ -257,6 +283,52 @@ impl Member {
         }
         while let Some(effect) = self.control.poll_effect() {
             self.execute(now, worker, effect);
+        }
+        self.send_check(now);
+        self.answer_checks(now, worker);
+        self.freshness.handle_epoch(self.catalog().epoch());
+    }
+
+    /// Sends a check, if one is due, to every node that may lead the catalog.
+    fn send_check(&mut self, now: Monotonic) {
+        let Some(check) = self.freshness.poll_check(now, self.stays_fresh) else { return };
+        let holders = self.map().catalog().replicas().iter().map(|replica| replica.id.node());
+        for to in holders.filter(|to| *to != self.me).collect::<BTreeSet<_>>() {
+            let gossip = peer::Gossip { check, ..self.gossip(now, self.catalog().epoch()) };
+            self.send(to, Frame { gossip: Some(gossip), ..Frame::default() });
+        }
+        self.handle_check(now, self.me, check);
+    }
+
+    fn handle_check(&mut self, now: Monotonic, from: NodeNumber, check: u64) {
+        if check != 0 && self.map().member(from).is_some() {
+            self.checks.entry(from).or_insert((check, now));
+        }
+    }
+
+    /// Answers the checks that arrived before this node was last known to lead the catalog.
+    fn answer_checks<W>(&mut self, now: Monotonic, worker: &mut Worker<W>) {
+        if self.checks.is_empty() {
+            return;
+        }
+        // A single node whose replica of the catalog is damaged has only its copy, and nothing can change that.
+        let is_only_copy = self.map().members().count() == 1
+            && worker.catalog_state().is_none()
+            && self.catalog().accounts().is_some();
+        if !self.leads_catalog && !is_only_copy {
+            return self.checks.clear();
+        }
+        let is_due = |_: &_, (_, arrived): &mut (u64, Monotonic)| {
+            is_only_copy || worker.confirm_catalog(now, *arrived)
+        };
+        let epoch = self.catalog().epoch();
+        for (to, (checked, _)) in self.checks.extract_if(.., is_due).collect::<Vec<_>>() {
+            if to == self.me {
+                self.freshness.handle_answer(checked, epoch);
+            } else {
+                let gossip = peer::Gossip { checked, ..self.gossip(now, epoch) };
+                self.send(to, Frame { gossip: Some(gossip), ..Frame::default() });
+            }
         }
     }
 
@@ -358,6 +430,7 @@ impl Member {
                 false => Vec::new(),
             },
             engine: self.engine.to_owned(),
+            ..peer::Gossip::default()
         }
     }
 

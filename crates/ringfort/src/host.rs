@@ -8,7 +8,7 @@ use ringfort_server::{
     AuthOptions, ClientTlsOptions, DataDirError, PeerTlsFiles, Server, ServerOptions, StartError,
     memory_limit, node_id_of,
 };
-pub(crate) use ringfort_server::{Certificates, LOG_LINES_LOST};
+pub(crate) use ringfort_server::{Certificates, LOG_LINES_LOST, ResetError, reset_root};
 use ringfort_tls::ListenerFiles;
 
 use crate::config::settings::{Security, Settings};

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{Backend, MetricsFormat, Observation};
 use ringfort_node::{merge_pages, shards_of_worker};
 use ringfort_types::request::{
@@ -12,6 +13,7 @@ use ringfort_types::{
     ClusterId, Code, Key, Monotonic, Outcome, Refusal, RequestResult, Response, ShardId,
 };
 
+use crate::account_changes;
 use crate::clock;
 use crate::cluster_changes;
 use crate::host::Host;
@@ -201,8 +203,21 @@ impl Backend for NodeBackend {
         Err(view::refuse_init(&self.host))
     }
 
+    fn authenticator(&self) -> &Authenticator {
+        &self.host.shared.accounts.authenticator
+    }
+
+    async fn change_accounts(&self, context: &Context, change: Change) -> Result<Receipt, Refusal> {
+        account_changes::change(&self.host, context.deadline, &change).await
+    }
+
+    async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {
+        account_changes::issue_token(&self.host, context.deadline, caller).await
+    }
+
     async fn readiness(&self) -> Vec<ReadyCheck> {
         let mut checks = view::readiness(&self.host).await;
+        checks.extend(self.host.shared.accounts.check(clock::now()));
         if self.host.is_stopping.get() {
             let detail = "the node is stopping: use another one".to_owned();
             checks.push(ReadyCheck { name: "stays", ok: false, detail });

@@ -54,9 +54,21 @@ pub(crate) async fn change(
         ClusterChange::Remove { node } => Command::Remove(node),
         ClusterChange::Set(change) => Command::Set(settings(&change)?),
     };
-    let request = CommandRequest { command, dry_run };
+    execute(host, CommandRequest { command, dry_run }, before(context.deadline)).await
+}
+
+/// The deadline for the work of a request with this deadline.
+pub(crate) fn before(deadline: Monotonic) -> Monotonic {
     let now = clock::now();
-    let deadline = now + context.deadline.since(now).saturating_sub(MARGIN);
+    now + deadline.since(now).saturating_sub(MARGIN)
+}
+
+/// Submits a command from any worker's thread, and waits for its answer.
+pub(crate) async fn execute(
+    host: &Host,
+    request: CommandRequest,
+    deadline: Monotonic,
+) -> Result<ChangeOutcome, Refusal> {
     let answer = host.on_host(0, move |host| submit(host, request, deadline)).await?;
     let stopping = || Refusal::unknown(Code::Unavailable, "the node is stopping: use another one");
     match answer.await.map_err(|_| stopping())? {

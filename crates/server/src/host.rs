@@ -20,6 +20,7 @@ use ringfort_types::{
 };
 use tokio::sync::oneshot;
 
+use crate::accounts::AccountsCopy;
 use crate::certificates::Certificates;
 use crate::clock;
 use crate::disk_space::DiskSpace;
@@ -77,6 +78,7 @@ pub(crate) struct Shared {
     pub(crate) shards: u32,
     pub(crate) inflight_bytes: usize,
     pub(crate) info: NodeInfo,
+    pub(crate) accounts: Arc<AccountsCopy>,
     pub(crate) certificates: Certificates,
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryWatch,

@@ -29,12 +29,14 @@
 //! | TLS | `certificates`, `client_handshake` |
 //! | options and errors | `options`, `start_error`, `settings` |
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
-//! | what a start does first | `listeners`, `bootstrap`, `startup_responder` |
+//! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
 //! | the state of a worker's thread | `host` |
-//! | its users | `view`, `unavailable`, `scrape`, `backend`, `client_connections`, `peer_events`, `turns` |
+//! | its users | `view`, `unavailable`, `scrape`, `account_changes`, `backend`, `client_connections`, `peer_events`, `turns` |
 //! | threads and start-up | `recovery`, `worker_thread`, `worker_spawner`, `server` |
 
 mod accept;
+mod account_changes;
+mod accounts;
 mod atomic_file;
 mod backend;
 mod background;
@@ -86,6 +88,7 @@ mod waiting_changes;
 mod worker_spawner;
 mod worker_thread;
 
+pub use accounts::{ResetError, reset_root};
 pub use certificates::Certificates;
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;

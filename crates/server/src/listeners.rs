@@ -138,6 +138,7 @@ fn http_options(
             revision: env!("RINGFORT_REVISION").to_owned(),
             target: env!("RINGFORT_TARGET").to_owned(),
         },
+        allowed_origins: options.auth.allowed_origins.clone(),
         idle_timeout: options.limits.idle_timeout,
         request_id_seed: random::u64()?,
         ..HttpOptions::default()

@@ -3,6 +3,7 @@
 //! Names follow the conventions of Prometheus: base units, `_total` for counters, and one name for one thing with labels
 //! for its kinds. The text is in the format of Prometheus, or of OpenMetrics if the request asks for it.
 
+mod auth;
 mod certificates;
 mod disk;
 mod encoding;

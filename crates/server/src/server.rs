@@ -10,6 +10,7 @@ use ringfort_node::creation_submission;
 use ringfort_node::host::{GroupWrite, Headroom};
 use tokio::sync::{mpsc, watch};
 
+use crate::accounts::AccountsCopy;
 use crate::background;
 use crate::bootstrap::bootstrap;
 use crate::certificates::{CertificateWatch, Certificates};
@@ -60,6 +61,7 @@ impl Server {
         limits::raise_open_files();
         let (memory, ref options) = MemoryWatch::start(options);
         let data_dir = DataDir::hold(&options.node.data_dir)?;
+        let accounts = Arc::new(AccountsCopy::open(options)?);
         // Before the log is touched: a start fails early if an address is in use.
         let listeners = Listeners::bind(options, certificates)?;
         let certificate_watch = watch_certificates(options, certificates)?;
@@ -67,7 +69,7 @@ impl Server {
         let (phase, phases) = watch::channel(Phase::Forming);
         let (to_formation, inits) = mpsc::channel(1); // One request at a time.
         let (startup_responder, handoffs) =
-            startup_responder::start(&listeners, options, phases.clone(), to_formation)
+            startup_responder::start(&listeners, options, &accounts, phases.clone(), to_formation)
                 .map_err(system("a thread"))?;
         let mut disk =
             FileDisk::new(&options.node.data_dir).map_err(system("the data directory"))?;
@@ -93,6 +95,7 @@ impl Server {
             shards: membership.record.settings.shards,
             inflight_bytes: options.limits.inflight_bytes,
             info,
+            accounts,
             certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });
@@ -131,11 +134,7 @@ impl Server {
             figures: LogFigures::default(),
         };
         let log_thread = log_thread.start().map_err(system("a thread"))?;
-        if let Some(creation) = creation_submission(created) {
-            drop(to_log.send(LogInput::Submit(creation)));
-            // The log thread ends the process if the write fails.
-            receive(&creation_durable)?;
-        }
+        write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         phase.send_replace(Phase::Electing);
         workers.iter().try_for_each(|_| receive(&workers_done))?;
@@ -193,6 +192,20 @@ fn watch_certificates(
 ) -> Result<Option<CertificateWatch>, StartError> {
     let has_tls = options.client_tls.is_some() || options.peer_tls.is_some();
     has_tls.then(|| certificates.watch()).transpose().map_err(system("a thread"))
+}
+
+/// Writes the creation of new groups to the log, and waits until it is durable.
+fn write_creations(
+    created: Vec<GroupWrite>,
+    to_log: &Sender<LogInput>,
+    durable: &Receiver<()>,
+) -> Result<(), StartError> {
+    if let Some(creation) = creation_submission(created) {
+        drop(to_log.send(LogInput::Submit(creation)));
+        // The log thread ends the process if the write fails.
+        receive(durable)?;
+    }
+    Ok(())
 }
 
 /// Records that all groups were created: from now on, a group that the log does not contain is lost, not new.

@@ -16,9 +16,11 @@
 
 use std::future::pending;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{Backend, HttpDoor, HttpOptions, MetricsFormat, Observation};
 use ringfort_tls::Acceptor;
 use ringfort_types::request::{
@@ -34,6 +36,7 @@ use tokio::task::JoinSet;
 use tokio_util::either::Either;
 
 use crate::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
+use crate::accounts::AccountsCopy;
 use crate::client_handshake::{handshake, peer_of};
 use crate::formation::Init;
 use crate::limits::ConnectionSlots;
@@ -54,6 +57,7 @@ const INIT_BYTES_MAX: usize = 1024;
 pub(crate) fn start(
     listeners: &Listeners,
     options: &ServerOptions,
+    accounts: &Arc<AccountsCopy>,
     phases: watch::Receiver<Phase>,
     formation: mpsc::Sender<Init>,
 ) -> std::io::Result<(JoinHandle<()>, Vec<Handoffs>)> {
@@ -68,7 +72,14 @@ pub(crate) fn start(
         request_bytes_max: options.limits.max_request_bytes,
     };
     let shards = options.cluster.shards;
-    let backend = StartingBackend { limits, shards, phases: phases.clone(), formation };
+    let backend = StartingBackend {
+        limits,
+        shards,
+        phases: phases.clone(),
+        formation,
+        accounts: Arc::clone(accounts),
+        founder: accounts.before_formation(),
+    };
     let responder = StartupResponder { listeners, handoffs, backend, slots, phases };
     let respond = move || {
         fatal::guard(|| tokio::task::LocalSet::new().block_on(&runtime, responder.run()));
@@ -176,6 +187,9 @@ struct StartingBackend {
     phases: watch::Receiver<Phase>,
     /// Where `POST /v1/cluster/init` goes until the cluster is formed.
     formation: mpsc::Sender<Init>,
+    accounts: Arc<AccountsCopy>,
+    /// Knows the user that may form the cluster.
+    founder: Option<Authenticator>,
 }
 
 impl StartingBackend {
@@ -257,6 +271,18 @@ impl Backend for StartingBackend {
                 "the cluster is not formed yet: not every node of cluster.seeds has answered",
             )),
         }
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        self.founder.as_ref().filter(|_| self.is_forming()).unwrap_or(&self.accounts.authenticator)
+    }
+
+    async fn change_accounts(&self, _: &Context, _: Change) -> Result<Receipt, Refusal> {
+        Err(self.not_applied())
+    }
+
+    async fn issue_token(&self, _: &Context, _: &Caller) -> Result<Token, Refusal> {
+        Err(self.not_applied())
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

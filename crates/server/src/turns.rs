@@ -146,7 +146,11 @@ impl Turns {
         let mut driver = host.driver();
         self.continue_hand_over(driver.worker());
         host.peers.each_backlog(|node, bytes| driver.worker().handle_backlog(node, bytes));
-        driver.poll(clock::now());
+        let now = clock::now();
+        driver.poll(now);
+        if let Some(member) = driver.member_mut() {
+            host.shared.accounts.follow(now, member);
+        }
         while let Some(output) = driver.poll_output() {
             self.perform(&mut driver, output);
         }

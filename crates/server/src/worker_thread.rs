@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::accept;
+use crate::account_changes;
 use crate::backend::NodeBackend;
 use crate::background::Job;
 use crate::bootstrap::Membership;
@@ -133,6 +134,9 @@ impl WorkerStart {
         host.inbox().wake();
         if phases.wait_for(|phase| *phase >= Phase::Serving).await.is_err() {
             return;
+        }
+        if host.number == 0 {
+            tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
         }
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
         drop(phases.wait_for(|phase| *phase >= Phase::HandingOver).await);

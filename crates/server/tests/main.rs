@@ -13,6 +13,7 @@
 
 #![allow(clippy::unwrap_used)] // a test may; its helpers are part of it
 
+mod auth;
 mod cluster;
 mod connections;
 mod crash;

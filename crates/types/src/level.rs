@@ -18,8 +18,10 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(1);
     /// Nodes join, leave and are replaced.
     pub const MEMBERSHIP: Self = Self(2);
+    /// The catalog has users and roles.
+    pub const ACCOUNTS: Self = Self(3);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
-    pub const NEWEST: Self = Self::MEMBERSHIP;
+    pub const NEWEST: Self = Self::ACCOUNTS;
 }
 
 /// The feature levels of a replica.

@@ -19,7 +19,10 @@ const IN_TEXT: [&str; 3] = ["FIXME", "XXX", "TODO"];
 const EXEMPT: &str = "xtask/src/tidy/";
 
 /// Files that may sleep, and why.
-const SLEEPS: [(&str, &str); 24] = [
+const SLEEPS: &[(&str, &str)] = &[
+    ("crates/auth/src/provider.rs", "limits how often clients can make the node ask the provider"),
+    ("crates/auth/src/throttle.rs", "the pause after a failed login"),
+    ("crates/door/tests/auth.rs", "virtual time"),
     (
         "crates/bench/src/drive.rs",
         "a run has a length in time, and a lane waits before it connects again",

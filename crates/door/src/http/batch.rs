@@ -11,7 +11,7 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::upload::{Arriving, Limit};
 use super::{batch_request, held, json_body, problem};
-use crate::{Backend, OperationKind};
+use crate::Backend;
 
 /// Answers a batch.
 pub(crate) async fn serve<B: Backend>(
@@ -20,7 +20,6 @@ pub(crate) async fn serve<B: Backend>(
     parameters: &[&'static str],
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
-    call.progress.kind.set(OperationKind::Batch);
     let head = Head::parse(&call.parts.headers)?;
     head.refuse_conditions()?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
@@ -35,9 +34,9 @@ pub(crate) async fn serve<B: Backend>(
     let upload = json_body::read(backend, &head, body, limit, call.deadline(&head)).await?;
     let (operations, atomic) = batch_request::parse(&upload.bytes, limits.value_bytes_max)?;
     let writes: Vec<bool> = operations.iter().map(Operation::is_write).collect();
-    let context = call.hand_over(&head);
+    let context = call.hand_over(backend, &head).await?;
     let batch = Batch { operations, atomic, identity };
-    let mut results = backend.batch(&context, batch).await?;
+    let mut results = call.access.batch(backend, &context, batch).await?;
     if results.len() != writes.len() {
         let detail = "the number of results is not that of the operations";
         return Err(Refusal::unknown(Code::Internal, detail));

@@ -4,12 +4,13 @@ use std::cell::Cell;
 
 use http::Method;
 use http::request::Parts;
-use ringfort_types::request::{Context, Principal};
+use ringfort_types::request::Context;
 use ringfort_types::{Code, Monotonic, Refusal};
 
 use super::head::Head;
 use super::problem;
-use crate::OperationKind;
+use crate::access::Access;
+use crate::{Backend, OperationKind};
 
 /// What is known of a request besides its body, and how far it got.
 pub(crate) struct Call<'a> {
@@ -21,6 +22,8 @@ pub(crate) struct Call<'a> {
     pub(crate) arrived: Monotonic,
     /// How far it got.
     pub(crate) progress: &'a Progress,
+    /// Its caller and permissions.
+    pub(crate) access: Access<'a>,
 }
 
 /// How far a request got; outlives a handler that panics.
@@ -75,14 +78,18 @@ impl Call<'_> {
         staleness_ms.map(|staleness_ms| staleness_ms.saturating_add(under_way))
     }
 
-    /// The request's context for the backend, which has it from here on.
-    pub(crate) fn hand_over(&self, head: &Head<'_>) -> Context {
-        self.progress.handed_over.set(true);
-        Context {
-            arrived: self.arrived,
-            deadline: self.deadline(head),
-            principal: Principal::default(),
-            trace: head.trace(),
+    /// Confirms the caller. Returns the request's context for the backend, which has it from here on.
+    pub(crate) async fn hand_over<B: Backend>(
+        &self,
+        backend: &B,
+        head: &Head<'_>,
+    ) -> Result<Context, Refusal> {
+        let deadline = self.deadline(head);
+        let principal = self.access.confirm(backend, deadline).await?;
+        if principal.0.is_some() {
+            head.refuse_several_credentials()?;
         }
+        self.progress.handed_over.set(true);
+        Ok(Context { arrived: self.arrived, deadline, principal, trace: head.trace() })
     }
 }

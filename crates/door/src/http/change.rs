@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use http::{HeaderValue, Method, StatusCode};
 use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView,
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView, Context,
 };
 use ringfort_types::{Code, NodeId, Outcome, Refusal};
 use serde::Serialize;
@@ -38,7 +38,7 @@ pub(crate) async fn node<B: Backend>(
     let dry_run = is_dry_run(query)?;
     let node = node_of(raw_node)?;
     if call.parts.method == Method::POST {
-        expect_empty_object(backend, call, head, body).await?;
+        json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
     } else {
         body.expect_none(backend, call.deadline(head)).await?;
     }
@@ -51,7 +51,8 @@ pub(crate) async fn node<B: Backend>(
         (true, _) => ClusterChange::CancelDrain { node },
         (false, _) => ClusterChange::Remove { node },
     };
-    let outcome = backend.change_cluster(&call.hand_over(head), change, dry_run).await?;
+    let context = call.hand_over(backend, head).await?;
+    let outcome = execute(backend, call, &context, change, dry_run).await?;
     let watch = (!dry_run).then_some(watch);
     let document = render(&ChangeDocument { watch: watch.as_deref(), ..(&outcome).into() });
     let Some(watch) = watch else {
@@ -76,14 +77,14 @@ pub(crate) async fn settings<B: Backend>(
     head.refuse_conditions()?;
     let dry_run = is_dry_run(query)?;
     let change = read_settings(backend, call, head, body).await?;
-    let context = call.hand_over(head);
+    let context = call.hand_over(backend, head).await?;
     // Read first: if this fails, nothing has been changed.
     let view = backend
         .cluster(&context)
         .await
         .map_err(|refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal })?;
     let request = ClusterChange::Set(change.clone());
-    let outcome = backend.change_cluster(&context, request, dry_run).await?;
+    let outcome = execute(backend, call, &context, request, dry_run).await?;
     if dry_run {
         return Ok(Reply::json(render(&ChangeDocument::from(&outcome))));
     }
@@ -108,9 +109,43 @@ pub(crate) async fn init<B: Backend>(
     }
 
     head.refuse_conditions()?;
-    expect_empty_object(backend, call, head, body).await?;
-    let cluster_id = backend.init_cluster(&call.hand_over(head)).await?;
+    json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
+    let context = call.hand_over(backend, head).await?;
+    let attempt = call.access.audit(&context, "form the cluster".to_owned());
+    let cluster_id = attempt.end(backend.init_cluster(&context).await)?;
     Ok(Reply::json(render(&Formed { cluster_id: cluster_id.to_string() })))
+}
+
+/// Executes a change, and writes it to the audit log.
+async fn execute<B: Backend>(
+    backend: &B,
+    call: &Call<'_>,
+    context: &Context,
+    change: ClusterChange,
+    dry_run: bool,
+) -> Result<ChangeOutcome, Refusal> {
+    if dry_run {
+        return backend.change_cluster(context, change, true).await;
+    }
+    let attempt = call.access.audit(context, action_of(&change));
+    attempt.end(backend.change_cluster(context, change, false).await)
+}
+
+fn action_of(change: &ClusterChange) -> String {
+    match change {
+        ClusterChange::Drain { node } => format!("drain node {node}"),
+        ClusterChange::CancelDrain { node } => format!("cancel the drain of node {node}"),
+        ClusterChange::Remove { node } => format!("remove node {node}"),
+        ClusterChange::Set(new) => {
+            let values = [
+                new.replication_factor.map(|value| format!("replication_factor {value}")),
+                new.balancer_paused.map(|value| format!("balancer_paused {value}")),
+                new.move_bytes_per_second.map(|value| format!("move_bytes_per_second {value}")),
+                new.moves_max.map(|value| format!("moves_max {value}")),
+            ];
+            format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -155,24 +190,6 @@ fn node_of(raw: &str) -> Result<NodeId, Refusal> {
     let decoded = percent::decode(raw)
         .map_err(|_| invalid("the node id in the path has a % without two hexadecimal digits"))?;
     parse_node(&String::from_utf8_lossy(&decoded))
-}
-
-async fn expect_empty_object<B: Backend>(
-    backend: &B,
-    call: &Call<'_>,
-    head: &Head<'_>,
-    body: &mut Arriving,
-) -> Result<(), Refusal> {
-    #[derive(serde::Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Nothing {}
-
-    let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
-    if upload.bytes.is_empty() {
-        return Ok(());
-    }
-    let not = "the body is neither empty nor an empty object";
-    json_body::parse::<Object<Nothing>>(&upload.bytes, not).map(|_| ())
 }
 
 const LIMIT: Limit = Limit { part: "body", bytes_max: BODY_BYTES_MAX, setting: "fixed" };

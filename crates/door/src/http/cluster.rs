@@ -35,7 +35,7 @@ pub(crate) async fn read<B: Backend>(
     };
     let base64 = query.base64()?;
     let node = query.text("node")?.map(parse_node).transpose()?;
-    let context = call.hand_over(head);
+    let context = call.hand_over(backend, head).await?;
     let view = backend.cluster(&context).await?;
     let document = match (route, key) {
         (Route::Nodes, _) => render(&NodesDocument { epoch: view.epoch.0, nodes: nodes(&view) }),

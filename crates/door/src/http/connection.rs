@@ -50,13 +50,13 @@ impl<B: Backend> HttpDoor<B> {
     pub async fn serve_connection<I>(
         self: Rc<Self>,
         io: I,
-        _peer: Peer,
+        peer: Peer,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ConnectionError>
     where
         I: AsyncRead + AsyncWrite + Unpin + 'static,
     {
-        let link = Rc::new(Link::default());
+        let link = Rc::new(Link::new(peer));
         link.active_at.set(self.backend.now());
         let service = service_fn(|request| serve(self.clone(), link.clone(), request));
         let io = Rc::new(RefCell::new(io));

@@ -7,22 +7,25 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
 
-use http::header::EXPECT;
+use http::header::{AUTHORIZATION, EXPECT};
 use http::request::Parts;
-use http::{Method, Request, Response, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use ringfort_types::{Code, Refusal};
 
-use super::body::Outgoing;
+use super::body::{Body, Outgoing};
 use super::call::{Call, Progress};
+use super::cors::Cors;
+use super::head::Head;
 use super::link::Link;
 use super::options::{HttpOptions, Surface};
 use super::protocols::Protocols;
-use super::reply::{Framing, Reply};
+use super::reply::{Content, Framing, Reply};
 use super::request_id::RequestIds;
 use super::route::{self, Route};
 use super::upload::Arriving;
 use super::{host, kv};
+use crate::access::Access;
 use crate::{Backend, Observation};
 
 /// An HTTP door over a backend, on one worker's thread. See [`HttpDoor::serve_connection`].
@@ -45,7 +48,12 @@ impl<B: Backend> HttpDoor<B> {
         }
     }
 
-    async fn answer(&self, call: &Call<'_>, body: &mut Arriving) -> Result<Reply, Refusal> {
+    async fn answer(
+        &self,
+        call: &Call<'_>,
+        cors: &Cors,
+        body: &mut Arriving,
+    ) -> Result<Reply, Refusal> {
         host::check(call.parts, &self.options.hosts)?;
         call.refuse_cut_target()?;
         let path = call.parts.uri.path();
@@ -59,17 +67,49 @@ impl<B: Backend> HttpDoor<B> {
             );
             return Err(Refusal::new(Code::Unavailable, detail));
         }
+        if let Cors::Preflight(_) = cors {
+            return Ok(Reply {
+                status: StatusCode::NO_CONTENT,
+                ..Reply::new(Content::None, Body::Empty)
+            });
+        }
         let info = route.info();
         let method = call.parts.method.as_str();
         let known = info.methods.iter().find(|(known, _)| *known == method);
         let Some((_, parameters)) = known else {
             return Ok(method_not_allowed(call, info));
         };
+        call.progress.kind.set(route.kind(&call.parts.method));
+        if self.options.surface == Surface::Client {
+            let deadline = || call.arrived + Head::timeout_of(&call.parts.headers);
+            let admitted =
+                call.access.admit(&*self.backend, info.permission, call.arrived, deadline).await;
+            // The users of its cluster are not known yet. After a 401, a client would not try another node.
+            let is_undecided = admitted.is_err() || matches!(route, Route::Auth(_));
+            if self.options.starting && route != Route::Init && is_undecided {
+                let detail = "the node is starting: it does not know users and roles yet";
+                return Err(Refusal::new(Code::Unavailable, detail));
+            }
+            admitted?;
+        }
         match route {
             Route::Key(raw) => kv::serve(&*self.backend, call, raw, parameters, body).await,
             // Everything else is rare or large: its state lives in a box, not in every request's future.
             _ => Box::pin(self.answer_rest(call, route, parameters, body)).await,
         }
+    }
+
+    /// Logs a refusal, and returns its answer.
+    fn refuse(&self, call: &Call<'_>, request_id: &HeaderValue, mut refusal: Refusal) -> Reply {
+        call.progress.complete(&mut refusal);
+        if refusal.code == Code::Internal {
+            tracing::error!(?request_id, %refusal, "internal error");
+        } else {
+            tracing::debug!(?request_id, %refusal, "refused");
+        }
+        let action = || format!("{} {:.200}", call.parts.method, call.parts.uri.path());
+        call.access.audit_refusal(&*self.backend, &refusal, action);
+        Reply::refusal(&refusal, b"")
     }
 }
 
@@ -86,19 +126,14 @@ pub(crate) async fn serve<B: Backend>(
     let mut body = Arriving::new(incoming, parts.version);
     let progress = Progress::new(&parts.method);
     let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
-    let call = Call { parts: &parts, cut_at_hash, arrived, progress: &progress };
+    let access =
+        Access::new(&link.client, parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
+    let call = Call { parts: &parts, cut_at_hash, arrived, progress: &progress, access };
+    let cors = Cors::of(&parts, &door.options.allowed_origins);
     let request_id = door.request_ids.next();
-    let reply = match caught(pin!(door.answer(&call, &mut body))).await {
+    let reply = match caught(pin!(door.answer(&call, &cors, &mut body))).await {
         Ok(Ok(reply)) => reply,
-        Ok(Err(mut refusal)) => {
-            progress.complete(&mut refusal);
-            if refusal.code == Code::Internal {
-                tracing::error!(?request_id, %refusal, "internal error");
-            } else {
-                tracing::debug!(?request_id, %refusal, "refused");
-            }
-            Reply::refusal(&refusal, b"")
-        }
+        Ok(Err(refusal)) => door.refuse(&call, &request_id, refusal),
         Err(Panicked(message)) => {
             tracing::error!(?request_id, message, "a request's handler panicked");
             let detail = "internal error; the log of the node has details under the request id";
@@ -114,6 +149,10 @@ pub(crate) async fn serve<B: Backend>(
     let input_left = body.is_open() || cut_at_hash;
     if input_left {
         link.input_left.set(true);
+    }
+    // A certificate belongs to its connection. The client may have a newer one.
+    if reply.code == Some(Code::Unauthenticated) && link.client.peer.certificate.is_some() {
+        link.ends.set(true);
     }
     let is_only_answer = door.options.is_for_one_answer();
     let frame = Framing {
@@ -132,7 +171,8 @@ pub(crate) async fn serve<B: Backend>(
     let mut headers = std::mem::take(&mut parts.headers);
     headers.clear();
     let outcome = reply.outcome;
-    let response = reply.into_response(headers, frame);
+    let mut response = reply.into_response(headers, frame);
+    cors.write(response.headers_mut());
     let answered = door.backend.now();
     link.active_at.set(answered);
     door.backend.observe(Observation {

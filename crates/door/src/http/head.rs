@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{
-    CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, TRANSFER_ENCODING,
+    AUTHORIZATION, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, ORIGIN,
+    TRANSFER_ENCODING,
 };
 use http::{HeaderMap, HeaderValue};
 use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
@@ -20,6 +21,9 @@ use super::{query, tags};
 pub(crate) struct Head<'a> {
     /// `Ringfort-Timeout-Ms`, or the default.
     pub(crate) timeout: Duration,
+    /// A browser has sent it.
+    pub(crate) has_origin: bool,
+    authorizations: usize,
     if_match: Option<Tags>,
     /// `If-Match` has a weak tag.
     has_weak_match: bool,
@@ -37,6 +41,8 @@ impl<'a> Head<'a> {
     pub(crate) fn parse(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let mut head = Self {
             timeout: Duration::from_millis(TIMEOUT_MS_DEFAULT),
+            has_origin: false,
+            authorizations: 0,
             if_match: None,
             has_weak_match: false,
             if_none_match: None,
@@ -57,6 +63,10 @@ impl<'a> Head<'a> {
                 head.if_none_match = Some(Tags::add_line(earlier, Field::IfNoneMatch, value)?);
             } else if *name == CONTENT_TYPE {
                 once(head.content_type.replace(value).is_none(), "Content-Type")?;
+            } else if *name == AUTHORIZATION {
+                head.authorizations += 1;
+            } else if *name == ORIGIN {
+                head.has_origin = true;
             } else if *name == CONTENT_ENCODING {
                 head.content_coding =
                     head.content_coding.or(Some(value).filter(|line| is_coded(line)));
@@ -91,6 +101,17 @@ impl<'a> Head<'a> {
             }
         }
         Ok(head)
+    }
+
+    /// The timeout alone. Errors are reported once the caller is known.
+    pub(crate) fn timeout_of(headers: &HeaderMap) -> Duration {
+        let given = headers.get("ringfort-timeout-ms").and_then(|value| parse_timeout(value).ok());
+        given.unwrap_or(Duration::from_millis(TIMEOUT_MS_DEFAULT))
+    }
+
+    /// Refuses several credentials: a proxy may have looked at other ones than this door.
+    pub(crate) fn refuse_several_credentials(&self) -> Result<(), Refusal> {
+        once(self.authorizations <= 1, "Authorization")
     }
 
     /// The trace that the request belongs to.

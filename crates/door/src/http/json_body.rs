@@ -15,6 +15,7 @@ use ringfort_types::{Code, Monotonic, Refusal};
 use serde::Deserialize;
 
 use super::head::Head;
+use super::object::Object;
 use super::upload::{Arriving, Limit, Upload};
 use crate::Backend;
 
@@ -46,6 +47,34 @@ pub(crate) async fn read<B: Backend>(
         Encoding::Utf32 => return Err(invalid("the body is UTF-32; send it as UTF-8")),
     }
     Ok(upload)
+}
+
+/// Reads the body of a POST that takes nothing, or an empty object.
+pub(crate) async fn expect_empty<B: Backend>(
+    backend: &B,
+    head: &Head<'_>,
+    body: &mut Arriving,
+    deadline: Monotonic,
+) -> Result<(), Refusal> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Nothing {}
+
+    const LIMIT: Limit = Limit { part: "body", bytes_max: 1024, setting: "fixed" };
+
+    // The type keeps web pages out, and browsers send an origin with every POST.
+    if !head.has_origin
+        && let Err(no_json) = head.require_json()
+    {
+        let found = body.expect_none(backend, deadline).await;
+        return found.map_err(|other| if other.code == Code::Timeout { other } else { no_json });
+    }
+    let upload = read(backend, head, body, LIMIT, deadline).await?;
+    if upload.bytes.is_empty() {
+        return Ok(());
+    }
+    parse::<Object<Nothing>>(&upload.bytes, "the body is neither empty nor an empty object")
+        .map(drop)
 }
 
 /// Parses a body that was read. `not` begins the refusal, such as "the body is not a batch".

@@ -19,7 +19,7 @@ use super::percent;
 use super::query::Query;
 use super::reply::{Content, Reply};
 use super::upload::{Arriving, Limit};
-use crate::{Backend, OperationKind};
+use crate::Backend;
 
 /// Answers a request for one key, with the key as it stands in the path.
 pub(crate) async fn serve<B: Backend>(
@@ -30,11 +30,6 @@ pub(crate) async fn serve<B: Backend>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     let method = &call.parts.method;
-    call.progress.kind.set(match *method {
-        Method::PUT => OperationKind::Put,
-        Method::DELETE => OperationKind::Delete,
-        _ => OperationKind::Get,
-    });
     let head = Head::parse(&call.parts.headers)?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let key = key_of_path(raw_key)?;
@@ -56,8 +51,9 @@ async fn get<B: Backend>(
     head.refuse_identity()?;
     let consistency = query.consistency()?;
     body.expect_none(backend, call.deadline(head)).await?;
-    let context = call.hand_over(head);
-    let Got { found, staleness_ms } = backend.get(&context, Get { key, consistency }).await?;
+    let context = call.hand_over(backend, head).await?;
+    let Got { found, staleness_ms } =
+        call.access.get(backend, &context, Get { key, consistency }).await?;
     let staleness_ms = call.aged(backend.now(), staleness_ms);
     Ok(Reply { staleness_ms, ..reading(backend, found, head)? })
 }
@@ -104,9 +100,13 @@ async fn put<B: Backend>(
     };
     let upload = body.read(backend, limit, call.deadline(&head)).await?;
     let operation = Operation::Put { key, value: upload.bytes.clone(), ttl, condition };
-    let context = call.hand_over(&head);
+    let context = call.hand_over(backend, &head).await?;
     let write = Write { operation, identity };
-    let answered = backend.write(&context, write).await.map_err(|refusal| head.explain(refusal))?;
+    let answered = call
+        .access
+        .write(backend, &context, write)
+        .await
+        .map_err(|refusal| head.explain(refusal))?;
     let Done::Put(version) = answered.done else { return Err(mixed_up()) };
     let document = version_document(b"{\"version\":", version);
     let reply = if call.parts.headers.contains_key(ACCEPT) {
@@ -128,9 +128,13 @@ async fn delete<B: Backend>(
     let condition = head.condition();
     let identity = head.identity()?;
     body.expect_none(backend, call.deadline(&head)).await?;
-    let context = call.hand_over(&head);
+    let context = call.hand_over(backend, &head).await?;
     let write = Write { operation: Operation::Delete { key, condition }, identity };
-    let answered = backend.write(&context, write).await.map_err(|refusal| head.explain(refusal))?;
+    let answered = call
+        .access
+        .write(backend, &context, write)
+        .await
+        .map_err(|refusal| head.explain(refusal))?;
     let document = match answered.done {
         Done::Deleted(Some(version)) => {
             version_document(b"{\"deleted\":true,\"version\":", version)

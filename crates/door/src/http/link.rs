@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::task::Poll;
 
+use ringfort_auth::{Connection, Peer};
 use ringfort_types::Monotonic;
 
 use super::heads::Heads;
@@ -12,6 +13,8 @@ use super::heads::Heads;
 /// Shared by a connection's stream, its driver and its requests.
 #[derive(Debug, Default)]
 pub(crate) struct Link {
+    /// The client, and its latest credentials.
+    pub(crate) client: Connection,
     /// Requests whose head was complete.
     pub(crate) requests: Cell<u64>,
     /// Requests that have no answer yet.
@@ -53,6 +56,10 @@ pub(crate) struct Link {
 pub(crate) struct OpenRequest<'a>(&'a Link);
 
 impl Link {
+    pub(crate) fn new(peer: Peer) -> Self {
+        Self { client: Connection::new(peer), ..Self::default() }
+    }
+
     /// Notes bytes that were read, at least one.
     pub(crate) fn note_read(&self, bytes: &[u8]) {
         let mut heads = self.heads.borrow_mut();

@@ -16,7 +16,7 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
 use super::{cursor, query};
-use crate::{Backend, OperationKind};
+use crate::Backend;
 
 /// Answers a request for a listing.
 pub(crate) async fn serve<B: Backend>(
@@ -25,14 +25,13 @@ pub(crate) async fn serve<B: Backend>(
     parameters: &[&'static str],
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
-    call.progress.kind.set(OperationKind::List);
     let head = Head::parse(&call.parts.headers)?;
     head.refuse_identity()?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let (list, base64) = parse(&query)?;
     body.expect_none(backend, call.deadline(&head)).await?;
-    let context = call.hand_over(&head);
-    let page = backend.list(&context, list.clone()).await?;
+    let context = call.hand_over(backend, &head).await?;
+    let page = call.access.list(backend, &context, list.clone()).await?;
     let next_cursor = match (page.more, page.items.last()) {
         (false, _) => None,
         (true, Some(last)) => Some(cursor::write(&list, base64, &last.key)),

@@ -9,7 +9,7 @@
 //!  bytes ─► stream ─► hyper ─► door ─► host ─► route ─┬─► kv        one key: the fast path
 //!             ├─ heads          │                     ├─► list      listing and its cursors
 //!             └─ link ◄─ watch  │                     ├─► batch     many operations, JSON ─► json_body
-//!                slow clients   │                     └─► cluster, change, documents
+//!                slow clients   │                     └─► cluster, change, auth, documents
 //!                               └─ reply, problem ─► one place that writes responses
 //! ```
 //!
@@ -18,6 +18,7 @@
 //!
 //! # Invariants
 //!
+//! - No body is read before the caller is known. The table of routes declares a permission for each, and `access` decides.
 //! - No byte of a body is buffered before its announced length was compared with the limit and the backend had room for it. Room
 //!   is then taken step by step, as the body arrives.
 //! - An answer with much of what was read is admitted as well, and counts until its client has taken it ([`held`]).
@@ -26,12 +27,13 @@
 //! - No part of a request target is dropped: over HTTP/1 a raw `#` is refused. (Over HTTP/2 it cannot be seen; see `heads`.)
 //! - A panic of a handler is an answer (500), not the end of its connection.
 //!
-//! Left out on purpose: ranges, compression, content negotiation (but for the two formats of metrics), CORS (no web page is
-//! meant to call this directly).
+//! Left out on purpose: ranges, compression, content negotiation (but for the two formats of metrics).
 //!
 //! Sources: RFC 9110 (semantics), RFC 9112 (HTTP/1.1), RFC 9113 (HTTP/2), RFC 9457 (problems).
 
 mod accept;
+mod auth;
+mod auth_json;
 mod batch;
 mod batch_request;
 mod bell;
@@ -40,6 +42,7 @@ mod call;
 mod change;
 mod cluster;
 mod connection;
+mod cors;
 mod cursor;
 mod door;
 mod ending;

@@ -41,6 +41,8 @@ pub struct HttpOptions {
     pub surface: Surface,
     /// Which host names are answered.
     pub hosts: Hosts,
+    /// The origins whose web pages may send requests, as browsers write them. Default none.
+    pub allowed_origins: Vec<String>,
     /// What `/version` says.
     pub build: BuildInfo,
     /// The node is only just starting, and another door will soon take this one's place: every 503 says when to try again
@@ -75,6 +77,7 @@ impl Default for HttpOptions {
         Self {
             surface: Surface::Client,
             hosts: Hosts::Any,
+            allowed_origins: Vec::new(),
             build: BuildInfo::default(),
             starting: false,
             full: None,

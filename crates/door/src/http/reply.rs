@@ -2,7 +2,7 @@
 
 use http::header::{
     ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderName, LOCATION,
-    RETRY_AFTER, VARY,
+    RETRY_AFTER, VARY, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version as HttpVersion};
 use ringfort_types::{Code, Outcome, Refusal, Version};
@@ -22,6 +22,9 @@ pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("ringfort-replay
 pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("ringfort-ttl-ms");
 /// `Ringfort-Staleness-Ms`.
 pub(crate) const STALENESS_MS: HeaderName = HeaderName::from_static("ringfort-staleness-ms");
+
+/// The credentials that a 401 asks for.
+const CHALLENGES: &str = r#"Basic realm="ringfort", charset="UTF-8", Bearer realm="ringfort""#;
 
 /// What a body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +74,8 @@ pub(crate) struct Reply {
     pub(crate) staleness_ms: Option<u64>,
     /// The answer is a remembered one.
     pub(crate) replayed: bool,
+    /// The body has credentials, which nothing on the way may store.
+    pub(crate) is_secret: bool,
     /// The methods of the route, for 405.
     pub(crate) allow: Option<&'static str>,
     /// Where progress can be watched, for 202.
@@ -92,6 +97,7 @@ impl Reply {
             ttl_ms: None,
             staleness_ms: None,
             replayed: false,
+            is_secret: false,
             allow: None,
             location: None,
             code: None,
@@ -125,7 +131,9 @@ impl Reply {
         if let Some(media_type) = self.content.media_type() {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
-        if frame.is_read {
+        if self.is_secret {
+            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        } else if frame.is_read {
             // Caches keep answers without it, 404 included (RFC 9111, section 4.2.2), and do not hear of writes. With it they ask
             // each time, and a 304 saves the transfer of the value.
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
@@ -141,6 +149,9 @@ impl Reply {
             if let Some(seconds) = problem::retry_after_seconds(code, frame.kind, frame.passes) {
                 headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
             }
+        }
+        if self.code == Some(Code::Unauthenticated) {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGES));
         }
         if let Some(ttl_ms) = self.ttl_ms {
             headers.insert(TTL_MS, HeaderValue::from(ttl_ms));

@@ -13,7 +13,7 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::upload::Arriving;
-use super::{HttpDoor, accept, batch, change, cluster, list};
+use super::{HttpDoor, accept, auth, batch, change, cluster, list};
 use crate::Backend;
 
 /// The API's own description.
@@ -45,6 +45,7 @@ impl<B: Backend> HttpDoor<B> {
             Route::Settings if call.parts.method == Method::PATCH => {
                 return change::settings(backend, call, &query, &head, body).await;
             }
+            Route::Auth(route) => return auth::serve(backend, call, route, &head, body).await,
             Route::Init => return change::init(backend, call, &head, body).await,
             _ => {}
         }

@@ -1,8 +1,13 @@
 //! The routes: which there are, which methods and query parameters each knows, and which of them a path names.
 //!
-//! The table is what 405 and the refusal of unknown parameters go by, and what `openapi.json` is checked against.
+//! The table is what permissions, 405 and the refusal of unknown parameters go by, and what `openapi.json` is checked against.
 
+use http::Method;
+use ringfort_auth::Verb;
 use ringfort_types::{Code, Refusal};
+
+use crate::OperationKind;
+use crate::access::Permission;
 
 /// A route that exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +36,8 @@ pub(crate) enum Route<'a> {
     Settings,
     /// `/v1/cluster/init`.
     Init,
+    /// A route under `/v1/auth`.
+    Auth(AuthRoute<'a>),
     /// `/livez`.
     Live,
     /// `/readyz`.
@@ -43,6 +50,21 @@ pub(crate) enum Route<'a> {
     Version,
 }
 
+/// A route under `/v1/auth`. Names are as they stand in the path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AuthRoute<'a> {
+    Enable,
+    Disable,
+    Token,
+    WhoAmI,
+    Users,
+    User(&'a str),
+    Roles,
+    Role(&'a str),
+    Keys,
+    Key(&'a str),
+}
+
 /// One route of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteInfo {
@@ -52,10 +74,16 @@ pub struct RouteInfo {
     pub allow: &'static str,
     /// Each method and the query parameters it takes.
     pub methods: &'static [(&'static str, &'static [&'static str])],
+    /// What a caller needs.
+    pub permission: Permission,
 }
+
+const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
+const FOR_AUTH: Permission = Permission::Verb(Verb::Auth);
 
 const KEY: RouteInfo = RouteInfo {
     path: "/v1/kv/{key}",
+    permission: Permission::Keys,
     allow: "GET, HEAD, PUT, DELETE",
     methods: &[
         ("GET", &["consistency"]),
@@ -68,63 +96,134 @@ const KEY: RouteInfo = RouteInfo {
 const LIST_PARAMETERS: &[&str] =
     &["prefix", "start", "end", "limit", "cursor", "keys_only", "consistency", "encoding"];
 
-const LIST: RouteInfo = get("/v1/kv", &[("GET", LIST_PARAMETERS), ("HEAD", LIST_PARAMETERS)]);
+const LIST: RouteInfo =
+    get("/v1/kv", Permission::Keys, &[("GET", LIST_PARAMETERS), ("HEAD", LIST_PARAMETERS)]);
 
-const BATCH: RouteInfo =
-    RouteInfo { path: "/v1/batch", allow: "POST", methods: &[("POST", &["encoding"])] };
+const BATCH: RouteInfo = RouteInfo {
+    path: "/v1/batch",
+    permission: Permission::Keys,
+    allow: "POST",
+    methods: &[("POST", &["encoding"])],
+};
 
-const SHARDS: RouteInfo = get("/v1/cluster/shards", &[("GET", &["node"]), ("HEAD", &["node"])]);
+const SHARDS: RouteInfo =
+    get("/v1/cluster/shards", Permission::Identity, &[("GET", &["node"]), ("HEAD", &["node"])]);
 
-const WHERE_IS: RouteInfo =
-    get("/v1/cluster/route", &[("GET", &["key", "encoding"]), ("HEAD", &["key", "encoding"])]);
+const WHERE_IS: RouteInfo = get(
+    "/v1/cluster/route",
+    Permission::Identity,
+    &[("GET", &["key", "encoding"]), ("HEAD", &["key", "encoding"])],
+);
 
 const NODE: RouteInfo = RouteInfo {
     path: "/v1/cluster/nodes/{id}",
+    permission: FOR_CLUSTER,
     allow: "DELETE",
     methods: &[("DELETE", &["dry_run"])],
 };
 
 const DRAIN: RouteInfo = RouteInfo {
     path: "/v1/cluster/nodes/{id}/drain",
+    permission: FOR_CLUSTER,
     allow: "POST, DELETE",
     methods: &[("POST", &["dry_run"]), ("DELETE", &["dry_run"])],
 };
 
 const SETTINGS: RouteInfo = RouteInfo {
     path: "/v1/cluster/settings",
+    permission: FOR_CLUSTER,
     allow: "GET, HEAD, PATCH",
     methods: &[("GET", &[]), ("HEAD", &[]), ("PATCH", &["dry_run"])],
 };
 
-const INIT: RouteInfo =
-    RouteInfo { path: "/v1/cluster/init", allow: "POST", methods: &[("POST", &[])] };
+const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
 
-const CLUSTER: RouteInfo = get("/v1/cluster", PLAIN);
-const NODES: RouteInfo = get("/v1/cluster/nodes", PLAIN);
-const MAP: RouteInfo = get("/v1/cluster/map", PLAIN);
-const LIVE: RouteInfo = get("/livez", PLAIN);
-const READY: RouteInfo = get("/readyz", PLAIN);
-const METRICS: RouteInfo = get("/metrics", PLAIN);
-const OPEN_API: RouteInfo = get("/openapi.json", PLAIN);
-const VERSION: RouteInfo = get("/version", PLAIN);
+const CLUSTER: RouteInfo = get("/v1/cluster", FOR_CLUSTER, PLAIN);
+const NODES: RouteInfo = get("/v1/cluster/nodes", Permission::Identity, PLAIN);
+const MAP: RouteInfo = get("/v1/cluster/map", Permission::Identity, PLAIN);
+const LIVE: RouteInfo = get("/livez", Permission::Public, PLAIN);
+const READY: RouteInfo = get("/readyz", Permission::Public, PLAIN);
+const METRICS: RouteInfo = get("/metrics", Permission::Verb(Verb::Metrics), PLAIN);
+const OPEN_API: RouteInfo = get("/openapi.json", Permission::Identity, PLAIN);
+const VERSION: RouteInfo = get("/version", Permission::Public, PLAIN);
+
+const ENABLE: RouteInfo = post("/v1/auth/enable", FOR_AUTH);
+const DISABLE: RouteInfo = post("/v1/auth/disable", FOR_AUTH);
+const TOKEN: RouteInfo = post("/v1/auth/token", Permission::Identity);
+const WHO_AM_I: RouteInfo = get("/v1/auth/whoami", Permission::Identity, PLAIN);
+const USERS: RouteInfo = get("/v1/auth/users", FOR_AUTH, PLAIN);
+const ROLES: RouteInfo = get("/v1/auth/roles", FOR_AUTH, PLAIN);
+
+const USER: RouteInfo = RouteInfo {
+    path: "/v1/auth/users/{name}",
+    permission: FOR_AUTH,
+    allow: "GET, HEAD, PUT, DELETE",
+    methods: &[("GET", &[]), ("HEAD", &[]), ("PUT", &[]), ("DELETE", &[])],
+};
+
+const ROLE: RouteInfo = RouteInfo { path: "/v1/auth/roles/{name}", ..USER };
+
+const SIGNING_KEYS: RouteInfo = RouteInfo {
+    path: "/v1/auth/keys",
+    permission: FOR_AUTH,
+    allow: "GET, HEAD, POST",
+    methods: &[("GET", &[]), ("HEAD", &[]), ("POST", &[])],
+};
+
+const SIGNING_KEY: RouteInfo = RouteInfo {
+    path: "/v1/auth/keys/{id}",
+    permission: FOR_AUTH,
+    allow: "DELETE",
+    methods: &[("DELETE", &[])],
+};
 
 const PLAIN: &[(&str, &[&str])] = &[("GET", &[]), ("HEAD", &[])];
 
 const fn get(
     path: &'static str,
+    permission: Permission,
     methods: &'static [(&'static str, &'static [&'static str])],
 ) -> RouteInfo {
-    RouteInfo { path, allow: "GET, HEAD", methods }
+    RouteInfo { path, permission, allow: "GET, HEAD", methods }
+}
+
+const fn post(path: &'static str, permission: Permission) -> RouteInfo {
+    RouteInfo { path, permission, allow: "POST", methods: &[("POST", &[])] }
 }
 
 /// Every route that a client listener serves.
-pub const ROUTES: [&RouteInfo; 17] = [
-    &KEY, &LIST, &BATCH, &CLUSTER, &NODES, &SHARDS, &MAP, &WHERE_IS, &NODE, &DRAIN, &SETTINGS,
-    &INIT, &LIVE, &READY, &METRICS, &OPEN_API, &VERSION,
+pub const ROUTES: [&RouteInfo; 27] = [
+    &KEY,
+    &LIST,
+    &BATCH,
+    &CLUSTER,
+    &NODES,
+    &SHARDS,
+    &MAP,
+    &WHERE_IS,
+    &NODE,
+    &DRAIN,
+    &SETTINGS,
+    &INIT,
+    &LIVE,
+    &READY,
+    &METRICS,
+    &OPEN_API,
+    &VERSION,
+    &ENABLE,
+    &DISABLE,
+    &TOKEN,
+    &WHO_AM_I,
+    &USERS,
+    &USER,
+    &ROLES,
+    &ROLE,
+    &SIGNING_KEYS,
+    &SIGNING_KEY,
 ];
 
 /// Paths that are reserved for later versions.
-const RESERVED: [&str; 5] = ["/v1/ns", "/v1/txn", "/v1/watch", "/v1/auth", "/v1/backup"];
+const RESERVED: [&str; 4] = ["/v1/ns", "/v1/txn", "/v1/watch", "/v1/backup"];
 
 impl<'a> Route<'a> {
     /// The route that a path names.
@@ -147,7 +246,10 @@ impl<'a> Route<'a> {
             "/metrics" => Self::Metrics,
             "/openapi.json" => Self::OpenApi,
             "/version" => Self::Version,
-            _ => return Self::find_node(path).ok_or_else(|| unknown(path)),
+            _ => {
+                let found = Self::find_node(path).or_else(|| AuthRoute::find(path).map(Self::Auth));
+                return found.ok_or_else(|| unknown(path));
+            }
         })
     }
 
@@ -157,6 +259,18 @@ impl<'a> Route<'a> {
             None if !rest.is_empty() => Some(Self::Node(rest)),
             Some((id, "drain")) if !id.is_empty() => Some(Self::Drain(id)),
             _ => None,
+        }
+    }
+
+    /// What a request with a method counts as in metrics.
+    pub(crate) fn kind(self, method: &Method) -> OperationKind {
+        match (self, method) {
+            (Self::Key(_), &Method::PUT) => OperationKind::Put,
+            (Self::Key(_), &Method::DELETE) => OperationKind::Delete,
+            (Self::Key(_), _) => OperationKind::Get,
+            (Self::List, _) => OperationKind::List,
+            (Self::Batch, _) => OperationKind::Batch,
+            _ => OperationKind::Other,
         }
     }
 
@@ -180,11 +294,47 @@ impl<'a> Route<'a> {
             Self::Drain(_) => &DRAIN,
             Self::Settings => &SETTINGS,
             Self::Init => &INIT,
+            Self::Auth(route) => route.info(),
             Self::Live => &LIVE,
             Self::Ready => &READY,
             Self::Metrics => &METRICS,
             Self::OpenApi => &OPEN_API,
             Self::Version => &VERSION,
+        }
+    }
+}
+
+impl<'a> AuthRoute<'a> {
+    fn find(path: &'a str) -> Option<Self> {
+        let rest = path.strip_prefix("/v1/auth/")?;
+        Some(match (rest, rest.split_once('/')) {
+            ("enable", _) => Self::Enable,
+            ("disable", _) => Self::Disable,
+            ("token", _) => Self::Token,
+            ("whoami", _) => Self::WhoAmI,
+            ("users", _) => Self::Users,
+            ("roles", _) => Self::Roles,
+            ("keys", _) => Self::Keys,
+            (_, Some((_, name))) if name.is_empty() || name.contains('/') => return None,
+            (_, Some(("users", name))) => Self::User(name),
+            (_, Some(("roles", name))) => Self::Role(name),
+            (_, Some(("keys", id))) => Self::Key(id),
+            _ => return None,
+        })
+    }
+
+    fn info(self) -> &'static RouteInfo {
+        match self {
+            Self::Enable => &ENABLE,
+            Self::Disable => &DISABLE,
+            Self::Token => &TOKEN,
+            Self::WhoAmI => &WHO_AM_I,
+            Self::Users => &USERS,
+            Self::User(_) => &USER,
+            Self::Roles => &ROLES,
+            Self::Role(_) => &ROLE,
+            Self::Keys => &SIGNING_KEYS,
+            Self::Key(_) => &SIGNING_KEY,
         }
     }
 }
@@ -233,7 +383,7 @@ mod tests {
 
     #[test]
     fn reserved_paths_say_so() {
-        for path in ["/v1/ns/a", "/v1/txn", "/v1/watch/x", "/v1/auth", "/v1/backup"] {
+        for path in ["/v1/ns/a", "/v1/txn", "/v1/watch/x", "/v1/backup"] {
             let refusal = Route::find(path).unwrap_err();
             assert_eq!(refusal.code, Code::RouteNotFound);
             assert!(refusal.detail.contains("reserved"), "{refusal}");

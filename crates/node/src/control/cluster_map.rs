@@ -32,6 +32,7 @@ pub struct ClusterMap {
     epoch: Epoch,
     cluster_id: ClusterId,
     settings: ClusterSettings,
+    needs_identity: bool,
     members: BTreeMap<NodeNumber, MapMember>,
     /// Removed nodes.
     left: BTreeMap<NodeNumber, NodeName>,
@@ -87,7 +88,17 @@ impl ClusterMap {
             }
         }
         let members = members.into_iter().map(|member| (member.number, member)).collect();
-        let map = Self { epoch, cluster_id, settings, members, left, numbers, catalog, shards };
+        let map = Self {
+            epoch,
+            cluster_id,
+            settings,
+            needs_identity: false,
+            members,
+            left,
+            numbers,
+            catalog,
+            shards,
+        };
         map.check()?;
         Ok(map)
     }
@@ -115,6 +126,17 @@ impl ClusterMap {
             member.info.client.clone_from(&addresses.client);
         }
         self
+    }
+
+    /// Sets whether authentication is on.
+    pub(super) fn with_identities(self, needs_identity: bool) -> Self {
+        Self { needs_identity, ..self }
+    }
+
+    /// Whether authentication is on.
+    #[must_use]
+    pub fn needs_identity(&self) -> bool {
+        self.needs_identity
     }
 
     /// The epoch of the map.

@@ -20,6 +20,7 @@
 //! | `catalog` | the records, the copy of the catalog on each node, and its file |
 //! | `cluster_map` | nodes, shards and settings at one epoch, as the rest of the node uses them |
 //! | `effect` | what the control plane requires from its host and the workers |
+//! | `freshness` | how old the copy of the catalog may be |
 //! | `plane` | [`ControlPlane`]: gossip, the copy of the catalog, and the reconciler on the catalog's leader |
 //! | `reconciler` | moves the groups towards their desired placement and keeps their records up to date |
 //!
@@ -43,7 +44,7 @@
 //! - **Copies are complete.** A copy of the catalog contains every record of its epoch, and an older record
 //!   never replaces a newer one. A replica of the catalog stops if its records form no valid cluster map.
 //! - **The catalog is not needed to serve.** A node serves the shards that it leads even if the catalog has
-//!   no leader. The catalog provides news, not permission.
+//!   no leader. The catalog provides news, not permission. With authentication on, the host also needs a fresh copy.
 //!
 //! # Not included
 //!
@@ -56,6 +57,7 @@ mod commands;
 mod effect;
 pub mod formation;
 mod formation_record;
+mod freshness;
 mod identity;
 mod membership_change;
 mod peers;
@@ -69,12 +71,13 @@ mod tasks;
 mod wire;
 
 pub use catalog::{
-    CATALOG_FILE, CacheError, CatalogCopy, CatalogDelta, CatalogFile, DeltaError, FORMATION_EPOCH,
-    GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record, RecordKey, RecordValue,
-    ReplicaRecord,
+    AccountsRecord, CATALOG_FILE, CacheError, CatalogCopy, CatalogDelta, CatalogFile, DeltaError,
+    FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record,
+    RecordKey, RecordValue, ReplicaRecord,
 };
 pub use cluster_map::{ClusterMap, MapError, MapMember};
 pub(crate) use commands::{get_answer, get_command, put_answer, put_command};
+pub(crate) use freshness::Freshness;
 pub(crate) use tasks::get_tasks;
 
 pub use commands::{

@@ -13,8 +13,8 @@ use ringfort_types::{
 };
 
 use super::catalog::{
-    CatalogDelta, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record, RecordKey,
-    RecordValue, ReplicaRecord,
+    AccountsRecord, CatalogDelta, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord,
+    Record, RecordKey, RecordValue, ReplicaRecord,
 };
 use super::formation::{
     Admission, FormationRequest, FormationResponse, Grant, Introduction, Refusal, RefusalCode,
@@ -55,6 +55,7 @@ impl RecordValue {
                 let state = put_state(node.state).into();
                 pb::NodeRecord { state, ..put_node(&node.info) }.encode_to_vec()
             }
+            Self::Accounts(record) => pb::AccountsRecord::from(record).encode_to_vec(),
             Self::Group(group) => put_group(group).encode_to_vec(),
         };
         bytes.into()
@@ -74,8 +75,23 @@ impl RecordValue {
                 let node: pb::NodeRecord = decode(bytes, "node")?;
                 Self::Node(NodeRecord { state: get_state(node.state)?, info: get_node(node)? })
             }
+            RecordKey::Accounts => {
+                Self::Accounts(decode::<pb::AccountsRecord>(bytes, "accounts")?.into())
+            }
             RecordKey::Group(_) => Self::Group(get_group(decode(bytes, "group")?)?),
         })
+    }
+}
+
+impl From<&AccountsRecord> for pb::AccountsRecord {
+    fn from(record: &AccountsRecord) -> Self {
+        Self { enabled: record.is_enabled, content: record.content.clone() }
+    }
+}
+
+impl From<pb::AccountsRecord> for AccountsRecord {
+    fn from(record: pb::AccountsRecord) -> Self {
+        Self { is_enabled: record.enabled, content: record.content }
     }
 }
 

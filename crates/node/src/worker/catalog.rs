@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ringfort_raft::{Change, ChangeError, Learner, ReplicationState};
 use ringfort_replica::command::CommandIdentity;
-use ringfort_replica::{ListQuery, MachineError, ReadResult, Replica};
+use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replica};
 use ringfort_types::request::{Context, Operation, Principal, Trace};
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, RequestResult, Version};
 
@@ -39,6 +39,16 @@ impl<W> Worker<W> {
         let open = self.replicas.get(GroupId::CATALOG).ok()?;
         let leads = open.replica.has_applied_to_current_term();
         Some(CatalogState { leads, revision: open.replica.revision() })
+    }
+
+    /// Whether the catalog's replica has applied everything that was committed before a time. If that is not known, it finds out.
+    pub(crate) fn confirm_catalog(&mut self, now: Monotonic, since: Monotonic) -> bool {
+        let Ok(open) = self.replicas.get_mut(GroupId::CATALOG) else { return false };
+        let is_current = open.replica.is_current(now, since);
+        if !is_current && open.replica.probe(now) == ProbeOutcome::Sent {
+            self.replicas.mark_dirty(GroupId::CATALOG);
+        }
+        is_current
     }
 
     /// The catalog's records above a version, as they are applied here.

@@ -9,6 +9,7 @@ use ringfort_types::{
 };
 
 use super::{Waiter, Worker};
+use crate::control::ClusterMap;
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
 use crate::stages::Stages;
@@ -157,6 +158,14 @@ impl<W> Worker<W> {
         self.placement.note_epoch(from, epoch, own_epoch, elsewhere.is_some());
         if let Some(shard) = elsewhere {
             return self.reply_not_leader(from, id, shard);
+        }
+        // The sender has checked no permission: it does not know that authentication is on.
+        if context.principal.0.is_none()
+            && self.placement.map().is_some_and(ClusterMap::needs_identity)
+        {
+            let detail = "authentication was turned on or off, and not every node knows it yet";
+            let refusal = Refusal::not_applied(Code::Unavailable, detail);
+            return self.reply(from, id, ForwardResult::Refused(refusal));
         }
         if let Some(refusal) = self.refuse_fetch(&request) {
             return self.reply(from, id, ForwardResult::Refused(refusal));

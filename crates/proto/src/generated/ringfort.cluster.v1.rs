@@ -92,6 +92,16 @@ pub struct CounterRecord {
     #[prost(uint64, tag = "1")]
     pub next: u64,
 }
+/// Users, roles and signing keys. Feature level 3.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccountsRecord {
+    /// Requests need an identity.
+    #[prost(bool, tag = "1")]
+    pub enabled: bool,
+    /// See docs/formats/catalog.md.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub content: ::prost::bytes::Bytes,
+}
 /// A record of the catalog.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Record {
@@ -310,7 +320,7 @@ pub struct Command {
     /// Nothing changes; the answer says what would.
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
-    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7")]
+    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8")]
     pub what: ::core::option::Option<command::What>,
 }
 /// Nested message and enum types in `Command`.
@@ -328,7 +338,18 @@ pub mod command {
         Remove(::prost::alloc::string::String),
         #[prost(message, tag = "7")]
         Set(super::SettingsChange),
+        /// Feature level 3.
+        #[prost(message, tag = "8")]
+        Accounts(super::AccountsCommand),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccountsCommand {
+    /// The version of the record to replace. 0: there is none.
+    #[prost(uint64, tag = "1")]
+    pub replaces: u64,
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<AccountsRecord>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinCommand {

@@ -688,6 +688,12 @@ pub struct Gossip {
     /// The storage engine of the node. Empty: not announced.
     #[prost(string, tag = "11")]
     pub engine: ::prost::alloc::string::String,
+    /// Asks the catalog's leader for its epoch: a new id each time. 0: no question.
+    #[prost(uint64, tag = "12")]
+    pub check: u64,
+    /// Answers the check with this id: `epoch` contains everything that was committed when the check arrived. 0: no answer.
+    #[prost(uint64, tag = "13")]
+    pub checked: u64,
 }
 /// The changes of the catalog after an epoch: all records with a version above `since`.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -388,7 +388,10 @@ fn the_encoding_of_added_fields_never_changes() {
     let gossip = Gossip { engine: "lsm".to_owned(), ..Gossip::default() };
     let announces = Frame { gossip: Some(gossip), ..Frame::default() };
     assert_eq!(announces.encode_to_vec(), [0x22, 5, 0x5a, 3, b'l', b's', b'm']);
-    for frame in [full, stops, without_memory, leads, sized, warns, announces] {
+    let gossip = Gossip { check: 7, checked: 8, ..Gossip::default() };
+    let checks = Frame { gossip: Some(gossip), ..Frame::default() };
+    assert_eq!(checks.encode_to_vec(), [0x22, 4, 0x60, 7, 0x68, 8]);
+    for frame in [full, stops, without_memory, leads, sized, warns, announces, checks] {
         assert_eq!(decode_frame(frame.encode_to_vec().into()).unwrap(), frame);
     }
 }

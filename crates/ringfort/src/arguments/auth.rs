@@ -35,6 +35,15 @@ pub(crate) enum AuthCommand {
     /// Show and change the keys that sign tokens
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Give root a new password at the next start of a stopped node; needs no credentials
+    ResetRoot {
+        /// The node's data directory
+        #[arg(long, value_name = "DIRECTORY", value_parser = paths::parser())]
+        data_dir: PathBuf,
+        /// The file with the new password; without it, the command asks
+        #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+        password_file: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ringfort_auth::JwksSource;
 use ringfort_server::AUTH_MARKER;
 use ringfort_types::text_file;
 
@@ -80,7 +81,10 @@ pub(super) static FILE_RULES: &[Rule] = &[
     Rule {
         key: "security.jwks_file",
         with: &[],
-        what: |s| unfit_file(s.auth.jwks_file.as_ref()?, check_key_set),
+        what: |s| {
+            let path = s.auth.jwks_file.clone()?;
+            unfit_file(&path, |_| Ok(())).or_else(|| JwksSource::File(path).check().err())
+        },
     },
 ];
 
@@ -128,12 +132,5 @@ fn unfit_file(path: &Path, check: fn(&[u8]) -> Result<(), &'static str>) -> Opti
     match checked {
         Ok(checked) => checked.err().map(|why| format!("{} {why}", path.display())),
         Err(error) => Some(format!("{} cannot be read: {error}", path.display())),
-    }
-}
-
-fn check_key_set(bytes: &[u8]) -> Result<(), &'static str> {
-    match serde_json::from_str::<serde_json::Value>(&text_file::decode(bytes)?) {
-        Ok(document) if document["keys"].is_array() => Ok(()),
-        _ => Err("is not a JWKS: it must be a JSON object with a list \"keys\""),
     }
 }

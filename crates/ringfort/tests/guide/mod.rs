@@ -85,3 +85,17 @@ fn tls_between_nodes_takes_what_the_guide_makes() {
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert!(shown.contains("DNS:b"), "{shown}");
 }
+
+#[test]
+fn a_secured_node_takes_what_the_guide_makes() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("a-secure.toml"), &files()["a-secure.toml"]).unwrap();
+    let guide =
+        std::fs::read_to_string(workspace_dir().unwrap().join("docs/operations.md")).unwrap();
+    let commands = guide.split_once("## Turn on security").unwrap().1.split("```").nth(1).unwrap();
+    let script = format!("ringfort() {{ \"$0\" \"$@\"; }}{}", commands.strip_prefix("sh").unwrap());
+    let mut shell = Command::new("bash");
+    shell.args(["-ec", &script]).arg(crate::support::executable()).current_dir(directory.path());
+    assert!(shell.output().unwrap().status.success());
+    check(directory.path(), "a-secure.toml").exits(0);
+}

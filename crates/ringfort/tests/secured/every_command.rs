@@ -21,6 +21,7 @@ const OFFLINE: &[&str] = &[
     "dev",
     "check-config",
     "completions",
+    "auth reset-root",
     "certs init",
     "certs issue",
     "certs show",

@@ -40,8 +40,7 @@ impl Secured {
 
     fn with_authentication() -> Self {
         let secured = Self::with_tls();
-        // It is refused until the node has reported that it supports authentication.
-        secured.await_exit("auth enable --password-file password", 0);
+        secured.run("", "auth enable --password-file password").exits(0);
         secured
     }
 
@@ -124,4 +123,22 @@ fn a_token_outlives_a_rotation_but_not_its_key() {
     }
     secured.run(&token, "auth whoami").exits(3);
     secured.run(APP, "auth token").exits(0);
+}
+
+#[test]
+fn the_owner_of_a_stopped_node_resets_the_root_password() {
+    let mut secured = Secured::with_authentication();
+    let home = secured.home.path().to_owned();
+    std::fs::write(home.join("new"), "another").unwrap();
+    let reset = "auth reset-root --password-file new --data-dir";
+    run_in(&home, &format!("{reset} .")).exits(2).says("not the data directory");
+    let reset = format!("{reset} {}", secured.server.data_dir().display());
+    run_in(&home, &reset).exits(3).says("in use");
+    secured.server.kill().unwrap();
+    run_in(&home, &reset).exits(0);
+    secured.server.spawn().unwrap();
+    secured.await_exit("health", 0);
+    secured.run(ROOT, "auth whoami").exits(3);
+    secured.run("--user root --password-file new", "auth user list").exits(0);
+    assert!(!secured.server.data_dir().join("root.reset").exists());
 }

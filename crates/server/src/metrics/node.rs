@@ -16,7 +16,7 @@ use super::peers::PeerMetrics;
 use super::process::ProcessMetrics;
 use super::raft::RaftTotals;
 use super::requests::RequestMetrics;
-use super::{certificates, disk, forwards, log, memory, tasks};
+use super::{auth, certificates, disk, forwards, log, memory, tasks};
 use crate::disk_space::DiskFigures;
 use crate::memory::MemoryFigures;
 
@@ -55,6 +55,7 @@ impl Collector for NodeMetrics {
         disk::encode(&self.disk, &mut encoder)?;
         memory::encode(&self.memory, &mut encoder)?;
         self.peers.encode(&mut encoder)?;
+        auth::encode(&mut encoder)?;
         certificates::encode(&self.certificates, &mut encoder)?;
         tasks::encode(&self.tasks, &mut encoder)?;
         self.process.encode(encoder)

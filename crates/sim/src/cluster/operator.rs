@@ -245,7 +245,7 @@ impl Run {
             Command::Join { .. } => Count::Joins,
             Command::Drain(_) => Count::Drains,
             Command::Remove(_) => Count::Removals,
-            Command::CancelDrain(_) | Command::Set(_) => return,
+            Command::CancelDrain(_) | Command::Set(_) | Command::Accounts { .. } => return,
         };
         self.totals.add(count, 1);
     }

@@ -9,7 +9,8 @@ use super::super::cluster_map::{ClusterMap, MapError, MapMember};
 use super::super::formation_record::FormationRecord;
 use super::super::settings::{ClusterSettings, SettingsError};
 use super::record::{
-    GroupRecord, NodeRecord, NodeState, Record, RecordKey, RecordValue, initial_records,
+    AccountsRecord, GroupRecord, NodeRecord, NodeState, Record, RecordKey, RecordValue,
+    initial_records,
 };
 
 /// The epoch of a copy that contains only what follows from the formation record.
@@ -130,6 +131,15 @@ impl CatalogCopy {
         }
     }
 
+    /// The record of the accounts, with its version.
+    #[must_use]
+    pub fn accounts(&self) -> Option<(Version, &AccountsRecord)> {
+        match self.get(RecordKey::Accounts)? {
+            (version, RecordValue::Accounts(record)) => Some((version, record)),
+            _ => None,
+        }
+    }
+
     /// All records, sorted by key.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.records.iter().map(|(key, (version, value))| Record {
@@ -195,6 +205,7 @@ impl CatalogCopy {
                     groups.insert(*group, record);
                 }
                 (RecordKey::Settings, RecordValue::Settings(_))
+                | (RecordKey::Accounts, RecordValue::Accounts(_))
                 | (RecordKey::Counter, RecordValue::Counter(_)) => {}
                 _ => return Err(DeltaError::Kind(*key)),
             }
@@ -228,7 +239,8 @@ impl CatalogCopy {
             members.push(MapMember { number, info, recorded, state, is_joining });
         }
         let (epoch, cluster_id) = (self.epoch, self.cluster_id);
-        Ok(ClusterMap::new(epoch, cluster_id, settings, members, left, catalog, shards)?)
+        let map = ClusterMap::new(epoch, cluster_id, settings, members, left, catalog, shards)?;
+        Ok(map.with_identities(self.accounts().is_some_and(|(_, accounts)| accounts.is_enabled)))
     }
 
     fn settings(&self) -> Result<ClusterSettings, DeltaError> {

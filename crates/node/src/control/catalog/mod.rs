@@ -6,6 +6,7 @@
 //!   shard/00042     the group of a shard: replicas, desired nodes, highest replica id, pending learner
 //!   catalog         the group of the catalog itself, with the same content
 //!   counter         the counter of the next replica id
+//!   accounts        users, roles and signing keys, once there are any
 //! ```
 //!
 //! The catalog is a Raft group like any other, and these are its keys. Its revision is the *epoch* of the
@@ -30,8 +31,8 @@ pub use copy::{CatalogCopy, CatalogDelta, DeltaError, FORMATION_EPOCH};
 pub use file::CatalogFile;
 pub use file_format::{CATALOG_FILE, CacheError};
 pub use record::{
-    GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record, RecordKey, RecordValue,
-    ReplicaRecord,
+    AccountsRecord, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record,
+    RecordKey, RecordValue, ReplicaRecord,
 };
 
 pub(super) use record::initial_records;

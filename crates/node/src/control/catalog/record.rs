@@ -24,6 +24,8 @@ pub enum RecordKey {
     Node(NodeNumber),
     /// The group of a shard, or the catalog's own.
     Group(GroupId),
+    /// Users, roles and signing keys.
+    Accounts,
 }
 
 /// The value of a record.
@@ -37,6 +39,26 @@ pub enum RecordValue {
     Node(NodeRecord),
     /// A group.
     Group(GroupRecord),
+    /// Users, roles and signing keys.
+    Accounts(AccountsRecord),
+}
+
+/// Users, roles and signing keys in the catalog.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AccountsRecord {
+    /// Requests need an identity.
+    pub is_enabled: bool,
+    /// What the host has encoded.
+    pub content: Bytes,
+}
+
+/// Without the content, which has hashes of passwords.
+impl fmt::Debug for AccountsRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AccountsRecord")
+            .field("is_enabled", &self.is_enabled)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A node in the catalog.
@@ -130,6 +152,7 @@ impl fmt::Display for RecordKey {
         match self {
             Self::Settings => f.write_str("settings"),
             Self::Counter => f.write_str("counter"),
+            Self::Accounts => f.write_str("accounts"),
             Self::Node(number) => write!(f, "node/{:04}", number.0),
             Self::Group(group) => match group.shard() {
                 Some(shard) => write!(f, "shard/{:05}", shard.0),
@@ -146,6 +169,7 @@ impl RecordKey {
         let key = match text.split_once('/') {
             None if text == "settings" => Self::Settings,
             None if text == "counter" => Self::Counter,
+            None if text == "accounts" => Self::Accounts,
             None if text == "catalog" => Self::Group(GroupId::CATALOG),
             Some(("node", digits)) => {
                 let number = digits.parse().ok().filter(|number| *number <= NODE_NUMBER_MAX);

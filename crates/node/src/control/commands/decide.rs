@@ -10,7 +10,8 @@ use ringfort_types::{
 };
 
 use super::super::catalog::{
-    CatalogCopy, FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, RecordKey, RecordValue,
+    AccountsRecord, CatalogCopy, FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, RecordKey,
+    RecordValue,
 };
 use super::super::cluster_map::{ClusterMap, MapMember};
 use super::super::effect::RecordUpdate;
@@ -109,6 +110,7 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command) -> Decision {
         Command::CancelDrain(id) => situation.cancel_drain(id),
         Command::Remove(id) => situation.remove(id),
         Command::Set(change) => situation.set(change),
+        Command::Accounts { replaces, record } => Ok(situation.accounts(*replaces, record)),
     };
     match decided {
         Ok(Decision::Write { mut updates, done }) => {
@@ -168,6 +170,38 @@ impl Situation<'_> {
         settings.feature_level = FeatureLevel::MEMBERSHIP;
         let value = RecordValue::Settings(settings);
         Some(RecordUpdate { key: RecordKey::Settings, version, value })
+    }
+
+    /// Replaces the record of the accounts if it has this version. A late repetition therefore never undoes a newer change.
+    fn accounts(&self, version: Version, new: &AccountsRecord) -> Decision {
+        if self.map.settings().feature_level < FeatureLevel::ACCOUNTS {
+            let reason = "not every node is known to support authentication";
+            return conflict(reason).into();
+        }
+        let present = self.catalog.accounts();
+        if present.is_some_and(|(_, record)| record == new) {
+            return Decision::Answer(Ok(CommandDone::default()));
+        }
+        if present.map_or(Version::ABSENT, |(version, _)| version) != version {
+            let reason = "users or roles were changed at the same time";
+            return conflict(reason).into();
+        }
+        // A node that misses this change has no reason to distrust its copy.
+        if new.is_enabled && !self.map.needs_identity() {
+            let members = self.map.members();
+            let silent = members.filter(|member| !(self.nodes)(member.number).is_heard);
+            let silent: Vec<_> = silent.map(|member| member.info.name.id.as_str()).collect();
+            if !silent.is_empty() {
+                let reason = format!(
+                    "all nodes must run when authentication is turned on: start or remove {}",
+                    join_names(&silent, "and")
+                );
+                return Decision::Wait(conflict(reason));
+            }
+        }
+        let value = RecordValue::Accounts(new.clone());
+        let updates = vec![RecordUpdate { key: RecordKey::Accounts, version, value }];
+        Decision::Write { updates, done: CommandDone::default() }
     }
 
     fn member(&self, id: &NodeId) -> Result<&MapMember, CommandRefusal> {

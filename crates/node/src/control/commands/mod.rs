@@ -17,8 +17,9 @@ mod pending;
 mod wire;
 
 use ringfort_placement::ReplicationFactor;
-use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId};
+use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
+use super::catalog::AccountsRecord;
 use super::formation_record::NodeInfo;
 
 pub(super) use decide::{Liveness, NodeLife, Situation};
@@ -51,6 +52,13 @@ pub enum Command {
     Remove(NodeId),
     /// The settings have these values.
     Set(SettingsChange),
+    /// The accounts are these.
+    Accounts {
+        /// The version of the record that they follow. 0: there was none.
+        replaces: Version,
+        /// The new record.
+        record: AccountsRecord,
+    },
 }
 
 /// New values of settings. `None`: unchanged.

@@ -2,7 +2,7 @@
 
 use ringfort_placement::ReplicationFactor;
 use ringfort_proto::cluster as pb;
-use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId};
+use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
 use super::super::formation::JoinRequest;
 use super::super::wire::{WireError, get_node, put_node, wrong};
@@ -25,6 +25,10 @@ pub(crate) fn put_command(id: CommandId, request: &CommandRequest) -> pb::Comman
         Command::Drain(id) => What::Drain(id.to_string()),
         Command::CancelDrain(id) => What::CancelDrain(id.to_string()),
         Command::Remove(id) => What::Remove(id.to_string()),
+        Command::Accounts { replaces, record } => What::Accounts(pb::AccountsCommand {
+            replaces: replaces.0,
+            record: Some(record.into()),
+        }),
         Command::Set(change) => What::Set(pb::SettingsChange {
             replication_factor: change.replication_factor.map(|factor| count(factor.get())),
             balancer_paused: change.is_balancer_paused,
@@ -52,6 +56,10 @@ pub(crate) fn get_command(command: pb::Command) -> Result<(CommandId, CommandReq
         What::Drain(id) => Command::Drain(node(id)?),
         What::CancelDrain(id) => Command::CancelDrain(node(id)?),
         What::Remove(id) => Command::Remove(node(id)?),
+        What::Accounts(pb::AccountsCommand { replaces, record }) => Command::Accounts {
+            replaces: Version(replaces),
+            record: record.ok_or(wrong("command.accounts.record"))?.into(),
+        },
         What::Set(change) => {
             let factor = |factor: u32| {
                 let factor = u8::try_from(factor).ok();

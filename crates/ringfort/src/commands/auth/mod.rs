@@ -3,6 +3,7 @@
 mod key;
 mod login;
 mod receipt;
+mod reset;
 mod role;
 mod switch;
 mod user;
@@ -19,6 +20,9 @@ pub(crate) async fn run(command: AuthCommand) -> Result<Exit, Failure> {
         AuthCommand::User(command) => run_user(command).await,
         AuthCommand::Role(command) => run_role(command).await,
         AuthCommand::Key(command) => run_key(command).await,
+        AuthCommand::ResetRoot { data_dir, password_file } => {
+            return reset::run(data_dir, password_file.as_deref());
+        }
     };
     result.map_err(|failure| failure.in_format(connection.output))
 }

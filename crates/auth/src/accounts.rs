@@ -1,0 +1,114 @@
+//! The users, roles and signing keys of a cluster, and their bytes (`docs/formats/catalog.md`).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::password::PasswordHash;
+use crate::rights::{Grant, Rights, Verb};
+
+/// The name of the first user, and of the role that allows everything.
+pub const ROOT: &str = "root";
+/// The names of an identity provider's subjects begin with this.
+pub(crate) const EXTERNAL: &str = "jwt:";
+
+/// The users, roles and signing keys of a cluster.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Accounts {
+    /// Requests need credentials.
+    #[prost(bool, tag = "1")]
+    pub is_enabled: bool,
+    /// They did at some time.
+    #[prost(bool, tag = "2")]
+    pub was_enabled: bool,
+    /// The highest number that a password or a key has had.
+    #[prost(uint64, tag = "3")]
+    pub(crate) serial: u64,
+    /// The users by name.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub users: BTreeMap<String, User>,
+    /// The roles by name, without `root`.
+    #[prost(btree_map = "string, message", tag = "5")]
+    pub roles: BTreeMap<String, Role>,
+    /// Users of the identity provider that were removed. Their JWTs are refused.
+    #[prost(string, repeated, tag = "6")]
+    pub revoked: Vec<String>,
+    /// The keys that verify tokens, by id.
+    #[prost(btree_map = "uint64, message", tag = "7")]
+    pub keys: BTreeMap<u64, PublicKey>,
+}
+
+/// A user.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct User {
+    /// `None`: the user has a certificate or a JWT.
+    #[prost(message, optional, tag = "1")]
+    pub password: Option<PasswordHash>,
+    /// The number of the password. Tokens name it, so they end with the password, and do not fit a later user of the same name.
+    #[prost(uint64, tag = "2")]
+    pub(crate) serial: u64,
+    /// The names of the roles.
+    #[prost(string, repeated, tag = "3")]
+    pub roles: Vec<String>,
+}
+
+/// A role.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Role {
+    /// What it allows.
+    #[prost(message, repeated, tag = "1")]
+    pub grants: Vec<Grant>,
+}
+
+/// The public half of a node's signing key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PublicKey {
+    /// The Ed25519 key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) bytes: Bytes,
+    /// The node that has the private half.
+    #[prost(string, tag = "2")]
+    pub node: String,
+    /// The node may sign new tokens with it.
+    #[prost(bool, tag = "3")]
+    pub signs: bool,
+    /// When its last token expires at the latest, in Unix seconds.
+    #[prost(uint64, tag = "4")]
+    pub expires: u64,
+    /// The lifetime of its tokens.
+    #[prost(uint64, tag = "5")]
+    pub(crate) token_seconds: u64,
+}
+
+impl Accounts {
+    /// The stored form.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        self.encode_to_vec().into()
+    }
+
+    /// Reads the stored form. `None`: the bytes are malformed.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::decode(bytes).ok()
+    }
+
+    /// A role, which may be `root`.
+    #[must_use]
+    pub fn role(&self, name: &str) -> Option<Role> {
+        if name != ROOT {
+            return self.roles.get(name).cloned();
+        }
+        let (on_keys, others): (Vec<_>, Vec<_>) =
+            Verb::ALL.into_iter().partition(|verb| verb.is_on_keys());
+        let grants = vec![Grant::new(Some(Bytes::new()), on_keys), Grant::new(None, others)];
+        Some(Role { grants })
+    }
+
+    /// What roles allow together. Unknown ones allow nothing.
+    pub(crate) fn rights(&self, roles: &[String]) -> Rights {
+        let roles = roles.iter().filter_map(|name| self.role(name));
+        Rights::new(roles.flat_map(|role| role.grants).collect())
+    }
+}

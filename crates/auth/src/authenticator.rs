@@ -1,0 +1,342 @@
+//! Finds the caller of a request. All threads of a node share one authenticator.
+//!
+//! A connection remembers its latest caller. A request with the same credentials then costs a comparison, and takes no lock.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest;
+use ringfort_types::request::Principal;
+use ringfort_types::{Code, Monotonic, Refusal};
+use tokio::sync::Notify;
+
+use crate::accounts::{Accounts, EXTERNAL, ROOT};
+use crate::caller::{Caller, CredentialKind};
+use crate::change::is_name;
+use crate::credentials::{Credentials, unauthenticated};
+use crate::password::{Password, PasswordHash, Passwords};
+use crate::peer::Peer;
+use crate::provider::{Provider, Subject};
+use crate::throttle;
+use crate::token::{self, unix_seconds};
+
+/// The most verified tokens that are remembered.
+const TOKENS_MAX: usize = 1024;
+/// How long a request waits for accounts that were never confirmed, as after a start.
+const TRUST_WAIT: Duration = Duration::from_millis(500);
+
+/// How long the accounts may be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Trust {
+    /// Until this time.
+    pub until: Monotonic,
+    /// Why requests are refused afterwards.
+    pub otherwise: &'static str,
+}
+
+impl Trust {
+    /// Without a limit.
+    pub const ALWAYS: Self = Self { until: Monotonic(u64::MAX), otherwise: "" };
+
+    /// Not at all, for a reason.
+    #[must_use]
+    pub const fn never(otherwise: &'static str) -> Self {
+        Self { until: Monotonic(0), otherwise }
+    }
+}
+
+/// What the authenticator knows about one connection.
+#[derive(Default)]
+pub struct Connection {
+    /// The client.
+    pub peer: Peer,
+    latest: RefCell<Option<Latest>>,
+}
+
+struct Latest {
+    header: Option<Box<[u8]>>,
+    caller: Rc<Caller>,
+}
+
+impl Connection {
+    /// A connection without a request so far.
+    #[must_use]
+    pub fn new(peer: Peer) -> Self {
+        Self { peer, latest: RefCell::default() }
+    }
+
+    /// The latest caller, if it sent the same header. It may be outdated.
+    fn caller_with(&self, header: Option<&[u8]>) -> Option<Rc<Caller>> {
+        let latest = self.latest.borrow();
+        let latest = latest.as_ref()?;
+        let is_same = match (latest.header.as_deref(), header) {
+            (Some(known), Some(sent)) => verify_slices_are_equal(known, sent).is_ok(),
+            (known, sent) => known.is_none() && sent.is_none(),
+        };
+        is_same.then(|| Rc::clone(&latest.caller))
+    }
+
+    fn certified_user(&self) -> Result<Arc<str>, Refusal> {
+        let certificate = self.peer.certificate.as_ref().ok_or_else(|| {
+            unauthenticated(
+                "the request has no credentials: send a password, a token or a client certificate",
+            )
+        })?;
+        certificate.user().map_err(unauthenticated)
+    }
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").field("peer", &self.peer).finish_non_exhaustive()
+    }
+}
+
+/// Finds the callers of requests.
+pub struct Authenticator {
+    state: Mutex<State>,
+    /// Counts the changes of the accounts.
+    generation: AtomicU64,
+    trusted_until: AtomicU64,
+    trust_changed: Notify,
+    passwords: Passwords,
+    provider: Option<Provider>,
+}
+
+#[derive(Default)]
+struct State {
+    accounts: Arc<Accounts>,
+    distrust: &'static str,
+    /// Callers by the digest of their token.
+    tokens: HashMap<Box<[u8]>, Caller>,
+}
+
+/// The accounts at one time.
+struct Snapshot {
+    accounts: Arc<Accounts>,
+    generation: u64,
+}
+
+impl Authenticator {
+    /// An authenticator with empty accounts: authentication is off.
+    #[must_use]
+    pub fn new(trust: Trust, provider: Option<Provider>) -> Self {
+        Self {
+            state: Mutex::new(State { distrust: trust.otherwise, ..State::default() }),
+            generation: AtomicU64::new(0),
+            trusted_until: AtomicU64::new(trust.until.0),
+            trust_changed: Notify::new(),
+            passwords: Passwords::default(),
+            provider,
+        }
+    }
+
+    /// The present accounts.
+    pub fn accounts(&self) -> Arc<Accounts> {
+        Arc::clone(&self.state().accounts)
+    }
+
+    /// Replaces the accounts. Every later decision on any thread uses them.
+    pub fn set_accounts(&self, accounts: Accounts) {
+        let mut state = self.state();
+        state.accounts = Arc::new(accounts);
+        self.generation.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Sets how long the accounts may be used.
+    pub fn set_trust(&self, trust: Trust) {
+        self.state().distrust = trust.otherwise;
+        self.trusted_until.store(trust.until.0, Ordering::SeqCst);
+        self.trust_changed.notify_waiters();
+    }
+
+    /// Why the accounts may not be used now, if so.
+    pub fn distrust(&self, now: Monotonic) -> Option<&'static str> {
+        (now.0 >= self.trusted_until.load(Ordering::SeqCst)).then(|| self.state().distrust)
+    }
+
+    /// Computes the hash of a new password on another thread.
+    ///
+    /// # Errors
+    /// See [`Password::hash`].
+    pub async fn hash(&self, password: Password) -> Result<PasswordHash, Refusal> {
+        self.passwords.hash(password).await
+    }
+
+    /// The caller of a request, if the connection's previous one had the same credentials and nothing has changed since.
+    pub fn known(
+        &self,
+        now: Monotonic,
+        connection: &Connection,
+        header: Option<&[u8]>,
+    ) -> Option<Rc<Caller>> {
+        connection.caller_with(header).filter(|caller| self.is_current(now, connection, caller))
+    }
+
+    /// Whether a caller that was found earlier still has the same rights.
+    pub fn is_current(&self, now: Monotonic, connection: &Connection, caller: &Caller) -> bool {
+        self.distrust(now).is_none()
+            && self.is_unchanged(caller)
+            && (caller.kind != CredentialKind::Certificate || connection.certified_user().is_ok())
+    }
+
+    /// Finds the caller of a request. `header` is its `Authorization`, which takes precedence over a certificate.
+    ///
+    /// # Errors
+    /// `unauthenticated`: the credentials are missing or wrong. `unavailable` or `overloaded`: this node cannot decide in time.
+    pub async fn authenticate(
+        &self,
+        clock: impl Fn() -> Monotonic,
+        deadline: Monotonic,
+        connection: &Connection,
+        header: Option<&[u8]>,
+    ) -> Result<Rc<Caller>, Refusal> {
+        self.await_first_trust(TRUST_WAIT.min(deadline.since(clock()))).await;
+        loop {
+            if let Some(why) = self.distrust(clock()) {
+                return Err(Refusal::new(Code::Unavailable, why));
+            }
+            let found =
+                tokio::time::timeout(deadline.since(clock()), self.find(connection, header));
+            let caller = Rc::new(found.await.map_err(|_| throttle::too_many())??);
+            let kept = header.filter(|_| caller.kind != CredentialKind::None).map(Box::from);
+            connection.latest.replace(Some(Latest { header: kept, caller: Rc::clone(&caller) }));
+            // The accounts may have changed while a password was checked.
+            if self.distrust(clock()).is_none() && caller.generation == self.generation() {
+                return Ok(caller);
+            }
+        }
+    }
+
+    /// The user that a header names, for the audit log. Only an existing one: another name may be a password in the wrong place.
+    pub fn claimed_user(&self, header: &[u8]) -> Option<String> {
+        let Ok(Credentials::Basic { user, .. }) = Credentials::parse(header) else { return None };
+        self.accounts().users.contains_key(&user).then_some(user)
+    }
+
+    async fn await_first_trust(&self, longest: Duration) {
+        let changed = pin!(self.trust_changed.notified());
+        if self.trusted_until.load(Ordering::SeqCst) == 0 {
+            // The caller looks at the trust in both cases.
+            let _ = tokio::time::timeout(longest, changed).await;
+        }
+    }
+
+    async fn find(
+        &self,
+        connection: &Connection,
+        header: Option<&[u8]>,
+    ) -> Result<Caller, Refusal> {
+        // In this order: a caller may have newer accounts than its generation says, but never older ones.
+        let snapshot = Snapshot { generation: self.generation(), accounts: self.accounts() };
+        if !snapshot.accounts.is_enabled {
+            return Ok(snapshot.caller("", CredentialKind::None, Some(vec![ROOT.to_owned()])));
+        }
+        match header.map(Credentials::parse).transpose()? {
+            None => snapshot.certified(&connection.certified_user()?),
+            Some(Credentials::Bearer(token)) => self.find_bearer(&snapshot, token).await,
+            Some(Credentials::Basic { user: name, password }) => {
+                let user = snapshot.accounts.users.get(&name);
+                let earlier = connection.caller_with(header).zip(user);
+                let is_proved = earlier.is_some_and(|(caller, user)| caller.serial == user.serial);
+                let (address, hash) =
+                    (connection.peer.address, user.and_then(|user| user.password.as_ref()));
+                if is_proved
+                    || is_name(&name)
+                        && self.passwords.verify(address, &name, hash, password).await?
+                {
+                    return Ok(snapshot.caller(&name, CredentialKind::Password, None));
+                }
+                Err(unauthenticated("the user or the password is wrong"))
+            }
+        }
+    }
+
+    async fn find_bearer(&self, snapshot: &Snapshot, token: &str) -> Result<Caller, Refusal> {
+        let digest = digest::digest(&digest::SHA256, token.as_bytes());
+        let known = self.state().tokens.get(digest.as_ref()).cloned();
+        if let Some(caller) = known.filter(|caller| self.is_unchanged(caller)) {
+            return Ok(caller);
+        }
+        let header = jsonwebtoken::decode_header(token).map_err(|error| token::refused(&error))?;
+        let caller = if header.typ.as_deref() == Some(token::TYPE) {
+            let claims = token::verify(&snapshot.accounts, &header, token)?;
+            let caller = snapshot.caller(&claims.sub, CredentialKind::Token, None);
+            Caller { expires: Some(claims.exp), ..caller }
+        } else {
+            let provider = self.provider.as_ref().ok_or_else(|| {
+                unauthenticated(
+                    "the token is not one of this cluster, and the node has no identity provider",
+                )
+            })?;
+            snapshot.external(provider.verify(&header, token).await?)?
+        };
+        if has_expired(&caller) {
+            return Err(unauthenticated("the token has expired"));
+        }
+        let mut state = self.state();
+        if state.tokens.len() >= TOKENS_MAX {
+            state.tokens.clear();
+        }
+        state.tokens.insert(digest.as_ref().into(), caller.clone());
+        Ok(caller)
+    }
+
+    fn is_unchanged(&self, caller: &Caller) -> bool {
+        caller.generation == self.generation() && !has_expired(caller)
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation.load(Ordering::SeqCst)
+            + self.provider.as_ref().map_or(0, Provider::generation)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Snapshot {
+    /// A caller with these roles, or else with those of the user.
+    fn caller(&self, name: &str, kind: CredentialKind, roles: Option<Vec<String>>) -> Caller {
+        let user = self.accounts.users.get(name);
+        let mut roles = roles.or_else(|| Some(user?.roles.clone())).unwrap_or_default();
+        roles.sort();
+        roles.dedup();
+        Caller {
+            principal: Principal((!name.is_empty()).then(|| name.into())),
+            kind,
+            rights: Arc::new(self.accounts.rights(&roles)),
+            roles: roles.into(),
+            generation: self.generation,
+            serial: user.map_or(0, |user| user.serial),
+            expires: None,
+        }
+    }
+
+    fn certified(&self, name: &str) -> Result<Caller, Refusal> {
+        if name.starts_with(EXTERNAL) || !self.accounts.users.contains_key(name) {
+            let detail =
+                format!("the certificate names {name:?}, which is not a user of this cluster");
+            return Err(unauthenticated(detail));
+        }
+        Ok(self.caller(name, CredentialKind::Certificate, None))
+    }
+
+    fn external(&self, Subject { name, roles, expires }: Subject) -> Result<Caller, Refusal> {
+        if self.accounts.revoked.contains(&name) {
+            return Err(unauthenticated(format!("the user {name} was removed")));
+        }
+        Ok(Caller { expires: Some(expires), ..self.caller(&name, CredentialKind::Jwt, roles) })
+    }
+}
+
+fn has_expired(caller: &Caller) -> bool {
+    caller.expires.is_some_and(|expires| expires <= unix_seconds())
+}

@@ -1,0 +1,78 @@
+//! The authenticated sender of a request.
+
+use std::sync::Arc;
+
+use ringfort_types::request::Principal;
+use ringfort_types::{Code, Refusal};
+
+use crate::rights::{Rights, Verb};
+
+/// A refusal shows this many bytes of a key.
+const KEY_BYTES_SHOWN: usize = 100;
+
+/// How a caller has proved its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CredentialKind {
+    /// Authentication is off.
+    None,
+    /// A password.
+    Password,
+    /// A token of the cluster.
+    Token,
+    /// A JWT of the identity provider.
+    Jwt,
+    /// A client certificate.
+    Certificate,
+}
+
+impl CredentialKind {
+    /// The name in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Password => "password",
+            Self::Token => "token",
+            Self::Jwt => "jwt",
+            Self::Certificate => "certificate",
+        }
+    }
+}
+
+/// The authenticated sender of a request. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// The name.
+    pub principal: Principal,
+    /// How it was proved.
+    pub kind: CredentialKind,
+    /// The names of the roles.
+    pub roles: Arc<[String]>,
+    /// What they allow.
+    pub rights: Arc<Rights>,
+    /// The state of accounts and provider that all this follows from.
+    pub(crate) generation: u64,
+    /// The number of the user's password.
+    pub(crate) serial: u64,
+    /// When the credentials expire, in Unix seconds.
+    pub(crate) expires: Option<u64>,
+}
+
+impl Caller {
+    /// Checks a permission. See [`Rights::allows`].
+    ///
+    /// # Errors
+    /// `permission_denied`, which names the verb.
+    pub fn check(&self, verb: Verb, key: &[u8]) -> Result<(), Refusal> {
+        if self.rights.allows(verb, key) {
+            return Ok(());
+        }
+        let name = self.principal.as_str();
+        let mut detail = format!("the user {name} lacks the permission {}", verb.as_str());
+        if verb.is_on_keys() {
+            let shown = String::from_utf8_lossy(&key[..key.len().min(KEY_BYTES_SHOWN)]);
+            detail += &format!(" on {shown:?}");
+        }
+        Err(Refusal::new(Code::PermissionDenied, detail))
+    }
+}

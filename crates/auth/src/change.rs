@@ -1,0 +1,266 @@
+//! Changes of the accounts, as a pure function.
+
+use std::fmt;
+use std::time::Duration;
+
+use prost::Message;
+use ringfort_types::limits::KEY_BYTES_MAX;
+use ringfort_types::{Code, Epoch, NodeId, Refusal};
+
+use crate::accounts::{Accounts, EXTERNAL, PublicKey, ROOT, Role};
+use crate::password::PasswordHash;
+use crate::rights::{Grant, Verb};
+use crate::token::CLOCK_LEEWAY_SECONDS;
+
+/// The accounts are one record of the catalog, which must fit into an entry of the smallest log.
+const BYTES_MAX: usize = 240 << 10;
+/// Users and roles leave room, so that logins and revocations still work at the limit.
+const USERS_BYTES_MAX: usize = 200 << 10;
+/// The longest name. A subject of OpenID Connect has up to 255 bytes.
+pub(crate) const NAME_BYTES_MAX: usize = 255 + EXTERNAL.len();
+
+/// A change of the accounts.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// Turns authentication on, with the password of `root`.
+    Enable(PasswordHash),
+    /// The same, unless it has ever been on.
+    EnableOnce(PasswordHash),
+    /// Turns authentication off. Users and roles remain.
+    Disable,
+    /// Creates or changes a user.
+    PutUser {
+        /// The user.
+        name: String,
+        /// `None`: unchanged. `Some(None)`: the user has none.
+        password: Option<Option<PasswordHash>>,
+        /// `None`: unchanged.
+        roles: Option<Vec<String>>,
+    },
+    /// Removes a user. One of the identity provider is barred until it is created again.
+    DeleteUser(String),
+    /// Creates or replaces a role.
+    PutRole(String, Role),
+    /// Removes a role, also from its users.
+    DeleteRole(String),
+    /// Adds a node's signing key in place of its earlier ones.
+    AddKey(PublicKey),
+    /// Makes all nodes sign with new keys. Earlier tokens remain valid.
+    RotateKeys,
+    /// Removes a signing key, and with it its tokens.
+    DeleteKey(u64),
+}
+
+/// Which nodes enforce a change.
+#[derive(Clone, Debug, Default)]
+pub struct Receipt {
+    /// The accounts were different before.
+    pub changed: bool,
+    /// The epoch of the catalog that has these accounts.
+    pub epoch: Epoch,
+    /// The nodes that enforce them.
+    pub enforced: Vec<NodeId>,
+    /// The nodes that did not confirm it.
+    pub unreachable: Vec<NodeId>,
+    /// Within this time, those enforce the change or refuse all requests.
+    pub unreachable_within: Duration,
+}
+
+impl Accounts {
+    /// The accounts after a change. `now` is in Unix seconds.
+    ///
+    /// # Errors
+    /// The change is invalid, or the accounts forbid it.
+    pub fn changed(&self, change: &Change, now: u64) -> Result<Self, Refusal> {
+        let mut next = self.clone();
+        next.apply(change, now)?;
+        if next != *self {
+            next.keys.retain(|_, key| key.expires > now);
+        }
+        let adds = matches!(change, Change::PutUser { .. } | Change::PutRole(..));
+        let bytes_max = if adds { USERS_BYTES_MAX } else { BYTES_MAX };
+        if next.encoded_len() > bytes_max.max(self.encoded_len()) {
+            let detail = format!(
+                "users, roles and signing keys would take more than {} KiB: remove some",
+                bytes_max >> 10
+            );
+            return Err(Refusal::not_applied(Code::TooLarge, detail));
+        }
+        Ok(next)
+    }
+
+    fn apply(&mut self, change: &Change, now: u64) -> Result<(), Refusal> {
+        match change {
+            Change::EnableOnce(_) if self.was_enabled => {}
+            Change::Enable(_) if self.is_enabled => {
+                return Err(conflict("authentication is already on"));
+            }
+            Change::Enable(hash) | Change::EnableOnce(hash) => {
+                (self.is_enabled, self.was_enabled) = (true, true);
+                self.put_user(ROOT, Some(Some(hash)), Some(&[ROOT.to_owned()]))?;
+            }
+            Change::Disable => self.is_enabled = false,
+            Change::PutUser { name, password, roles } => {
+                self.put_user(name, password.as_ref().map(Option::as_ref), roles.as_deref())?;
+            }
+            Change::DeleteUser(name) => self.delete_user(name)?,
+            Change::PutRole(name, _) | Change::DeleteRole(name) if name == ROOT => {
+                return Err(conflict("the role root cannot be changed"));
+            }
+            Change::PutRole(name, role) => {
+                check_name(name, "role")?;
+                role.grants.iter().try_for_each(check_grant)?;
+                self.roles.insert(name.clone(), role.clone());
+            }
+            Change::DeleteRole(name) => {
+                self.roles.remove(name);
+                self.users.values_mut().for_each(|user| user.roles.retain(|role| role != name));
+            }
+            // A repetition adds nothing.
+            Change::AddKey(key) if self.keys.values().any(|known| known.bytes == key.bytes) => {}
+            Change::AddKey(key) => {
+                self.retire_keys(now, |earlier| earlier.node == key.node);
+                self.serial += 1;
+                self.keys.insert(self.serial, key.clone());
+            }
+            Change::RotateKeys => self.retire_keys(now, |_| true),
+            Change::DeleteKey(id) => drop(self.keys.remove(id)),
+        }
+        Ok(())
+    }
+
+    fn put_user(
+        &mut self,
+        name: &str,
+        password: Option<Option<&PasswordHash>>,
+        roles: Option<&[String]>,
+    ) -> Result<(), Refusal> {
+        check_name(name, "user")?;
+        // Basic credentials end the name at the first colon.
+        if name.contains(':') && (!name.starts_with(EXTERNAL) || password.flatten().is_some()) {
+            return Err(invalid(
+                "only users named jwt:SUBJECT have a colon, and they have no password",
+            ));
+        }
+        for role in roles.unwrap_or_default() {
+            check_name(role, "role")?;
+            if role != ROOT && !self.roles.contains_key(role) {
+                return Err(invalid(format!("there is no role {role:?}: create it first")));
+            }
+        }
+        self.revoked.retain(|revoked| revoked != name);
+        let user = self.users.entry(name.to_owned()).or_default();
+        if let Some(password) = password.filter(|new| *new != user.password.as_ref()) {
+            self.serial += 1;
+            (user.password, user.serial) = (password.cloned(), self.serial);
+        }
+        if let Some(roles) = roles {
+            user.roles = roles.to_vec();
+            user.roles.sort();
+            user.roles.dedup();
+        }
+        let can_repair = user.password.is_some() && user.roles.iter().any(|role| role == ROOT);
+        if name == ROOT && !can_repair {
+            return Err(conflict("the user root needs a password and the role root"));
+        }
+        Ok(())
+    }
+
+    fn delete_user(&mut self, name: &str) -> Result<(), Refusal> {
+        check_name(name, "user")?;
+        if name == ROOT && self.is_enabled {
+            return Err(conflict("the user root cannot be removed while authentication is on"));
+        }
+        self.users.remove(name);
+        if name.starts_with(EXTERNAL) && !self.revoked.iter().any(|revoked| revoked == name) {
+            self.revoked.push(name.to_owned());
+        }
+        Ok(())
+    }
+
+    fn retire_keys(&mut self, now: u64, is_meant: impl Fn(&PublicKey) -> bool) {
+        for key in self.keys.values_mut().filter(|key| key.signs && is_meant(key)) {
+            key.signs = false;
+            key.expires = key.expires.min(now + key.token_seconds + CLOCK_LEEWAY_SECONDS);
+        }
+    }
+}
+
+/// For the audit log: one line, without secrets.
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Enable(_) | Self::EnableOnce(_) => f.write_str("enable authentication"),
+            Self::Disable => f.write_str("disable authentication"),
+            Self::PutUser { name, password, roles } => {
+                let password = match password {
+                    None => "",
+                    Some(None) => ", no password",
+                    Some(Some(_)) => ", new password",
+                };
+                write!(f, "put user {name}{password}")?;
+                roles.iter().try_for_each(|roles| write!(f, ", roles [{}]", roles.join(", ")))
+            }
+            Self::DeleteUser(name) => write!(f, "delete user {name}"),
+            Self::PutRole(name, role) => {
+                write!(f, "put role {name}")?;
+                for grant in &role.grants {
+                    let verbs: Vec<_> = grant.verbs().map(Verb::as_str).collect();
+                    write!(f, ", {}", verbs.join("+"))?;
+                    grant
+                        .prefix
+                        .iter()
+                        .try_for_each(|on| write!(f, " on '{}'", on.escape_ascii()))?;
+                }
+                Ok(())
+            }
+            Self::DeleteRole(name) => write!(f, "delete role {name}"),
+            Self::AddKey(key) => write!(f, "add a signing key of node {}", key.node),
+            Self::RotateKeys => f.write_str("rotate the signing keys"),
+            Self::DeleteKey(id) => write!(f, "delete signing key {id}"),
+        }
+    }
+}
+
+/// Whether a user or a role can have this name.
+pub(crate) fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.trim() == name
+        && !name.contains(char::is_control)
+}
+
+fn check_name(name: &str, of: &str) -> Result<(), Refusal> {
+    if is_name(name) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the name of a {of} has 1 to {NAME_BYTES_MAX} bytes, no control characters, and no spaces at its ends"
+    )))
+}
+
+fn check_grant(grant: &Grant) -> Result<(), Refusal> {
+    if grant.verbs().next().is_none() {
+        return Err(invalid("a grant allows at least one verb"));
+    }
+    let is_limited = |prefix: &[u8]| !prefix.is_empty() && !grant.verbs().all(Verb::is_on_keys);
+    match &grant.prefix {
+        None if grant.verbs().any(Verb::is_on_keys) => {
+            Err(invalid("a grant of read or write needs a prefix; \"\" means all keys"))
+        }
+        Some(prefix) if is_limited(prefix) => Err(invalid(
+            "a prefix limits only read and write: put other verbs into a grant without one",
+        )),
+        Some(prefix) if prefix.len() > KEY_BYTES_MAX => {
+            Err(invalid(format!("a prefix has at most {KEY_BYTES_MAX} bytes")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn invalid(detail: impl Into<String>) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail.into())
+}
+
+fn conflict(detail: &'static str) -> Refusal {
+    Refusal::not_applied(Code::Conflict, detail)
+}

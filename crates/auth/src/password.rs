@@ -1,0 +1,174 @@
+//! Passwords: argon2id with 19 MiB, two passes and one lane. A node computes one hash at a time, on a thread for blocking work.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use argon2::Argon2;
+use argon2::password_hash::{PasswordHasher, PasswordVerifier, phc};
+use aws_lc_rs::hmac;
+use ringfort_types::{Code, Refusal};
+
+use crate::throttle::{Throttle, network};
+
+const PASSWORD_BYTES_MAX: usize = 1024;
+/// More than the accounts can have at one time.
+const VERIFIED_MAX: usize = 4096;
+/// Checked for unknown users, so that the answer takes as long as for known ones.
+const NO_PASSWORD: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+
+/// A new password.
+pub struct Password(String);
+
+impl Password {
+    /// Checks a new password.
+    ///
+    /// # Errors
+    /// It is empty or too long, or has control characters, which Basic credentials do not allow.
+    pub fn new(text: String) -> Result<Self, Refusal> {
+        if (1..=PASSWORD_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control) {
+            return Ok(Self(text));
+        }
+        let detail =
+            format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes and no control characters");
+        Err(Refusal::not_applied(Code::InvalidArgument, detail))
+    }
+
+    /// Computes the hash with a new salt. Blocks for some 20 ms.
+    ///
+    /// # Errors
+    /// The system refused memory or random bytes.
+    pub fn hash(&self) -> Result<PasswordHash, Refusal> {
+        let hash = Argon2::default().hash_password(self.0.as_bytes()).map_err(not_hashed)?;
+        Ok(PasswordHash { text: hash.to_string() })
+    }
+}
+
+/// The hash of a password, with its salt and parameters.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+#[prost(skip_debug)]
+pub struct PasswordHash {
+    #[prost(string, tag = "1")]
+    text: String,
+}
+
+impl PasswordHash {
+    /// Reads a hash in the PHC string format.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        phc::PasswordHash::new(text).ok()?.hash.map(|_| Self { text: text.to_owned() })
+    }
+
+    /// The hash in the PHC string format.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+}
+
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PasswordHash")
+    }
+}
+
+/// Verifies passwords, and remembers the right ones.
+#[derive(Default)]
+pub(crate) struct Passwords {
+    /// A fast digest of the password that fits each hash.
+    verified: Mutex<HashMap<PasswordHash, hmac::Tag>>,
+    by_user: Throttle<(Option<IpAddr>, String)>,
+    by_address: Throttle<Option<IpAddr>>,
+    hashing: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Passwords {
+    /// Whether a password is that of a user. `hash` is `None` if the user is unknown or has none.
+    pub(crate) async fn verify(
+        &self,
+        address: Option<IpAddr>,
+        user: &str,
+        hash: Option<&PasswordHash>,
+        password: String,
+    ) -> Result<bool, Refusal> {
+        let address = address.map(network);
+        // Right passwords wait for their turn too. Otherwise a guess would be known as wrong as soon as its answer is late.
+        let of_user = self.by_user.turn((address, user.to_owned())).await?;
+        let text = hash.map_or(NO_PASSWORD, PasswordHash::as_str).to_owned();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, text.as_bytes());
+        let known = hash.and_then(|hash| self.verified().get(hash).copied());
+        if known.is_some_and(|tag| hmac::verify(&key, password.as_bytes(), tag.as_ref()).is_ok()) {
+            of_user.succeed();
+            return Ok(true);
+        }
+        // Each address has at most one attempt in the queue for hashes.
+        let of_address = self.by_address.turn(address).await?;
+        let tag = hmac::sign(&key, password.as_bytes());
+        let fits = self.run(move || fits(&text, &password)).await?;
+        let Some(hash) = hash.filter(|_| fits) else { return Ok(false) };
+        let mut verified = self.verified();
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(hash.clone(), tag);
+        of_address.succeed();
+        of_user.succeed();
+        Ok(true)
+    }
+
+    pub(crate) async fn hash(&self, password: Password) -> Result<PasswordHash, Refusal> {
+        self.run(move || password.hash()).await?
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let turn = Arc::clone(&self.hashing).lock_owned().await;
+        let work = move || {
+            // Held by the thread, because the request may be given up earlier.
+            let _turn = turn;
+            work()
+        };
+        tokio::task::spawn_blocking(work).await.map_err(not_hashed)
+    }
+
+    fn verified(&self) -> MutexGuard<'_, HashMap<PasswordHash, hmac::Tag>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn fits(hash: &str, password: &str) -> bool {
+    phc::PasswordHash::new(hash)
+        .is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
+}
+
+fn not_hashed(error: impl fmt::Display) -> Refusal {
+    Refusal::new(Code::Internal, format!("a password cannot be hashed: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_users_cost_as_much_as_known_ones() {
+        let hash = Password::new("secret".into()).unwrap().hash().unwrap();
+        assert_eq!(hash.as_str().rsplitn(3, '$').last(), NO_PASSWORD.rsplitn(3, '$').last());
+        assert!(PasswordHash::parse(NO_PASSWORD).is_some());
+    }
+
+    #[tokio::test]
+    async fn a_verified_password_needs_no_hash_until_it_changes() {
+        let passwords = Passwords::default();
+        let [old, new] = ["old", "new"].map(|text| Password(text.into()).hash().unwrap());
+        let verify = |hash, text: &str| passwords.verify(None, "app", Some(hash), text.into());
+        assert_eq!(verify(&old, "old").await, Ok(true));
+        assert_eq!(verify(&old, "new").await, Ok(false));
+        assert_eq!(verify(&new, "old").await, Ok(false));
+        let _busy = passwords.hashing.lock().await;
+        let again = tokio::time::timeout(std::time::Duration::from_secs(10), verify(&old, "old"));
+        assert_eq!(again.await, Ok(Ok(true)));
+    }
+}

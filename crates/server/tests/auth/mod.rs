@@ -1,0 +1,8 @@
+//! Authentication and roles on real servers.
+
+mod cluster;
+mod jwt;
+mod node;
+mod rotation;
+mod routes;
+mod support;

@@ -1,0 +1,118 @@
+//! Authentication on one node: starts, secrets, the audit log, failed logins.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::{Server, ServerOptions, ShimOptions, wait_until};
+use serde_json::{Value, json};
+
+use super::support::{
+    PATIENCE, Setup, add_user, await_log, await_whoami, basic, basic_with, client, manage,
+    password, token, whoami,
+};
+
+/// Starts a node, which must not serve an anonymous request at any time.
+fn start_closed(server: &mut Server) -> Result<()> {
+    server.spawn()?;
+    wait_until("401", PATIENCE, || {
+        let status =
+            HttpClient::new(server.port()).get("/metrics").map_or(503, |answer| answer.status);
+        ensure!([401, 503].contains(&status), "{status}");
+        Ok((status == 401 && server.client().get("/readyz")?.status == 200).then_some(()))
+    })
+}
+
+#[test]
+fn accounts_and_tokens_survive_a_power_loss_and_the_loss_of_the_cache() -> Result<()> {
+    let mut server = ServerOptions::new().shim(ShimOptions::default()).start()?;
+    add_user(&server, "app")?;
+    manage(&server, "POST", "enable", &json!({"password": password("root")}))?;
+    let bearer = token(&server, "app")?;
+    server.kill()?;
+    start_closed(&mut server)?;
+    ensure!(server.terminate()?.success());
+    std::fs::write(server.data_dir().join("catalog.bin"), "")?;
+    start_closed(&mut server)?;
+    ensure!(client(&server, &bearer).put("app", b"1")?.status == 200);
+    manage(&server, "POST", "disable", &Value::Null)?;
+    server.kill()?;
+    server.restart()?;
+    ensure!(server.client().get("/v1/kv/app")?.status == 200);
+    Ok(())
+}
+
+#[test]
+fn the_password_file_counts_before_the_first_request_and_only_once() -> Result<()> {
+    let setup = Setup::new()?;
+    let mut server = setup.apply(ServerOptions::new()).prepare()?;
+    start_closed(&mut server)?;
+    manage(&server, "PUT", "users/root", &json!({"password": "new"}))?;
+    server.kill()?;
+    start_closed(&mut server)?;
+    ensure!(whoami(&mut server.client())? == 401);
+    ensure!(whoami(&mut client(&server, &basic_with("root", "new")))? == 200);
+    Ok(())
+}
+
+#[test]
+fn a_token_expires_on_an_open_connection() -> Result<()> {
+    let setup = Setup::new()?;
+    let server = setup.apply(ServerOptions::new()).set("security.token_ttl", "2s").start()?;
+    let began = Instant::now();
+    await_whoami(&mut client(&server, &token(&server, "root")?), 401)?;
+    ensure!(began.elapsed() >= Duration::from_secs(2));
+    Ok(())
+}
+
+#[test]
+fn failed_logins_are_slow_and_lock_no_user_out() -> Result<()> {
+    let setup = Setup::new()?;
+    let server = setup.apply(ServerOptions::new()).start()?;
+    let began = Instant::now();
+    for guess in 0..15 {
+        ensure!(whoami(&mut client(&server, &basic_with("root", &guess.to_string())))? == 401);
+    }
+    ensure!(began.elapsed() > Duration::from_secs(2));
+    ensure!(whoami(&mut server.client())? == 200);
+    Ok(())
+}
+
+#[test]
+fn the_audit_log_has_changes_and_refusals_and_nothing_has_a_secret() -> Result<()> {
+    let setup = Setup::new()?;
+    let server = setup.apply(ServerOptions::new()).set("logging.level", "trace").start()?;
+    add_user(&server, "app")?;
+    let (bearer, jwt) = (token(&server, "app")?, setup.issuer.sign(&json!({}))?);
+    for credentials in
+        [&bearer, &jwt, &basic_with("app", "secret of a typo"), &basic_with("secret of app", "")]
+    {
+        ensure!(client(&server, credentials).put("other%0Aline", b"1")?.status != 200);
+    }
+    manage(&server, "DELETE", "users/app", &Value::Null)?;
+    for line in [
+        r#"action="enable authentication (security.root_password_file)" result="done""#,
+        r#"user="root" address=127.0.0.1 action="put user app, new password, roles [app]" result="done""#,
+        r#"user="jwt:ada" address=127.0.0.1 action="PUT /v1/kv/other%0Aline" result="permission_denied""#,
+        r#"user="app" address=127.0.0.1 action="PUT /v1/kv/other%0Aline" result="unauthenticated""#,
+        r#"action="delete user app" result="done""#,
+    ] {
+        await_log(&server, line)?;
+    }
+    let metrics = server.client().get("/metrics")?.text();
+    ensure!(
+        metrics.contains("ringfort_auth_refusals_total{code=\"permission_denied\"} 2\n"),
+        "{metrics}"
+    );
+    let shown = metrics + &server.log_text();
+    ensure!(!shown.contains("$argon2") && !shown.contains("\nline"));
+    let stored = |text: &str| {
+        let mut grep = std::process::Command::new("grep");
+        grep.args(["-rqF", "-e", text]).arg(server.data_dir()).status().unwrap().success()
+    };
+    ensure!(stored("$argon2id$"));
+    for secret in ["secret of", &bearer[7..], &jwt[7..], &basic("app")[6..]] {
+        ensure!(!shown.contains(secret) && !stored(secret), "{secret}");
+    }
+    Ok(())
+}

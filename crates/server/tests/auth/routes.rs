@@ -1,0 +1,118 @@
+//! Every route of the server's own table, for every kind of identity and every verb.
+
+use anyhow::{Result, bail, ensure};
+use ringfort_auth::Verb;
+use ringfort_door::ROUTES;
+use ringfort_testkit::ServerOptions;
+use ringfort_testkit::certificates::Authority;
+use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::tls::ClientTls;
+use serde_json::{Value, json};
+
+use super::support::{Setup, basic, basic_with, client, manage, password, send, token};
+
+/// What a request needs, written down independently of the table.
+fn needed(path: &str, method: &str) -> Result<&'static str> {
+    Ok(match path.strip_prefix("/v1/").unwrap_or(path) {
+        "/livez" | "/readyz" | "/version" => "nothing",
+        "/openapi.json" | "auth/whoami" | "cluster/map" | "cluster/nodes" | "cluster/route"
+        | "cluster/shards" => "identity",
+        "auth/token" => "password",
+        "/metrics" => "metrics",
+        "kv" | "kv/{key}" if matches!(method, "GET" | "HEAD") => "read",
+        "kv/{key}" | "batch" => "write",
+        "cluster"
+        | "cluster/settings"
+        | "cluster/init"
+        | "cluster/nodes/{id}"
+        | "cluster/nodes/{id}/drain" => "cluster",
+        "auth/enable" | "auth/disable" | "auth/users" | "auth/users/{name}" | "auth/roles"
+        | "auth/roles/{name}" | "auth/keys" | "auth/keys/{id}" => "auth",
+        _ => bail!("{method} {path} is new: declare its permission here and in docs/security.md"),
+    })
+}
+
+/// A request that takes nothing from later ones, and its status if it is allowed.
+fn sample(path: &str, method: &str) -> (String, Value, u16) {
+    let target = path.replace("{key}", "a").replace("{name}", "spare").replace("{id}", "999");
+    let (body, status) = match (path, method) {
+        ("/v1/cluster/route", _) => return (target + "?key=a", Value::Null, 200),
+        ("/v1/batch", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
+        ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
+        ("/v1/cluster/init", _) => (Value::Null, 503),
+        ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),
+        ("/v1/auth/disable", _) => (json!({"malformed": true}), 400),
+        ("/v1/auth/users/{name}", "PUT") => (json!({}), 200),
+        ("/v1/auth/roles/{name}", "PUT") => (json!({"grants": []}), 200),
+        _ if path.starts_with("/v1/cluster/nodes/") => (Value::Null, 400),
+        (_, "GET" | "HEAD") if path.ends_with('}') => (Value::Null, 404),
+        _ => (Value::Null, 200),
+    };
+    (target, body, status)
+}
+
+fn expect_routes(client: &mut HttpClient, has: &[&str]) -> Result<()> {
+    for route in ROUTES {
+        for (method, _) in route.methods {
+            let (target, body, allowed) = sample(route.path, method);
+            let needed = needed(route.path, method)?;
+            let expected = match needed == "nothing" || has.contains(&needed) {
+                true => allowed,
+                false if has.is_empty() => 401,
+                false => 403,
+            };
+            let response = send(client, method, &target, &body)?;
+            let (status, text) = (response.status, response.text());
+            ensure!(status == expected, "{method} {target} with {has:?}: {status} {text}");
+            let names_verb = text.contains(needed) || *method == "HEAD" || needed == "password";
+            ensure!(status != 403 || names_verb, "{text}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn every_route_checks_its_permission_for_every_kind_of_identity() -> Result<()> {
+    let (setup, authority) = (Setup::new()?, Authority::new()?);
+    let files = authority.sign_server()?;
+    let tls = ClientTls::new(&files.ca, None)?;
+    let options = files.serve_clients(setup.apply(ServerOptions::new())).client_tls(&tls);
+    let server = options.set("server.workers", "2").start()?;
+    let certified = |user: &str| -> Result<HttpClient> {
+        let tls = ClientTls::new(&files.ca, Some(&authority.sign_user(user)?))?;
+        Ok(HttpClient::new(server.port()).with_tls(&tls))
+    };
+    for mut stranger in [
+        HttpClient::new(server.port()).with_tls(&tls),
+        client(&server, &basic_with("", "")),
+        client(&server, &setup.issuer.sign(&json!({"aud": "other"}))?),
+        certified("unknown")?,
+        certified("root")?.with_header("Authorization", "Bearer wrong"),
+    ] {
+        expect_routes(&mut stranger, &[])?;
+    }
+    manage(&server, "PUT", "roles/app", &json!({"grants": []}))?;
+    manage(&server, "PUT", "users/app", &json!({"password": password("app"), "roles": ["app"]}))?;
+    manage(&server, "PUT", "users/jwt:ada", &json!({"roles": ["app"]}))?;
+    // These connections stay open while the role changes.
+    let mut identities = [
+        ("password", client(&server, &basic("app"))),
+        ("token", client(&server, &token(&server, "app")?)),
+        ("certificate", certified("app")?),
+        ("jwt", client(&server, &setup.issuer.sign(&json!({}))?)),
+        (
+            "jwt",
+            client(&server, &setup.issuer.sign(&json!({"sub": "b", "ringfort_roles": ["app"]}))?),
+        ),
+    ];
+    for verb in Verb::ALL.map(|verb| Some(verb.as_str())).into_iter().chain([None]) {
+        let grants: Vec<_> =
+            verb.iter().map(|verb| json!({"prefix": "", "allow": [verb]})).collect();
+        manage(&server, "PUT", "roles/app", &json!({"grants": grants}))?;
+        for (kind, client) in &mut identities {
+            ensure!(client.get("/v1/auth/whoami")?.json()["kind"] == *kind);
+            expect_routes(client, &["identity", kind, verb.unwrap_or_default()])?;
+        }
+    }
+    Ok(())
+}

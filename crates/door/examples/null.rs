@@ -30,7 +30,7 @@ use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Done, Found, Get, Got,
     Limits, List, Operation, OperationResult, Page, ReadyCheck, Write,
 };
-use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, ShardId, Version};
+use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, SessionId, ShardId, Version};
 use tokio::net::{TcpListener, TcpStream};
 
 #[global_allocator]
@@ -97,6 +97,10 @@ impl Backend for Null {
     }
 
     async fn batch(&self, _: &Context, _: Batch) -> Result<BatchResults, Refusal> {
+        Self::unsupported()
+    }
+
+    async fn open_session(&self, _: &Context) -> Result<SessionId, Refusal> {
         Self::unsupported()
     }
 

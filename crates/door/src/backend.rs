@@ -8,7 +8,7 @@ use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
     List, OperationResult, Page, ReadyCheck, Write,
 };
-use ringfort_types::{ClusterId, Key, Monotonic, Outcome, Refusal};
+use ringfort_types::{ClusterId, Key, Monotonic, Outcome, Refusal, SessionId};
 
 /// The kinds of requests, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -98,6 +98,12 @@ pub trait Backend: 'static {
         context: &Context,
         batch: Batch,
     ) -> impl Future<Output = Result<BatchResults, Refusal>>;
+
+    /// Opens a session for the context's user. It is valid on every node and for all keys.
+    ///
+    /// # Errors
+    /// `conflict`: not all nodes are known to support sessions.
+    fn open_session(&self, context: &Context) -> impl Future<Output = Result<SessionId, Refusal>>;
 
     /// Lists keys in order.
     fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;

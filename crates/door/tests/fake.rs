@@ -17,8 +17,8 @@ use ringfort_types::request::{
     OperationResult, Page, ReadyCheck, ReplicaView, ShardView, TablesView, Write,
 };
 use ringfort_types::{
-    ClusterId, Code, Epoch, Key, Monotonic, NamespaceId, NodeId, Refusal, ReplicaId, ShardId,
-    Version, shard_of_token, token_range_of_shard,
+    ClusterId, Code, Epoch, Key, Monotonic, NamespaceId, NodeId, Refusal, ReplicaId, SessionId,
+    ShardId, Version, shard_of_token, token_range_of_shard,
 };
 use tokio::time::Instant;
 
@@ -272,6 +272,11 @@ impl Backend for Fake {
             self.execute_once(operation, id)
         };
         Ok(batch.operations.iter().enumerate().map(answer).collect())
+    }
+
+    async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
+        self.begin(context).await?;
+        Ok(SessionId(123))
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {

@@ -139,7 +139,7 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
         ),
         Reply::Mismatch => Refusal::not_applied(
             Code::IdempotencyMismatch,
-            "this Idempotency-Key was used for another request on the same key",
+            "this Idempotency-Key was used for another request on the same key, or this sequence number for another request",
         ),
         Reply::SessionExpired => Refusal::not_applied(
             Code::SessionExpired,
@@ -149,7 +149,7 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
             Code::Overloaded,
             "the session has 1024 writes open; wait for their answers",
         ),
-        Reply::SessionOpened(_) | Reply::Expired => {
+        Reply::Expired => {
             Refusal::unknown(Code::Internal, "an answer of another kind than the request's")
         }
     };

@@ -4,12 +4,11 @@
 //! ```text
 //! payload    format(1) = 1   level(1)   stamp(8)   command…
 //! command    01 operations   flags(1)  identity  count(v)  operation…
-//!            02 open session
 //!            03 expire       count(v)  { data key(v,…)  version(8) }…
 //! flags      bit 0: atomic
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
-//!            02 session      session(8)  sequence(8)  lowest open(8)
+//!            03 session      principal(v,…)  session(8)  sequence(v)  lowest open(v)  position(2)
 //! operation  kind(1)  condition  data key(v,…)  [put: ttl in ms(v), 0: none;  value(v,…)]
 //! kind       01 get   02 put   03 delete
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
@@ -59,14 +58,22 @@ pub enum CommandIdentity {
         position: u16,
     },
     /// A write within a session.
-    Session {
-        /// The session.
-        session: SessionId,
-        /// The number of the write in its session.
-        sequence: u64,
-        /// The client has received the answers to all writes below this number.
-        lowest_open: u64,
-    },
+    Session(SessionWrite),
+}
+
+/// The place of a write in a session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionWrite {
+    /// The user who sent the request.
+    pub principal: Bytes,
+    /// The session.
+    pub session: SessionId,
+    /// The number of the request in its session.
+    pub sequence: u64,
+    /// The client repeats no request below this number.
+    pub lowest_open: u64,
+    /// Position of the operation in its batch, or [`POSITION_SINGLE`].
+    pub position: u16,
 }
 
 impl CommandIdentity {
@@ -80,8 +87,9 @@ impl CommandIdentity {
                 key: key.clone(),
                 position,
             },
-            Identity::Session { session, sequence, lowest_open } => {
-                Self::Session { session: *session, sequence: *sequence, lowest_open: *lowest_open }
+            &Identity::Session { session, sequence, lowest_open } => {
+                let principal = Bytes::copy_from_slice(principal.as_bytes());
+                Self::Session(SessionWrite { principal, session, sequence, lowest_open, position })
             }
         }
     }
@@ -140,8 +148,6 @@ pub struct Operations {
 pub enum Command {
     /// Reads and writes of a client.
     Operations(Operations),
-    /// Opens a session. Its id is the index of the entry.
-    OpenSession,
     /// Removes expired keys if they still have the given versions. Without keys, it only writes a
     /// time stamp.
     Expire(Vec<(Bytes, Version)>),
@@ -198,11 +204,6 @@ impl PayloadBuilder {
         }
     }
 
-    /// Adds a command that opens a session.
-    pub fn open_session(&mut self) {
-        self.begin_command().put_u8(2);
-    }
-
     /// Adds a command that removes expired keys.
     pub fn expire(&mut self, due: &[(Bytes, Version)]) {
         let out = self.begin_command();
@@ -246,11 +247,13 @@ fn put_identity(out: &mut BytesMut, identity: &CommandIdentity) {
             put_bytes(out, key);
             out.put_u16_le(*position);
         }
-        CommandIdentity::Session { session, sequence, lowest_open } => {
-            out.put_u8(2);
-            out.put_u64_le(session.0);
-            out.put_u64_le(*sequence);
-            out.put_u64_le(*lowest_open);
+        CommandIdentity::Session(write) => {
+            out.put_u8(3);
+            put_bytes(out, &write.principal);
+            out.put_u64_le(write.session.0);
+            put_varint(out, write.sequence);
+            put_varint(out, write.lowest_open);
+            out.put_u16_le(write.position);
         }
     }
 }
@@ -367,7 +370,6 @@ impl PayloadReader {
 fn read_command(rest: &mut Bytes) -> Option<Command> {
     match rest.try_get_u8().ok()? {
         1 => read_operations(rest).map(Command::Operations),
-        2 => Some(Command::OpenSession),
         3 => {
             let count = read_count(rest, 9)?;
             let due = (0..count)
@@ -409,11 +411,13 @@ fn read_identity(rest: &mut Bytes) -> Option<CommandIdentity> {
             let position = rest.try_get_u16_le().ok()?;
             fits.then_some(CommandIdentity::Key { principal, key, position })
         }
-        2 => Some(CommandIdentity::Session {
+        3 => Some(CommandIdentity::Session(SessionWrite {
+            principal: read_bytes(rest)?,
             session: SessionId(rest.try_get_u64_le().ok()?),
-            sequence: rest.try_get_u64_le().ok()?,
-            lowest_open: rest.try_get_u64_le().ok()?,
-        }),
+            sequence: read_varint(rest)?,
+            lowest_open: read_varint(rest)?,
+            position: rest.try_get_u16_le().ok()?,
+        })),
         _ => None,
     }
 }

@@ -6,9 +6,10 @@ use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_types::request::Operation;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Command, CommandIdentity, PayloadReader};
+use crate::command::{Command, CommandIdentity, PayloadReader, SessionWrite};
 use crate::layout;
 use crate::read::ListQuery;
+use crate::session::Session;
 
 /// Most forgotten answers that are fetched for one entry.
 const FORGET_MAX: usize = 256;
@@ -50,10 +51,7 @@ fn fetch_all(
     data_keys: impl Iterator<Item = Bytes>,
 ) -> bool {
     let mut ready = match identity {
-        CommandIdentity::Session { session, sequence, .. } => {
-            let session_ready = engine.fetch(group, &layout::session_key(*session));
-            engine.fetch(group, &layout::session_answer_key(*session, *sequence)) && session_ready
-        }
+        CommandIdentity::Session(write) => fetch_session(engine, group, write),
         CommandIdentity::None | CommandIdentity::Key { .. } => true,
     };
     for (offset, data_key) in (0..).zip(data_keys) {
@@ -65,6 +63,20 @@ fn fetch_all(
         }
     }
     ready
+}
+
+/// Fetches the record of a session, and then the answers to this request if they have a record of their own.
+fn fetch_session(engine: &mut dyn StorageEngine, group: GroupId, write: &SessionWrite) -> bool {
+    let key = layout::session_key(write.session, &write.principal);
+    if !engine.fetch(group, &key) {
+        return false;
+    }
+    // An error is reported when the entry is applied.
+    let has_own_record = engine.get(group, &key).ok().flatten().is_some_and(|stored| {
+        let request = Session::decode(&stored).and_then(|session| session.request(write.sequence));
+        request.is_some_and(|request| request.inline.is_none())
+    });
+    !has_own_record || engine.fetch(group, &layout::session_answers_key(&key, write.sequence))
 }
 
 /// Fetches what committed entries read. Returns whether all of it is in memory. Malformed entries
@@ -92,7 +104,6 @@ pub(crate) fn fetch_entries(
                     fetch_all(engine, group, &operations.identity, keys)
                 }
                 Command::Expire(due) => fetch_keys(engine, group, due.iter().map(|(key, _)| key)),
-                Command::OpenSession => true,
             };
         }
     }

@@ -7,8 +7,8 @@
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
 //!                                             remembered answer to a write with an idempotency key
-//!   04 session(8)                             session: lowest open sequence, deadline, open answers
-//!   05 session(8) sequence(8)                 remembered answer to a write of a session
+//!   04 session(8) principal…                  session: lowest open sequence, deadline, open answers
+//!   05 session(8) principal… sequence(8)      answers that are too long for the record of their session
 //!   06 deadline(8) key of kind 03 or 04…      when to delete that key: empty
 //! ```
 //!
@@ -149,27 +149,19 @@ pub(crate) fn idempotency_key(
     out.freeze()
 }
 
-/// The key of a session.
-pub(crate) fn session_key(session: SessionId) -> Bytes {
-    let mut out = BytesMut::with_capacity(9);
-    out.put_u8(SESSION);
-    out.put_u64(session.0);
-    out.freeze()
+/// The key of a user's session.
+pub(crate) fn session_key(session: SessionId, principal: &[u8]) -> Bytes {
+    [&[SESSION][..], &session.0.to_be_bytes(), principal].concat().into()
 }
 
-/// The session of a session key.
-pub(crate) fn parse_session_key(key: &[u8]) -> Option<SessionId> {
-    let rest = key.strip_prefix(&[SESSION])?;
-    Some(SessionId(u64::from_be_bytes(rest.try_into().ok()?)))
+/// Whether a key is that of a session.
+pub(crate) fn is_session_key(key: &[u8]) -> bool {
+    key.first() == Some(&SESSION)
 }
 
-/// The key of a remembered answer to a write of a session.
-pub(crate) fn session_answer_key(session: SessionId, sequence: u64) -> Bytes {
-    let mut out = BytesMut::with_capacity(17);
-    out.put_u8(SESSION_ANSWER);
-    out.put_u64(session.0);
-    out.put_u64(sequence);
-    out.freeze()
+/// The key of the long answers to one request of a session.
+pub(crate) fn session_answers_key(session_key: &[u8], sequence: u64) -> Bytes {
+    [&[SESSION_ANSWER][..], &session_key[1..], &sequence.to_be_bytes()].concat().into()
 }
 
 /// The key that says when to delete a key of kind 03 or 04.

@@ -37,6 +37,7 @@
 //! - **At most once.** A write with an idempotency key is executed at most once while its answer is
 //!   remembered. A key with and without surrounding quotes is the same key. When the memory for
 //!   remembered answers is full, new writes with a key are refused; answers are never forgotten early.
+//!   A repeated write of a session gets its first answer or is refused, while the shard knows the session.
 //! - **Creation and removal.** A node creates or removes a replica only when it is instructed to,
 //!   never because of a message. The new replica has a higher id than all replicas of the group that
 //!   the node had before, and sends nothing until its creation is durable. A replica is removed only
@@ -54,6 +55,7 @@ mod meta;
 mod read;
 mod replica;
 mod retry;
+mod session;
 mod staged;
 
 pub use fetch::{fetch_command, fetch_key, fetch_list};

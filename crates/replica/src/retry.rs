@@ -1,8 +1,7 @@
-//! The encoding of remembered answers and sessions, from which retries are answered.
+//! The encoding of remembered answers, from which retries are answered.
 //!
 //! ```text
 //! remembered   fingerprint(16)  answer
-//! session      lowest open(8)  deadline(8)
 //! answer       01 put version(8)               05 precondition failed: current(8) operation(2), ffff: none
 //!              02 deleted, was absent          06 all: count(2) answer…
 //!              03 deleted version(8)           07 got, absent
@@ -11,38 +10,13 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ringfort_types::Version;
 use ringfort_types::request::{Done, Found};
-use ringfort_types::{ShardTime, Version};
 
 use crate::machine::Reply;
 
 /// Stands for no position: the command was not an atomic batch.
 const NO_OPERATION: u16 = u16::MAX;
-
-/// A session as it is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Session {
-    /// Answers below this number are deleted, and writes below it are refused.
-    pub(crate) lowest_open: u64,
-    /// The session is deleted when the shard's time reaches this.
-    pub(crate) due: ShardTime,
-}
-
-impl Session {
-    pub(crate) const BYTES: usize = 16;
-
-    pub(crate) fn encode(self) -> Bytes {
-        let mut out = BytesMut::with_capacity(Self::BYTES);
-        out.put_u64_le(self.lowest_open);
-        out.put_u64_le(self.due.0);
-        out.freeze()
-    }
-
-    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        (bytes.len() == Self::BYTES)
-            .then(|| Self { lowest_open: bytes.get_u64_le(), due: ShardTime(bytes.get_u64_le()) })
-    }
-}
 
 /// Encodes an answer that is to be remembered. `None` for refusals, which are not.
 pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Bytes> {
@@ -67,7 +41,6 @@ pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Byte
         | Reply::Mismatch
         | Reply::SessionExpired
         | Reply::SessionFull
-        | Reply::SessionOpened(_)
         | Reply::Expired => {
             return None;
         }

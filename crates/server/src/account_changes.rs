@@ -229,7 +229,7 @@ fn receipt(
 }
 
 /// Looks at the node's member until the result is `Ok`, or until the deadline. Returns the last result.
-async fn watch<T: Send + 'static, E: Send + 'static>(
+pub(crate) async fn watch<T: Send + 'static, E: Send + 'static>(
     host: &Host,
     deadline: Monotonic,
     look: impl Fn(&Member) -> Result<T, E> + Copy + Send + 'static,
@@ -261,7 +261,8 @@ async fn take_turn<T>(
     turn.map_err(|_| Refusal::not_applied(Code::Unavailable, detail))
 }
 
-fn is_recent(heard: Monotonic) -> bool {
+/// Whether a node that last gossiped at this time can be reached.
+pub(crate) fn is_recent(heard: Monotonic) -> bool {
     clock::now().since(heard) < SILENT_AFTER
 }
 

@@ -10,7 +10,7 @@ use ringfort_types::request::{
     List, Operation, OperationResult, Page, ReadyCheck, Request, Write,
 };
 use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, Outcome, Refusal, RequestResult, Response, ShardId,
+    ClusterId, Code, Key, Monotonic, Outcome, Refusal, RequestResult, Response, SessionId, ShardId,
 };
 
 use crate::account_changes;
@@ -19,6 +19,7 @@ use crate::cluster_changes;
 use crate::host::Host;
 use crate::inflight::{BytesInFlight, Delivered, Executing, is_write};
 use crate::scrape;
+use crate::sessions;
 use crate::unavailable::{explained, explained_listing};
 use crate::view;
 
@@ -162,6 +163,7 @@ impl Backend for NodeBackend {
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
+        sessions::check(&self.host, context, &write.identity).await?;
         let shard = self.host.shard_of(write.operation.key());
         let written = self.execute_whole(shard, context, Request::Write(write)).await;
         written
@@ -170,6 +172,7 @@ impl Backend for NodeBackend {
     }
 
     async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
+        sessions::check(&self.host, context, &batch.identity).await?;
         let shards: Vec<_> =
             batch.operations.iter().map(|operation| self.host.shard_of(operation.key())).collect();
         let first = shards.first().copied().unwrap_or(ShardId(0));
@@ -179,6 +182,10 @@ impl Backend for NodeBackend {
             answer.map_err(|refusal| explained(&self.host, shard, refusal))
         };
         Ok(answers.into_iter().zip(shards).map(explain).collect())
+    }
+
+    async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
+        sessions::open(&self.host, context).await
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {

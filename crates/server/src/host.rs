@@ -123,6 +123,8 @@ pub(crate) struct Host {
     pub(crate) inflight: InFlight,
     /// Changes of the cluster that wait for an answer, on the first worker.
     pub(crate) changes: WaitingChanges,
+    /// Whether the feature level is known to allow sessions. It never falls.
+    pub(crate) has_sessions: Cell<bool>,
     /// Whether the node is stopping.
     pub(crate) is_stopping: Cell<bool>,
 }
@@ -144,6 +146,7 @@ impl Host {
             unsynced: RefCell::default(),
             inflight: InFlight::new(shared.inflight_bytes),
             changes: WaitingChanges::default(),
+            has_sessions: Cell::default(),
             is_stopping: Cell::default(),
         }
     }

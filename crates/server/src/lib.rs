@@ -76,6 +76,7 @@ mod random;
 mod recovery;
 mod scrape;
 mod server;
+mod sessions;
 mod settings;
 mod start_error;
 mod startup_responder;

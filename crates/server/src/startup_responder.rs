@@ -28,7 +28,7 @@ use ringfort_types::request::{
     List, OperationResult, Page, ReadyCheck, Write,
 };
 use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, NamespaceId, Refusal, ShardId, shard_of_token,
+    ClusterId, Code, Key, Monotonic, NamespaceId, Refusal, SessionId, ShardId, shard_of_token,
 };
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -233,6 +233,10 @@ impl Backend for StartingBackend {
     }
 
     async fn batch(&self, _: &Context, _: Batch) -> Result<BatchResults, Refusal> {
+        Err(self.not_applied())
+    }
+
+    async fn open_session(&self, _: &Context) -> Result<SessionId, Refusal> {
         Err(self.not_applied())
     }
 

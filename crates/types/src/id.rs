@@ -35,7 +35,7 @@ number! {
     Epoch(u64)
 }
 number! {
-    /// A client's numbered sequence of writes. The id is the index of the log entry that opened the session. 0 is no session.
+    /// A client's numbered sequence of writes. It belongs to one user and is valid for all shards. 0 is no session.
     SessionId(u64)
 }
 number! {

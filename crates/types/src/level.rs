@@ -20,6 +20,8 @@ impl FeatureLevel {
     pub const MEMBERSHIP: Self = Self(2);
     /// The catalog has users and roles.
     pub const ACCOUNTS: Self = Self(3);
+    /// Writes can belong to sessions.
+    pub const SESSIONS: Self = Self::ACCOUNTS;
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self::ACCOUNTS;
 }

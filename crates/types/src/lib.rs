@@ -15,6 +15,7 @@ mod refusal;
 pub mod request;
 mod response;
 mod sentence;
+mod session;
 pub mod text_file;
 mod time;
 mod warning;

@@ -25,6 +25,8 @@ pub const TIMEOUT_MS_MAX: u64 = 60_000;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 /// How long a write with an idempotency key, or a session after its last use, is remembered, in milliseconds of shard time.
 pub const RETRY_MEMORY_MS: u64 = 600_000;
+/// How long a shard refuses the earlier writes of a session after it has deleted their answers, in milliseconds of shard time.
+pub const SESSION_CLOSED_MS: u64 = 3_600_000;
 /// The maximum number of open sequence numbers in a session.
 pub const SESSION_OPEN_MAX: u64 = 1024;
 /// The default of `limits.idempotency_bytes`: the memory of each shard for remembered responses.

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method};
 
 const METHODS: &str = "GET, HEAD, PUT, POST, PATCH, DELETE";
 const REQUEST_HEADERS: &str = "authorization, content-type, idempotency-key, if-match, if-none-match, \
-    ringfort-timeout-ms, traceparent, tracestate";
+    ringfort-session, ringfort-timeout-ms, traceparent, tracestate";
 const RESPONSE_HEADERS: &str = "etag, location, retry-after, ringfort-code, ringfort-replayed, \
     ringfort-request-id, ringfort-staleness-ms, ringfort-ttl-ms, www-authenticate";
 

@@ -11,7 +11,7 @@ use http::header::{
 use http::{HeaderMap, HeaderValue};
 use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 use ringfort_types::request::{Condition, Identity, Trace};
-use ringfort_types::{Code, Refusal, idempotency};
+use ringfort_types::{Code, Refusal, SessionId, idempotency};
 
 use super::tags::{Field, Tags};
 use super::{query, tags};
@@ -29,6 +29,7 @@ pub(crate) struct Head<'a> {
     has_weak_match: bool,
     if_none_match: Option<Tags>,
     idempotency_key: Option<&'a HeaderValue>,
+    session: Option<&'a HeaderValue>,
     content_type: Option<&'a HeaderValue>,
     traceparent: Option<&'a HeaderValue>,
     /// A line of `Content-Encoding` that names another coding than `identity`.
@@ -47,6 +48,7 @@ impl<'a> Head<'a> {
             has_weak_match: false,
             if_none_match: None,
             idempotency_key: None,
+            session: None,
             content_type: None,
             traceparent: None,
             content_coding: None,
@@ -83,10 +85,13 @@ impl<'a> Head<'a> {
                 return Err(invalid(
                     "the Content-Range header has no meaning here: a value is put whole",
                 ));
+            } else if name == "ringfort-session" {
+                once(head.session.replace(value).is_none(), "Ringfort-Session")?;
             } else if let Some(own) = name.as_str().strip_prefix("ringfort-") {
                 if own != "timeout-ms" {
-                    let detail =
-                        format!("unknown header {name}: a request knows Ringfort-Timeout-Ms only");
+                    let detail = format!(
+                        "unknown header {name}: a request knows Ringfort-Timeout-Ms and Ringfort-Session only"
+                    );
                     return Err(invalid(detail));
                 }
                 once(!timeout_seen, "Ringfort-Timeout-Ms")?;
@@ -144,11 +149,16 @@ impl<'a> Head<'a> {
         self.if_none_match.as_ref()
     }
 
-    /// What makes a retry of a write happen once: the key as it is written, quotes included (see
+    /// What makes a retry of a write happen once: its session, or the key as it is written, quotes included (see
     /// [`ringfort_types::idempotency`]).
     pub(crate) fn identity(&self) -> Result<Identity, Refusal> {
-        let Some(value) = self.idempotency_key else {
-            return Ok(Identity::None);
+        let value = match (self.idempotency_key, self.session) {
+            (None, None) => return Ok(Identity::None),
+            (None, Some(session)) => return parse_session(session),
+            (Some(key), None) => key,
+            (Some(_), Some(_)) => {
+                return Err(invalid("a write takes Idempotency-Key or Ringfort-Session, not both"));
+            }
         };
         let written = value.as_bytes();
         let key = idempotency::unquoted(written)
@@ -166,9 +176,10 @@ impl<'a> Head<'a> {
 
     /// Refuses an identity where nothing is written under one.
     pub(crate) fn refuse_identity(&self) -> Result<(), Refusal> {
-        match self.idempotency_key {
-            None => Ok(()),
-            Some(_) => Err(invalid("the Idempotency-Key header belongs to a write of keys")),
+        match (self.idempotency_key, self.session) {
+            (None, None) => Ok(()),
+            (Some(_), _) => Err(invalid("the Idempotency-Key header belongs to a write of keys")),
+            (_, Some(_)) => Err(invalid("the Ringfort-Session header belongs to a write of keys")),
         }
     }
 
@@ -212,11 +223,26 @@ fn is_coded(line: &HeaderValue) -> bool {
     names.filter(|name| !name.is_empty()).any(|name| !name.eq_ignore_ascii_case(b"identity"))
 }
 
+fn parse_number(digits: &[u8]) -> Option<u64> {
+    let is_number = digits.iter().all(u8::is_ascii_digit);
+    str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()
+}
+
+fn parse_session(value: &HeaderValue) -> Result<Identity, Refusal> {
+    let mut parts = value.as_bytes().split(|byte| *byte == b',');
+    let mut number = || parse_number(parts.next()?.trim_ascii());
+    match (number(), number(), number(), parts.next()) {
+        (Some(session), Some(sequence), Some(lowest_open), None) => {
+            Ok(Identity::Session { session: SessionId(session), sequence, lowest_open })
+        }
+        _ => Err(invalid(
+            "the Ringfort-Session header is three decimal numbers: SESSION, SEQUENCE, LOWEST_OPEN",
+        )),
+    }
+}
+
 fn parse_timeout(value: &HeaderValue) -> Result<Duration, Refusal> {
-    let digits = value.as_bytes();
-    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-    let number = value.to_str().ok().filter(|_| is_number).and_then(|text| text.parse().ok());
-    match number {
+    match parse_number(value.as_bytes()) {
         Some(ms @ 1..=TIMEOUT_MS_MAX) => Ok(Duration::from_millis(ms)),
         _ => Err(invalid("the Ringfort-Timeout-Ms header is a whole number from 1 to 60000")),
     }

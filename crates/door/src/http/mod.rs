@@ -68,6 +68,7 @@ mod reply;
 mod request_id;
 mod rest;
 mod route;
+mod session;
 mod stream;
 mod tags;
 mod upload;

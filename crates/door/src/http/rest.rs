@@ -13,7 +13,7 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::upload::Arriving;
-use super::{HttpDoor, accept, auth, batch, change, cluster, list};
+use super::{HttpDoor, accept, auth, batch, change, cluster, list, session};
 use crate::Backend;
 
 /// The API's own description.
@@ -46,6 +46,7 @@ impl<B: Backend> HttpDoor<B> {
                 return change::settings(backend, call, &query, &head, body).await;
             }
             Route::Auth(route) => return auth::serve(backend, call, route, &head, body).await,
+            Route::Sessions => return session::open(backend, call, &head, body).await,
             Route::Init => return change::init(backend, call, &head, body).await,
             _ => {}
         }

@@ -18,6 +18,8 @@ pub(crate) enum Route<'a> {
     List,
     /// `/v1/batch`.
     Batch,
+    /// `/v1/sessions`.
+    Sessions,
     /// `/v1/cluster`.
     Cluster,
     /// `/v1/cluster/nodes`.
@@ -136,6 +138,7 @@ const SETTINGS: RouteInfo = RouteInfo {
     methods: &[("GET", &[]), ("HEAD", &[]), ("PATCH", &["dry_run"])],
 };
 
+const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);
 const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
 
 const CLUSTER: RouteInfo = get("/v1/cluster", FOR_CLUSTER, PLAIN);
@@ -192,10 +195,11 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route that a client listener serves.
-pub const ROUTES: [&RouteInfo; 27] = [
+pub const ROUTES: [&RouteInfo; 28] = [
     &KEY,
     &LIST,
     &BATCH,
+    &SESSIONS,
     &CLUSTER,
     &NODES,
     &SHARDS,
@@ -234,6 +238,7 @@ impl<'a> Route<'a> {
         Ok(match path {
             "/v1/kv" => Self::List,
             "/v1/batch" => Self::Batch,
+            "/v1/sessions" => Self::Sessions,
             "/v1/cluster" => Self::Cluster,
             "/v1/cluster/nodes" => Self::Nodes,
             "/v1/cluster/shards" => Self::Shards,
@@ -285,6 +290,7 @@ impl<'a> Route<'a> {
             Self::Key(_) => &KEY,
             Self::List => &LIST,
             Self::Batch => &BATCH,
+            Self::Sessions => &SESSIONS,
             Self::Cluster => &CLUSTER,
             Self::Nodes => &NODES,
             Self::Shards => &SHARDS,

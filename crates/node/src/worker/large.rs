@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringfort_proto::RequestId;
-use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
+use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_types::request::{Batch, Context, Identity, Operation, Request, Write};
 use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, RequestResult};
 
@@ -221,14 +221,17 @@ impl<W> Worker<W> {
         let shard = group.shard().unwrap_or_default();
         // An operation of a batch is remembered under its position in the batch, which it would lose when forwarded by itself.
         let is_whole = match &identity {
-            CommandIdentity::Key { position, .. } => atomic || *position == POSITION_SINGLE,
-            CommandIdentity::None | CommandIdentity::Session { .. } => true,
+            CommandIdentity::Key { position, .. }
+            | CommandIdentity::Session(SessionWrite { position, .. }) => {
+                atomic || *position == POSITION_SINGLE
+            }
+            CommandIdentity::None => true,
         };
         let may_go = is_alone && is_whole;
         let identity = match identity {
             CommandIdentity::None => Identity::None,
             CommandIdentity::Key { key, .. } => Identity::IdempotencyKey(key),
-            CommandIdentity::Session { session, sequence, lowest_open } => {
+            CommandIdentity::Session(SessionWrite { session, sequence, lowest_open, .. }) => {
                 Identity::Session { session, sequence, lowest_open }
             }
         };

@@ -264,17 +264,20 @@ impl<W> Worker<W> {
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
         let engine = self.replicas.engine.as_ref();
-        let retry_full = *identity != CommandIdentity::None && {
-            let remembered = open.replica.command_memory(engine, identity, operations).remembered;
-            open.replica.retry_bytes_reserved() + remembered > self.config.retry_bytes_max
-        };
+        let retry_full =
+            !open.replica.can_remember(engine, identity, operations, self.config.retry_bytes_max);
         // A repeated write gets its first answer even if the limits are reached: it adds nothing.
         if (full.is_some() || retry_full) && !open.replica.remembers(engine, identity, operations) {
             if let Some(full) = full {
                 self.disk.refuse(now, growth, full);
                 return Err(refused(kind, self.disk.code(full), self.disk.detail(full)));
             }
-            let detail = "the memory for idempotency keys is full (limits.idempotency_bytes)";
+            let detail = match identity {
+                CommandIdentity::Session(_) => {
+                    "the memory for sessions is full (limits.idempotency_bytes)"
+                }
+                _ => "the memory for idempotency keys is full (limits.idempotency_bytes)",
+            };
             return Err(refused(kind, Code::Overloaded, detail));
         }
         if !open.replica.leads() {

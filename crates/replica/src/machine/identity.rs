@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_types::limits::{RETRY_MEMORY_MS, SESSION_OPEN_MAX};
-use ringfort_types::{SessionId, ShardTime};
+use ringfort_types::ShardTime;
 
+use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
 use crate::command::{CommandIdentity, CommandOperation, Operations};
-use crate::layout;
-use crate::retry::{self, Session};
-use crate::staged::StoredValue;
+use crate::{layout, retry};
 
 /// Limits how many remembered answers one entry deletes: this number, plus one for each
 /// [`FORGET_PER_BYTES`] of the entry. A command with an idempotency key is longer than that, so
@@ -28,9 +26,8 @@ impl Machine {
         match &command.identity {
             CommandIdentity::None => Ok(fresh(self.execute(engine, at, command)?)),
             CommandIdentity::Key { .. } => self.keyed(engine, at, command),
-            CommandIdentity::Session { session, sequence, lowest_open } => {
-                let (session, sequence, lowest_open) = (*session, *sequence, *lowest_open);
-                self.execute_in_session(engine, at, command, (session, sequence, lowest_open))
+            CommandIdentity::Session(write) => {
+                self.execute_in_session(engine, at, &write.clone(), command)
             }
         }
     }
@@ -50,8 +47,8 @@ impl Machine {
             return Err(MachineError::Malformed("command without an operation"));
         };
         let others: Vec<Bytes> = scopes.collect();
-        if let Some(answer) = self.remembered(engine, &first, fingerprint)? {
-            return Ok(answer);
+        if let Some(remembered) = self.shared_record(engine, &first)? {
+            return replay(remembered, fingerprint);
         }
         for scope in &others {
             if self.staged.get(engine, self.group, scope)?.is_some() {
@@ -71,99 +68,9 @@ impl Machine {
         Ok(fresh(reply))
     }
 
-    fn execute_in_session(
-        &mut self,
-        engine: &dyn StorageEngine,
-        at: EntryContext,
-        command: Operations,
-        (id, sequence, lowest_open): (SessionId, u64, u64),
-    ) -> Result<Answer, MachineError> {
-        let fresh = |reply| Answer { reply, replayed: false };
-        let session_key = layout::session_key(id);
-        let Some(mut session) = self.session(engine, &session_key)? else {
-            return Ok(fresh(Reply::SessionExpired));
-        };
-        if sequence < session.lowest_open {
-            return Ok(fresh(Reply::SessionExpired));
-        }
-        let raised = lowest_open.clamp(session.lowest_open, sequence);
-        if sequence - raised >= SESSION_OPEN_MAX {
-            return Ok(fresh(Reply::SessionFull));
-        }
-        for closed in
-            session.lowest_open..raised.min(session.lowest_open.saturating_add(SESSION_OPEN_MAX))
-        {
-            self.forget_record(engine, layout::session_answer_key(id, closed))?;
-        }
-        session = Session { lowest_open: raised, due: retry_due(at.stamp) };
-        self.staged.put(session_key, session.encode(), Bytes::new());
-        let answer_key = layout::session_answer_key(id, sequence);
-        if let Some(answer) = self.remembered(engine, &answer_key, command.fingerprint)? {
-            return Ok(answer);
-        }
-        let fingerprint = command.fingerprint;
-        let reply = self.execute(engine, at, command)?;
-        if let Some(record) = retry::encode_remembered(fingerprint, &reply) {
-            self.remember(answer_key, record);
-        }
-        Ok(fresh(reply))
-    }
-
-    pub(super) fn open_session(&mut self, at: EntryContext) -> Reply {
-        let id = SessionId(at.position.index.0);
-        let key = layout::session_key(id);
-        let due = retry_due(at.stamp);
-        self.remember(key.clone(), Session { lowest_open: 1, due }.encode());
-        self.forget_at(due, &key);
-        Reply::SessionOpened(id)
-    }
-
-    fn session(
-        &self,
-        engine: &dyn StorageEngine,
-        key: &Bytes,
-    ) -> Result<Option<Session>, MachineError> {
-        match self.staged.get(engine, self.group, key)? {
-            Some(stored) => {
-                Session::decode(stored.head()).map(Some).ok_or(MachineError::Malformed("session"))
-            }
-            None => Ok(None),
-        }
-    }
-
-    /// The remembered answer for an identity, or [`Reply::Mismatch`] if it belongs to another
-    /// request.
-    fn remembered(
-        &mut self,
-        engine: &dyn StorageEngine,
-        key: &Bytes,
-        fingerprint: u128,
-    ) -> Result<Option<Answer>, MachineError> {
-        let record = match self.staged.get(engine, self.group, key)? {
-            None => return Ok(None),
-            Some(StoredValue::Staged(record, _)) => record.clone(),
-            Some(StoredValue::Engine(record)) => {
-                let copy = || Bytes::copy_from_slice(&record);
-                self.replayed.entry(key.clone()).or_insert_with(copy).clone()
-            }
-        };
-        let (known, reply) =
-            retry::decode_remembered(record).ok_or(MachineError::Malformed("remembered answer"))?;
-        if known == fingerprint {
-            Ok(Some(Answer { reply, replayed: true }))
-        } else {
-            Ok(Some(Answer { reply: Reply::Mismatch, replayed: false }))
-        }
-    }
-
     fn remember(&mut self, key: Bytes, record: Bytes) {
         self.meta.retry_bytes += record_bytes(&key, record.len());
         self.staged.put(key, record, Bytes::new());
-    }
-
-    fn forget_at(&mut self, due: ShardTime, key: &Bytes) {
-        self.staged.put(layout::forget_key(due, key), Bytes::new(), Bytes::new());
-        self.next_forget = Some(self.next_forget.map_or(due, |next| next.min(due)));
     }
 
     fn forget_record(
@@ -207,33 +114,12 @@ impl Machine {
                 .ok_or(MachineError::Malformed("forget key"))?;
             let record_key = forget_key.slice_ref(record_key);
             self.staged.delete(forget_key.clone());
-            match layout::parse_session_key(&record_key) {
-                Some(id) => self.forget_session(engine, now, id, record_key)?,
-                None => self.forget_record(engine, record_key)?,
+            match layout::is_session_key(&record_key) {
+                true => self.forget_session(engine, now, record_key)?,
+                false => self.forget_record(engine, record_key)?,
             }
         }
         Ok(())
-    }
-
-    /// Deletes a session. If it was used since, its new deadline is stored instead.
-    fn forget_session(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: ShardTime,
-        id: SessionId,
-        key: Bytes,
-    ) -> Result<(), MachineError> {
-        let Some(session) = self.session(engine, &key)? else {
-            return Ok(());
-        };
-        if session.due > now {
-            self.forget_at(session.due, &key);
-            return Ok(());
-        }
-        for sequence in session.lowest_open..session.lowest_open.saturating_add(SESSION_OPEN_MAX) {
-            self.forget_record(engine, layout::session_answer_key(id, sequence))?;
-        }
-        self.forget_record(engine, key)
     }
 }
 
@@ -244,17 +130,8 @@ fn scopes(command: &Operations) -> impl Iterator<Item = Bytes> {
             let position = position.wrapping_add(offset);
             Some(layout::idempotency_key(principal, key, position, &operation.data_key))
         }
-        CommandIdentity::None | CommandIdentity::Session { .. } => None,
+        CommandIdentity::None | CommandIdentity::Session(_) => None,
     };
     let all: Vec<Bytes> = (0..).zip(&command.operations).filter_map(scope).collect();
     all.into_iter()
-}
-
-fn retry_due(stamp: ShardTime) -> ShardTime {
-    ShardTime(stamp.0.saturating_add(RETRY_MEMORY_MS + 1))
-}
-
-/// Bytes of a record and of the key that says when to delete it.
-fn record_bytes(key: &Bytes, len: usize) -> u64 {
-    (2 * key.len() + 9 + len) as u64
 }

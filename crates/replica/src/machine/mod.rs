@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
 use ringfort_types::request::Done;
-use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, SessionId, ShardTime, Version};
+use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, ShardTime, Version};
 
 use crate::batches;
 use crate::command::{Command, DecodeError, PayloadReader};
@@ -27,6 +27,8 @@ pub(crate) use operate::READ_BYTES_MAX;
 mod due;
 mod identity;
 mod operate;
+mod records;
+mod sessions;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,8 +52,6 @@ pub enum Reply {
     SessionExpired,
     /// The session has too many open writes.
     SessionFull,
-    /// A session was opened.
-    SessionOpened(SessionId),
     /// Expired keys were removed.
     Expired,
 }
@@ -126,10 +126,9 @@ pub struct Machine {
     next_due: Option<ShardTime>,
 }
 
-/// Position and time of the entry that is being applied.
+/// The time of the entry that is being applied.
 #[derive(Clone, Copy, Debug)]
 struct EntryContext {
-    position: Applied,
     stamp: ShardTime,
 }
 
@@ -214,7 +213,13 @@ impl Machine {
     /// Bytes of remembered answers and sessions.
     #[must_use]
     pub fn retry_bytes(&self) -> u64 {
-        self.meta.retry_bytes
+        self.meta.retry_bytes + self.meta.session_bytes
+    }
+
+    /// The part of [`Machine::retry_bytes`] that belongs to sessions.
+    #[must_use]
+    pub fn session_bytes(&self) -> u64 {
+        self.meta.session_bytes
     }
 
     /// No remembered answer or session expires before this time. `None`: there are none.
@@ -277,7 +282,7 @@ impl Machine {
         let malformed = |source| MachineError::Entry { index: position.index, source };
         let mut reader = PayloadReader::new(payload.clone(), self.known).map_err(malformed)?;
         self.meta.time = self.meta.time.max(reader.stamp);
-        let at = EntryContext { position, stamp: self.meta.time };
+        let at = EntryContext { stamp: self.meta.time };
         if self.next_forget.is_some_and(|due| due <= at.stamp) {
             // Deleting expired answers scans the store, so the staged changes must be written
             // first.
@@ -332,7 +337,6 @@ impl Machine {
     ) -> Result<Answer, MachineError> {
         match command {
             Command::Operations(operations) => self.execute_identified(engine, at, operations),
-            Command::OpenSession => Ok(Answer { reply: self.open_session(at), replayed: false }),
             Command::Expire(due) => {
                 for (data_key, version) in due {
                     self.expire(engine, &data_key, version)?;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use ringfort_engine::StorageEngine;
 use ringfort_types::Key;
+use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
 use ringfort_types::request::Operation;
 
 use super::Replica;
@@ -17,6 +18,10 @@ use crate::command::CommandIdentity;
 
 /// Approximate bytes of a remembered answer, without its scope and the values read.
 const RECORD_BYTES: usize = 256;
+
+/// Additional memory of sessions for answers without values. The largest answer leaves some of it.
+const SESSION_RESERVE_BYTES: u64 = 32 << 20;
+const _: () = assert!(SESSION_RESERVE_BYTES > REQUEST_BYTES_MAX as u64);
 
 /// Smaller pending values are ignored: a batch of gets can read only as many of them as fit into
 /// requests.
@@ -84,12 +89,16 @@ impl Replica {
     ) -> CommandMemory {
         let is_remembered = *identity != CommandIdentity::None;
         let mut memory = CommandMemory::default();
-        if !is_remembered && operations.iter().all(Operation::is_write) {
+        let reads = !operations.iter().all(Operation::is_write);
+        if !is_remembered && !reads {
             return memory;
         }
         let mut puts = LargestPuts::default();
         for operation in operations {
-            let read = puts.read_bytes(operation, |key| self.value_bytes(engine, key));
+            let read = match reads {
+                true => puts.read_bytes(operation, |key| self.value_bytes(engine, key)),
+                false => 0,
+            };
             memory.read += read;
             if is_remembered {
                 let scope = 2 * operation.key().as_bytes().len();
@@ -99,10 +108,43 @@ impl Replica {
         memory
     }
 
+    /// Whether there is memory for the answer to a command. `bytes_max` is the limit for idempotency keys.
+    ///
+    /// Clients send all writes in sessions. Sessions therefore have memory of their own, which takes an answer of any size while it is
+    /// not full, and a reserve that answers with values cannot use up.
+    #[must_use]
+    pub fn can_remember(
+        &self,
+        engine: &dyn StorageEngine,
+        identity: &CommandIdentity,
+        operations: &[Operation],
+        bytes_max: u64,
+    ) -> bool {
+        match identity {
+            CommandIdentity::None => true,
+            CommandIdentity::Key { .. } => {
+                let used = self.retry_bytes_reserved() - self.machine.session_bytes();
+                used + self.command_memory(engine, identity, operations).remembered <= bytes_max
+            }
+            CommandIdentity::Session(write) => {
+                let mut limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
+                if operations.iter().all(Operation::is_write) {
+                    limit = limit.saturating_add(SESSION_RESERVE_BYTES);
+                }
+                let used = self.machine.session_bytes() + self.pending_retry_bytes();
+                used <= limit || self.machine.freed_bytes(engine, write) >= Some(used - limit)
+            }
+        }
+    }
+
     /// Bytes of remembered answers and sessions, including those of pending commands.
     #[must_use]
     pub fn retry_bytes_reserved(&self) -> u64 {
+        self.retry_bytes() + self.pending_retry_bytes()
+    }
+
+    fn pending_retry_bytes(&self) -> u64 {
         let proposed = self.proposed.iter().map(|proposed| proposed.remembered);
-        self.retry_bytes() + self.queue_memory.remembered + proposed.sum::<u64>()
+        self.queue_memory.remembered + proposed.sum::<u64>()
     }
 }

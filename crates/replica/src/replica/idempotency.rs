@@ -62,7 +62,7 @@ fn scopes<'a>(
             let position = position.wrapping_add(offset);
             Some(layout::idempotency_key(principal, key, position, &data_key))
         }
-        CommandIdentity::None | CommandIdentity::Session { .. } => None,
+        CommandIdentity::None | CommandIdentity::Session(_) => None,
     })
 }
 
@@ -115,8 +115,8 @@ impl Replica {
                 let known = self.canonical_identity(engine, identity, operations);
                 known.ok().and_then(|identity| scopes(&identity, operations).next())
             }
-            CommandIdentity::Session { session, sequence, .. } => {
-                Some(layout::session_answer_key(*session, *sequence))
+            CommandIdentity::Session(write) => {
+                return self.machine.has_answer(engine, write) == Some(true);
             }
         };
         scope.is_some_and(|scope| engine.get(self.group, &scope).is_ok_and(|found| found.is_some()))

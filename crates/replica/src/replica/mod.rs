@@ -97,9 +97,6 @@ pub struct Replica {
     /// Tickets of all proposed commands, followed by those of the queued ones. `None` for the
     /// replica's own commands.
     tickets: VecDeque<Option<Ticket>>,
-    /// The queue opens a session. An entry can open only one, because its index is the session's
-    /// id.
-    queue_opens_session: bool,
     proposed: VecDeque<Proposal>,
     /// Bytes of proposals that are not applied, and of the values that they will read.
     proposed_bytes: usize,
@@ -175,7 +172,6 @@ impl Replica {
             queue_keyed: Vec::new(),
             keyed: PendingIdempotencyKeys::default(),
             tickets: VecDeque::new(),
-            queue_opens_session: false,
             proposed: VecDeque::new(),
             proposed_bytes: 0,
             new_commands: 0,

@@ -3,7 +3,7 @@
 use ringfort_engine::StorageEngine;
 use ringfort_raft::ProposeError;
 use ringfort_types::request::Operation;
-use ringfort_types::{Applied, Monotonic, NamespaceId};
+use ringfort_types::{Applied, FeatureLevel, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};
 use super::expiry::ExpiryState;
@@ -36,17 +36,6 @@ impl Replica {
         self.queue_operations(engine, now, ticket, identity, atomic, operations)
     }
 
-    /// Queues the opening of a session.
-    pub fn enqueue_open_session(&mut self, now: Monotonic, ticket: Ticket) {
-        let now = self.advance(now);
-        if self.queue_opens_session {
-            self.propose(now);
-        }
-        self.queue.open_session();
-        self.queue_opens_session = true;
-        self.tickets.push_back(Some(ticket));
-    }
-
     pub(super) fn queue_operations(
         &mut self,
         engine: &dyn StorageEngine,
@@ -56,6 +45,10 @@ impl Replica {
         atomic: bool,
         operations: &[Operation],
     ) -> Result<(), MachineError> {
+        if matches!(identity, CommandIdentity::Session(_)) {
+            // The node that accepted the request has seen this level, even if this node's copy of the catalog is older.
+            self.raise_level(FeatureLevel::SESSIONS);
+        }
         self.expire_touched(engine, now, operations)?;
         let identity = &*self.canonical_identity(engine, identity, operations)?;
         let memory = self.command_memory(engine, identity, operations);
@@ -132,7 +125,6 @@ impl Replica {
             return;
         }
         let commands = self.queue.commands();
-        self.queue_opens_session = false;
         let CommandMemory { read, remembered } = std::mem::take(&mut self.queue_memory);
         let large_puts = std::mem::take(&mut self.queue_large_puts);
         let keyed = std::mem::take(&mut self.queue_keyed);

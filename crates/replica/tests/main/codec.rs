@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 use ringfort_replica::command::{
-    Action, Command, CommandIdentity, DecodeError, PayloadBuilder, PayloadReader,
+    Action, Command, CommandIdentity, DecodeError, PayloadBuilder, PayloadReader, SessionWrite,
 };
 use ringfort_types::request::{Condition, Operation};
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
@@ -51,8 +51,16 @@ fn identity() -> impl Strategy<Value = CommandIdentity> {
         (bytes(40), bytes(65), any::<u16>()).prop_map(|(principal, key, position)| {
             CommandIdentity::Key { principal, key, position }
         }),
-        (any::<u64>(), any::<u64>(), any::<u64>()).prop_map(|(session, sequence, lowest_open)| {
-            CommandIdentity::Session { session: SessionId(session), sequence, lowest_open }
+        (bytes(40), any::<[u64; 3]>(), any::<u16>()).prop_map(|(principal, numbers, position)| {
+            let [session, sequence, lowest_open] = numbers;
+            let session = SessionId(session);
+            CommandIdentity::Session(SessionWrite {
+                principal,
+                session,
+                sequence,
+                lowest_open,
+                position,
+            })
         }),
     ]
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
+use ringfort_replica::command::{CommandIdentity, PayloadBuilder, SessionWrite};
 use ringfort_replica::{Answer, ApplyOutput};
 use ringfort_types::limits::RETRY_MEMORY_MS;
 use ringfort_types::request::{Condition, Operation};
@@ -18,7 +18,6 @@ use crate::support::{self, engine};
 #[derive(Clone, Debug)]
 enum Choice {
     Operations(u8, bool, Vec<(u8, u8)>),
-    OpenSession,
     Expire(u8, u64),
 }
 
@@ -26,7 +25,6 @@ fn choice() -> impl Strategy<Value = Choice> {
     prop_oneof![
         8 => (any::<u8>(), any::<bool>(), proptest::collection::vec((any::<u8>(), any::<u8>()), 1..4))
             .prop_map(|(identity, atomic, operations)| Choice::Operations(identity, atomic, operations)),
-        1 => Just(Choice::OpenSession),
         1 => (any::<u8>(), 1..60_u64).prop_map(|(key, version)| Choice::Expire(key, version)),
     ]
 }
@@ -69,7 +67,13 @@ fn identity(number: u8) -> CommandIdentity {
         _ => {
             let sequence = u64::from(number % 9);
             let session = SessionId(u64::from(number % 3) + 1);
-            CommandIdentity::Session { session, sequence, lowest_open: sequence.saturating_sub(3) }
+            CommandIdentity::Session(SessionWrite {
+                principal: Bytes::new(),
+                session,
+                sequence,
+                lowest_open: sequence.saturating_sub(3),
+                position: u16::from(number % 4),
+            })
         }
     }
 }
@@ -81,7 +85,6 @@ fn entries(script: &[(Vec<Choice>, u16)]) -> Vec<Entry> {
         // A pause after which remembered answers have expired.
         now = ShardTime(now.0 + if *pause < 2000 { RETRY_MEMORY_MS } else { u64::from(*pause) });
         let mut payload = PayloadBuilder::new();
-        let mut opened = false;
         for choice in choices {
             match choice {
                 Choice::Operations(number, atomic, operations) => {
@@ -93,11 +96,6 @@ fn entries(script: &[(Vec<Choice>, u16)]) -> Vec<Entry> {
                         *atomic,
                         &operations[..count],
                     );
-                }
-                Choice::OpenSession if opened => {}
-                Choice::OpenSession => {
-                    payload.open_session();
-                    opened = true;
                 }
                 Choice::Expire(number, version) => {
                     let data_key = ringfort_replica::Replica::expiry_name(&key(*number));

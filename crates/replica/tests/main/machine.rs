@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{Answer, Reply};
-use ringfort_types::limits::{RETRY_MEMORY_MS, SESSION_OPEN_MAX};
+use ringfort_types::limits::RETRY_MEMORY_MS;
 use ringfort_types::request::{Condition, Done, Operation};
-use ringfort_types::{SessionId, ShardTime, Version};
+use ringfort_types::{ShardTime, Version};
 
 use crate::support::{Bench, delete, done_put, get, idempotent, key, put, put_if};
 
@@ -223,79 +223,6 @@ fn expired_answers_are_deleted_over_several_entries() {
         entries += 1;
     }
     assert_eq!(entries, 4);
-}
-
-fn open_session(bench: &mut Bench) -> SessionId {
-    match bench.entry(ringfort_replica::command::PayloadBuilder::open_session).remove(0).reply {
-        Reply::SessionOpened(session) => session,
-        other => panic!("{other:?}"),
-    }
-}
-
-fn sequence(session: SessionId, sequence: u64, lowest_open: u64) -> CommandIdentity {
-    CommandIdentity::Session { session, sequence, lowest_open }
-}
-
-#[test]
-fn a_session_is_the_index_of_its_entry_and_answers_each_sequence_once() {
-    let mut bench = Bench::new();
-    bench.run(put("x", "0"));
-    let session = open_session(&mut bench);
-    assert_eq!(session, SessionId(2));
-    assert_eq!(bench.command(&sequence(session, 1, 1), false, &[put("a", "1")]).reply, done_put(2));
-    assert_eq!(bench.command(&sequence(session, 2, 1), false, &[put("a", "2")]).reply, done_put(3));
-    let again = bench.command(&sequence(session, 1, 1), false, &[put("a", "1")]);
-    assert_eq!((again.reply, again.replayed), (done_put(2), true));
-    let other = bench.command(&sequence(session, 1, 1), false, &[put("a", "other")]);
-    assert_eq!(other.reply, Reply::Mismatch);
-}
-
-#[test]
-fn an_unknown_session_and_a_closed_sequence_are_never_executed() {
-    let mut bench = Bench::new();
-    let stranger = bench.command(&sequence(SessionId(99), 1, 1), false, &[put("a", "1")]);
-    assert_eq!(stranger.reply, Reply::SessionExpired);
-    let session = open_session(&mut bench);
-    bench.command(&sequence(session, 1, 1), false, &[put("a", "1")]);
-    bench.command(&sequence(session, 2, 2), false, &[put("a", "2")]);
-    assert_eq!(
-        bench.command(&sequence(session, 1, 1), false, &[put("a", "1")]).reply,
-        Reply::SessionExpired
-    );
-    assert_eq!(bench.value("a").unwrap().1, "2");
-}
-
-#[test]
-fn a_session_has_a_bounded_number_of_writes_open() {
-    let mut bench = Bench::new();
-    let session = open_session(&mut bench);
-    assert_eq!(
-        bench.command(&sequence(session, SESSION_OPEN_MAX, 1), false, &[put("a", "1")]).reply,
-        done_put(1)
-    );
-    let full = bench.command(&sequence(session, SESSION_OPEN_MAX + 1, 1), false, &[put("a", "2")]);
-    assert_eq!(full.reply, Reply::SessionFull);
-    assert_eq!(
-        bench.command(&sequence(session, SESSION_OPEN_MAX + 1, 2), false, &[put("a", "2")]).reply,
-        done_put(2)
-    );
-}
-
-#[test]
-fn a_session_lives_ten_minutes_after_its_last_use() {
-    let mut bench = Bench::new();
-    let session = open_session(&mut bench);
-    for number in 1..4 {
-        bench.now = ShardTime(bench.now.0 + RETRY_MEMORY_MS - 1);
-        let answer = bench.command(&sequence(session, number, number), false, &[put("a", "1")]);
-        assert_eq!(answer.reply, done_put(number));
-    }
-    bench.now = ShardTime(bench.now.0 + RETRY_MEMORY_MS + 1);
-    assert_eq!(
-        bench.command(&sequence(session, 9, 9), false, &[put("a", "2")]).reply,
-        Reply::SessionExpired
-    );
-    assert_eq!(bench.machine.retry_bytes(), 0);
 }
 
 fn put_ttl(name: &str, millis: u64) -> Operation {

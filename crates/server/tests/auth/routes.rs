@@ -16,7 +16,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
     Ok(match path.strip_prefix("/v1/").unwrap_or(path) {
         "/livez" | "/readyz" | "/version" => "nothing",
         "/openapi.json" | "auth/whoami" | "cluster/map" | "cluster/nodes" | "cluster/route"
-        | "cluster/shards" => "identity",
+        | "cluster/shards" | "sessions" => "identity",
         "auth/token" => "password",
         "/metrics" => "metrics",
         "kv" | "kv/{key}" if matches!(method, "GET" | "HEAD") => "read",

@@ -1,0 +1,221 @@
+//! Writes of sessions. Each shard keeps its own record of a session, under the name of its user (`docs/rfd/0015-sessions.md`).
+//!
+//! ```text
+//!   no record ──write──▶ open: a retry gets ──10 minutes──▶ closed: a retry ──1 hour──▶ no record
+//!                        its first answer   ◀──new write──  is refused
+//! ```
+//!
+//! Invariants:
+//! - While the record exists, each executed request is listed in it or is below its `lowest_open`.
+//! - An open record lists at least one request, a closed one none.
+//! - A record has one forget key: at its deadline if it is closed, otherwise then or earlier.
+
+use bytes::Bytes;
+use ringfort_engine::StorageEngine;
+use ringfort_types::ShardTime;
+use ringfort_types::limits::{SESSION_CLOSED_MS, SESSION_OPEN_MAX};
+
+use super::records::{record_bytes, replay, retry_due};
+use super::{Answer, EntryContext, Machine, MachineError, Reply};
+use crate::command::{Operations, POSITION_SINGLE, SessionWrite};
+use crate::session::{self, OpenRequest, Session};
+use crate::{layout, retry};
+
+const MALFORMED: MachineError = MachineError::Malformed("session");
+
+impl Machine {
+    pub(super) fn execute_in_session(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        write: &SessionWrite,
+        command: Operations,
+    ) -> Result<Answer, MachineError> {
+        let fresh = |reply| Answer { reply, replayed: false };
+        let key = layout::session_key(write.session, &write.principal);
+        let (stored, due) = (self.stored_session(engine, &key)?, retry_due(at.stamp));
+        let mut session = match &stored {
+            Some(stored) => Session::decode(stored).ok_or(MALFORMED)?,
+            None => Session { lowest_open: 1, due, requests: Vec::new() },
+        };
+        let lowest_open = session.lowest_open.max(write.lowest_open);
+        match write.sequence.checked_sub(lowest_open) {
+            None => return Ok(fresh(Reply::SessionExpired)),
+            Some(SESSION_OPEN_MAX..) => return Ok(fresh(Reply::SessionFull)),
+            Some(_) => {}
+        }
+        let was_open = !session.requests.is_empty();
+        let mut answers = self.answers(engine, &key, session.request(write.sequence))?;
+        let (position, fingerprint) = (position_of(write, command.atomic), command.fingerprint);
+        let answer = if let Some(answer) = earlier_answer(&answers, position, fingerprint)? {
+            answer
+        } else {
+            let reply = self.execute(engine, at, command)?;
+            let Some(remembered) = retry::encode_remembered(fingerprint, &reply) else {
+                return Ok(fresh(reply));
+            };
+            answers = session::with_answer(&answers, position, &remembered);
+            self.set_answers(&key, &mut session, write.sequence, &answers);
+            fresh(reply)
+        };
+        if !was_open {
+            if stored.is_some() {
+                self.staged.delete(layout::forget_key(session.due, &key));
+            }
+            self.forget_at(due, &key);
+        }
+        self.remove_requests(&key, &mut session, |sequence| sequence < lowest_open);
+        let session = Session { lowest_open, due, ..session };
+        self.replace(key, stored.as_ref().map(Vec::len), Some(session.encode()));
+        Ok(answer)
+    }
+
+    /// Handles the forget key of a session, which the caller has deleted.
+    pub(super) fn forget_session(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: ShardTime,
+        key: Bytes,
+    ) -> Result<(), MachineError> {
+        let stored = self.stored_session(engine, &key)?.ok_or(MALFORMED)?;
+        let mut session = Session::decode(&stored).ok_or(MALFORMED)?;
+        if session.due > now {
+            self.forget_at(session.due, &key);
+            return Ok(());
+        }
+        let Some(highest) = session.requests.iter().map(|request| request.sequence).max() else {
+            self.replace(key, Some(stored.len()), None);
+            return Ok(());
+        };
+        // Higher numbers stay valid, because the session may be in use on other shards. But if no other request was open, the very
+        // next number shows that it was not.
+        let closes_next = highest == session.lowest_open;
+        session.lowest_open = highest.saturating_add(1 + u64::from(closes_next));
+        session.due = ShardTime(now.0.saturating_add(SESSION_CLOSED_MS));
+        self.remove_requests(&key, &mut session, |_| true);
+        self.forget_at(session.due, &key);
+        self.replace(key, Some(stored.len()), Some(session.encode()));
+        Ok(())
+    }
+
+    /// Whether applying a write would only answer it. `None`: the session has no readable record, or does not list the request.
+    pub(crate) fn has_answer(
+        &self,
+        engine: &dyn StorageEngine,
+        write: &SessionWrite,
+    ) -> Option<bool> {
+        let key = layout::session_key(write.session, &write.principal);
+        let stored = engine.get(self.group, &key).ok()??;
+        let has_position = |mut rest: &[u8]| {
+            std::iter::from_fn(|| session::next_answer(&mut rest))
+                .any(|(known, _)| overlap(known, write.position))
+        };
+        if let Some(answers) = Session::decode(&stored)?.request(write.sequence)?.inline {
+            return Some(has_position(answers));
+        }
+        let key = layout::session_answers_key(&key, write.sequence);
+        Some(has_position(&engine.get(self.group, &key).ok()??))
+    }
+
+    /// Bytes of the answers that a write would delete. `None`: the session has no readable record.
+    pub(crate) fn freed_bytes(
+        &self,
+        engine: &dyn StorageEngine,
+        write: &SessionWrite,
+    ) -> Option<u64> {
+        let key = layout::session_key(write.session, &write.principal);
+        let stored = engine.get(self.group, &key).ok()??;
+        let requests = Session::decode(&stored)?.requests;
+        let closed = requests.iter().filter(|request| request.sequence < write.lowest_open);
+        Some(closed.map(|request| request.len as u64).sum())
+    }
+
+    fn stored_session(
+        &self,
+        engine: &dyn StorageEngine,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, MachineError> {
+        Ok(self.staged.get(engine, self.group, key)?.map(|stored| stored.head().to_vec()))
+    }
+
+    fn answers(
+        &mut self,
+        engine: &dyn StorageEngine,
+        key: &[u8],
+        request: Option<OpenRequest<'_>>,
+    ) -> Result<Bytes, MachineError> {
+        match request {
+            None => Ok(Bytes::new()),
+            Some(OpenRequest { inline: Some(answers), .. }) => Ok(Bytes::copy_from_slice(answers)),
+            Some(OpenRequest { sequence, .. }) => {
+                let key = layout::session_answers_key(key, sequence);
+                self.shared_record(engine, &key)?.ok_or(MALFORMED)
+            }
+        }
+    }
+
+    fn set_answers<'a>(
+        &mut self,
+        key: &[u8],
+        session: &mut Session<'a>,
+        sequence: u64,
+        answers: &'a Bytes,
+    ) {
+        self.remove_requests(key, session, |other| other == sequence);
+        let request = OpenRequest::new(sequence, answers);
+        if request.inline.is_none() {
+            self.replace(layout::session_answers_key(key, sequence), None, Some(answers.clone()));
+        }
+        session.requests.push(request);
+    }
+
+    fn remove_requests(
+        &mut self,
+        key: &[u8],
+        session: &mut Session<'_>,
+        chosen: impl Fn(u64) -> bool,
+    ) {
+        for request in session.requests.extract_if(.., |request| chosen(request.sequence)) {
+            if request.inline.is_none() {
+                let key = layout::session_answers_key(key, request.sequence);
+                self.replace(key, Some(request.len), None);
+            }
+        }
+    }
+
+    /// Creates, replaces or deletes a record, and counts its bytes.
+    fn replace(&mut self, key: Bytes, old_len: Option<usize>, new: Option<Bytes>) {
+        let bytes = |len: Option<usize>| len.map_or(0, |len| record_bytes(&key, len));
+        let others = self.meta.session_bytes.saturating_sub(bytes(old_len));
+        self.meta.session_bytes = others + bytes(new.as_ref().map(Bytes::len));
+        match new {
+            Some(record) => self.staged.put(key, record, Bytes::new()),
+            None => self.staged.delete(key),
+        }
+    }
+}
+
+/// An atomic batch has one answer, like a single write.
+fn position_of(write: &SessionWrite, atomic: bool) -> u16 {
+    if atomic { POSITION_SINGLE } else { write.position }
+}
+
+/// Only different operations of a batch can share a sequence number.
+fn overlap(one: u16, other: u16) -> bool {
+    one == other || one == POSITION_SINGLE || other == POSITION_SINGLE
+}
+
+fn earlier_answer(
+    answers: &Bytes,
+    position: u16,
+    fingerprint: u128,
+) -> Result<Option<Answer>, MachineError> {
+    let mut rest = &answers[..];
+    while !rest.is_empty() {
+        let (known, remembered) = session::next_answer(&mut rest).ok_or(MALFORMED)?;
+        if overlap(known, position) {
+            return replay(answers.slice_ref(remembered), fingerprint).map(Some);
+        }
+    }
+    Ok(None)
+}

@@ -204,7 +204,7 @@ impl Authenticator {
             }
             let found =
                 tokio::time::timeout(deadline.since(clock()), self.find(connection, header));
-            let caller = Rc::new(found.await.map_err(|_| throttle::too_many())??);
+            let caller = Rc::new(found.await.map_err(|_| too_late(header))??);
             let kept = header.filter(|_| caller.kind != CredentialKind::None).map(Box::from);
             connection.latest.replace(Some(Latest { header: kept, caller: Rc::clone(&caller) }));
             // The accounts may have changed while a password was checked.
@@ -268,7 +268,8 @@ impl Authenticator {
         let caller = if header.typ.as_deref() == Some(token::TYPE) {
             let claims = token::verify(&snapshot.accounts, &header, token)?;
             let caller = snapshot.caller(&claims.sub, CredentialKind::Token, None);
-            Caller { expires: Some(claims.exp), ..caller }
+            let key = header.kid.and_then(|id| id.parse().ok());
+            Caller { expires: Some(claims.exp), key, ..caller }
         } else {
             let provider = self.provider.as_ref().ok_or_else(|| {
                 unauthenticated(
@@ -306,6 +307,7 @@ impl Snapshot {
     /// A caller with these roles, or else with those of the user.
     fn caller(&self, name: &str, kind: CredentialKind, roles: Option<Vec<String>>) -> Caller {
         let user = self.accounts.users.get(name);
+        let has_claimed_roles = roles.is_some();
         let mut roles = roles.or_else(|| Some(user?.roles.clone())).unwrap_or_default();
         roles.sort();
         roles.dedup();
@@ -316,6 +318,8 @@ impl Snapshot {
             roles: roles.into(),
             generation: self.generation,
             serial: user.map_or(0, |user| user.serial),
+            key: None,
+            has_claimed_roles,
             expires: None,
         }
     }
@@ -334,6 +338,17 @@ impl Snapshot {
             return Err(unauthenticated(format!("the user {name} was removed")));
         }
         Ok(Caller { expires: Some(expires), ..self.caller(&name, CredentialKind::Jwt, roles) })
+    }
+}
+
+/// The refusal of credentials that were not checked before the deadline.
+fn too_late(header: Option<&[u8]>) -> Refusal {
+    match header.map(Credentials::parse) {
+        Some(Ok(Credentials::Bearer(_))) => Refusal::new(
+            Code::Unavailable,
+            "the keys of the identity provider were not read in time",
+        ),
+        _ => throttle::too_many(),
     }
 }
 

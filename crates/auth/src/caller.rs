@@ -5,6 +5,8 @@ use std::sync::Arc;
 use ringfort_types::request::Principal;
 use ringfort_types::{Code, Refusal};
 
+use crate::accounts::Accounts;
+use crate::credentials::unauthenticated;
 use crate::rights::{Rights, Verb};
 
 /// A refusal shows this many bytes of a key.
@@ -54,6 +56,10 @@ pub struct Caller {
     pub(crate) generation: u64,
     /// The number of the user's password.
     pub(crate) serial: u64,
+    /// The key that has signed its token.
+    pub(crate) key: Option<u64>,
+    /// The roles are those of a JWT, not of a user.
+    pub(crate) has_claimed_roles: bool,
     /// When the credentials expire, in Unix seconds.
     pub(crate) expires: Option<u64>,
 }
@@ -74,5 +80,36 @@ impl Caller {
             detail += &format!(" on {shown:?}");
         }
         Err(Refusal::new(Code::PermissionDenied, detail))
+    }
+}
+
+impl Accounts {
+    /// Checks that a caller, which was found with earlier accounts, may change these. Otherwise a change that waits could undo the
+    /// removal of its own sender.
+    ///
+    /// # Errors
+    /// `unauthenticated` or `permission_denied`.
+    pub fn confirm(&self, caller: &Caller) -> Result<(), Refusal> {
+        if !self.is_enabled {
+            return Ok(());
+        }
+        let name = caller.principal.as_str();
+        let user = self.users.get(name);
+        let is_valid = match caller.kind {
+            CredentialKind::None => false,
+            CredentialKind::Password | CredentialKind::Token => {
+                user.is_some_and(|user| user.serial == caller.serial)
+            }
+            CredentialKind::Certificate => user.is_some(),
+            CredentialKind::Jwt => !self.revoked.iter().any(|revoked| revoked == name),
+        };
+        if !is_valid || caller.key.is_some_and(|key| !self.keys.contains_key(&key)) {
+            return Err(unauthenticated(
+                "the credentials of the request are missing or no longer valid",
+            ));
+        }
+        let of_user = user.map(|user| &user.roles[..]).unwrap_or_default();
+        let rights = self.rights(if caller.has_claimed_roles { &caller.roles } else { of_user });
+        Caller { rights: rights.into(), ..caller.clone() }.check(Verb::Auth, b"")
     }
 }

@@ -77,8 +77,11 @@ impl Accounts {
         if next != *self {
             next.keys.retain(|_, key| key.expires > now);
         }
-        let adds = matches!(change, Change::PutUser { .. } | Change::PutRole(..));
-        let bytes_max = if adds { USERS_BYTES_MAX } else { BYTES_MAX };
+        let bytes_max = match change {
+            Change::PutUser { .. } | Change::PutRole(..) => USERS_BYTES_MAX,
+            Change::DeleteUser(_) => USERS_BYTES_MAX.midpoint(BYTES_MAX),
+            _ => BYTES_MAX,
+        };
         if next.encoded_len() > bytes_max.max(self.encoded_len()) {
             let detail = format!(
                 "users, roles and signing keys would take more than {} KiB: remove some",
@@ -100,6 +103,12 @@ impl Accounts {
                 self.put_user(ROOT, Some(Some(hash)), Some(&[ROOT.to_owned()]))?;
             }
             Change::Disable => self.is_enabled = false,
+            // Lifts a bar and stores nothing instead, so that its space can be freed.
+            Change::PutUser { name, password: None, roles: None }
+                if self.revoked.contains(name) =>
+            {
+                self.revoked.retain(|revoked| revoked != name);
+            }
             Change::PutUser { name, password, roles } => {
                 self.put_user(name, password.as_ref().map(Option::as_ref), roles.as_deref())?;
             }

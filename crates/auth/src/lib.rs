@@ -12,8 +12,8 @@
 //! # Invariants
 //!
 //! - Rights always follow from the present accounts. A token of the cluster carries none.
-//! - Only accepted credentials are remembered, and only until the accounts or the provider's keys change. A verified password is
-//!   remembered until it is changed.
+//! - Only accepted tokens are remembered, and only until the accounts or the provider's keys change. The result for a password is
+//!   remembered until the user gets a new one.
 //! - Without a trusted copy of the accounts, no request is accepted.
 //! - The accounts contain no password and no private key. No error and no `Debug` output contains a secret.
 

@@ -1,6 +1,6 @@
 //! Passwords: argon2id with 19 MiB, two passes and one lane. A node computes one hash at a time, on a thread for blocking work.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,11 +10,11 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier, phc};
 use aws_lc_rs::hmac;
 use ringfort_types::{Code, Refusal};
 
-use crate::throttle::{Throttle, network};
+use crate::throttle::{self, Throttle, network};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 /// More than the accounts can have at one time.
-const VERIFIED_MAX: usize = 4096;
+const CHECKED_MAX: usize = 4096;
 /// Checked for unknown users, so that the answer takes as long as for known ones.
 const NO_PASSWORD: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
@@ -46,7 +46,7 @@ impl Password {
 }
 
 /// The hash of a password, with its salt and parameters.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct PasswordHash {
     #[prost(string, tag = "1")]
@@ -73,11 +73,11 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-/// Verifies passwords, and remembers the right ones.
+/// Verifies passwords, and remembers the results.
 #[derive(Default)]
 pub(crate) struct Passwords {
-    /// A fast digest of the password that fits each hash.
-    verified: Mutex<HashMap<PasswordHash, hmac::Tag>>,
+    /// Fast digests of hash, user and password: those that were wrong, and those that were right.
+    checked: [Mutex<HashSet<Box<[u8]>>>; 2],
     by_user: Throttle<(Option<IpAddr>, String)>,
     by_address: Throttle<Option<IpAddr>>,
     hashing: Arc<tokio::sync::Mutex<()>>,
@@ -93,28 +93,34 @@ impl Passwords {
         password: String,
     ) -> Result<bool, Refusal> {
         let address = address.map(network);
-        // Right passwords wait for their turn too. Otherwise a guess would be known as wrong as soon as its answer is late.
-        let of_user = self.by_user.turn((address, user.to_owned())).await?;
         let text = hash.map_or(NO_PASSWORD, PasswordHash::as_str).to_owned();
         let key = hmac::Key::new(hmac::HMAC_SHA256, text.as_bytes());
-        let known = hash.and_then(|hash| self.verified().get(hash).copied());
-        if known.is_some_and(|tag| hmac::verify(&key, password.as_bytes(), tag.as_ref()).is_ok()) {
-            of_user.succeed();
-            return Ok(true);
+        let digest: Box<[u8]> =
+            hmac::sign(&key, format!("{user}:{password}").as_bytes()).as_ref().into();
+        // Right passwords wait for their turn too. Otherwise a guess would be known as wrong as soon as its answer is late.
+        let of_user = self.by_user.turn((address, user.to_owned())).await?;
+        let known = [false, true].into_iter().find(|fits| self.checked(*fits).contains(&digest));
+        if let Some(fits) = known {
+            // A repeated wrong password is no guess. Clients that still have an old one must not delay those with the new one.
+            of_user.excuse();
+            if !fits {
+                throttle::pause().await;
+            }
+            return Ok(fits);
         }
         // Each address has at most one attempt in the queue for hashes.
         let of_address = self.by_address.turn(address).await?;
-        let tag = hmac::sign(&key, password.as_bytes());
-        let fits = self.run(move || fits(&text, &password)).await?;
-        let Some(hash) = hash.filter(|_| fits) else { return Ok(false) };
-        let mut verified = self.verified();
-        if verified.len() >= VERIFIED_MAX {
-            verified.clear();
+        let fits = self.run(move || fits(&text, &password)).await? && hash.is_some();
+        let mut checked = self.checked(fits);
+        if checked.len() >= CHECKED_MAX {
+            checked.clear();
         }
-        verified.insert(hash.clone(), tag);
-        of_address.succeed();
-        of_user.succeed();
-        Ok(true)
+        checked.insert(digest);
+        if fits {
+            of_address.excuse();
+            of_user.excuse();
+        }
+        Ok(fits)
     }
 
     pub(crate) async fn hash(&self, password: Password) -> Result<PasswordHash, Refusal> {
@@ -134,8 +140,8 @@ impl Passwords {
         tokio::task::spawn_blocking(work).await.map_err(not_hashed)
     }
 
-    fn verified(&self) -> MutexGuard<'_, HashMap<PasswordHash, hmac::Tag>> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    fn checked(&self, fits: bool) -> MutexGuard<'_, HashSet<Box<[u8]>>> {
+        self.checked[usize::from(fits)].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -157,6 +163,23 @@ mod tests {
         let hash = Password::new("secret".into()).unwrap().hash().unwrap();
         assert_eq!(hash.as_str().rsplitn(3, '$').last(), NO_PASSWORD.rsplitn(3, '$').last());
         assert!(PasswordHash::parse(NO_PASSWORD).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_with_an_old_password_do_not_delay_the_new_one() {
+        let (passwords, hash) =
+            (Arc::<Passwords>::default(), Password("new".into()).hash().unwrap());
+        let login = |text: &str| {
+            let (passwords, hash, text) = (Arc::clone(&passwords), hash.clone(), text.to_owned());
+            tokio::spawn(async move { passwords.verify(None, "app", Some(&hash), text).await })
+        };
+        let began = tokio::time::Instant::now();
+        let old: Vec<_> = (0..100).map(|_| login("old")).collect();
+        assert_eq!(login("new").await.unwrap(), Ok(true));
+        assert!(began.elapsed().as_millis() < 100);
+        for login in old {
+            assert_eq!(login.await.unwrap(), Ok(false));
+        }
     }
 
     #[tokio::test]

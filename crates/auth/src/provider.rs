@@ -105,25 +105,17 @@ impl Provider {
         (validation.validate_nbf, validation.leeway) = (true, CLOCK_LEEWAY_SECONDS);
         // The leeway is for `nbf` only: a token is often used at once, but never needs to be used late.
         validation.reject_tokens_expiring_in_less_than = CLOCK_LEEWAY_SECONDS;
-        let mut refusal =
-            unauthenticated("the key of the token is not among those of the identity provider");
-        for key in self.keys_for(header).await? {
-            match jsonwebtoken::decode::<Value>(token, &key, &validation) {
-                Ok(verified) => return self.subject(&verified.claims),
-                Err(error) if *error.kind() == ErrorKind::InvalidSignature => {
-                    refusal = refused(&error);
-                }
-                Err(error) => return Err(refused(&error)),
-            }
+        let known = self.keys.borrow().fitting(header);
+        let mut claims = decode(token, &known, &validation)?;
+        // Without an id, a new key shows only as a wrong signature.
+        if claims.is_none() && (known.is_empty() || header.kid.is_none()) {
+            claims = decode(token, &self.read_again_for(header).await?, &validation)?;
         }
-        Err(refusal)
+        let unsigned = || unauthenticated("no key of the identity provider has signed the token");
+        self.subject(&claims.ok_or_else(unsigned)?)
     }
 
-    async fn keys_for(&self, header: &Header) -> Result<Vec<DecodingKey>, Refusal> {
-        let known = self.keys.borrow().fitting(header);
-        if !known.is_empty() {
-            return Ok(known);
-        }
+    async fn read_again_for(&self, header: &Header) -> Result<Vec<DecodingKey>, Refusal> {
         let (asked, mut keys) = (Some(Instant::now()), self.keys.clone());
         // A full channel has the same request.
         let _ = self.read_again.try_send(());
@@ -139,6 +131,7 @@ impl Provider {
     fn subject(&self, claims: &Value) -> Result<Subject, Refusal> {
         let invalid =
             |claim: &str| unauthenticated(format!("the token has no valid claim {claim}"));
+        claims["iss"].as_str().ok_or_else(|| invalid("iss"))?;
         let subject = claims["sub"].as_str().filter(|subject| !subject.is_empty());
         // Every accepted subject can be revoked by its name.
         let name =
@@ -170,6 +163,22 @@ impl Keys {
         let keys = self.keys.iter().filter(fits).filter_map(|key| DecodingKey::from_jwk(key).ok());
         keys.filter(|key| key.family().algorithms().contains(&header.alg)).take(TRIES_MAX).collect()
     }
+}
+
+/// The claims of a token. `None`: none of the keys has signed it.
+fn decode(
+    token: &str,
+    keys: &[DecodingKey],
+    validation: &Validation,
+) -> Result<Option<Value>, Refusal> {
+    for key in keys {
+        match jsonwebtoken::decode(token, key, validation) {
+            Ok(verified) => return Ok(Some(verified.claims)),
+            Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
+            Err(error) => return Err(refused(&error)),
+        }
+    }
+    Ok(None)
 }
 
 fn is_algorithm(name: &str, algorithm: Algorithm) -> bool {

@@ -33,7 +33,7 @@ struct Failures {
     last: Option<Instant>,
 }
 
-/// The turn of an attempt. It counts as failed unless it succeeds, so that a client gains nothing by leaving early.
+/// The turn of an attempt. It counts as failed unless it is excused, so that a client gains nothing by leaving early.
 pub(crate) struct Turn(Option<OwnedMutexGuard<Failures>>);
 
 impl<K> Default for Throttle<K> {
@@ -68,7 +68,7 @@ impl<K: Hash + Eq> Throttle<K> {
 }
 
 impl Turn {
-    pub(crate) fn succeed(mut self) {
+    pub(crate) fn excuse(mut self) {
         self.0 = None;
     }
 }
@@ -80,6 +80,11 @@ impl Drop for Turn {
             failures.last = Some(Instant::now());
         }
     }
+}
+
+/// Slows down a failure that takes no turn from others.
+pub(crate) async fn pause() {
+    tokio::time::sleep(PAUSE_MAX).await;
 }
 
 /// The refusal of an attempt that gets no turn in time.
@@ -106,7 +111,7 @@ mod tests {
             let began = Instant::now();
             let turn = throttle.turn(key).await.unwrap();
             if succeeds {
-                turn.succeed();
+                turn.excuse();
             }
             began.elapsed().as_millis()
         };

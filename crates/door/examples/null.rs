@@ -129,7 +129,12 @@ impl Backend for Null {
         &self.authenticator
     }
 
-    async fn change_accounts(&self, _: &Context, _: Change) -> Result<Receipt, Refusal> {
+    async fn change_accounts(
+        &self,
+        _: &Context,
+        _: &Caller,
+        _: Change,
+    ) -> Result<Receipt, Refusal> {
         Self::unsupported()
     }
 

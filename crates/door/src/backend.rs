@@ -133,10 +133,12 @@ pub trait Backend: 'static {
     /// Finds the callers of requests. The door checks their permissions before it calls any other method with a context.
     fn authenticator(&self) -> &Authenticator;
 
-    /// Changes users, roles or signing keys. The answer comes when every reachable node enforces the change.
+    /// Changes users, roles or signing keys. The answer comes when every reachable node enforces the change. The accounts that are changed
+    /// have to [confirm](ringfort_auth::Accounts::confirm) the caller.
     fn change_accounts(
         &self,
         context: &Context,
+        caller: &Caller,
         change: Change,
     ) -> impl Future<Output = Result<Receipt, Refusal>>;
 

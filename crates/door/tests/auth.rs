@@ -257,6 +257,8 @@ fn full_accounts_still_allow_logins_and_revocations() {
             );
         }
         assert_eq!(manage(&house, "POST", "token", "").await.status, 200);
+        assert_eq!(manage(&house, "PUT", &format!("users/jwt:{:0250}", 0), "{}").await.status, 200);
+        assert_eq!(house.fake.authenticator.accounts().revoked.len(), 29);
         assert_eq!(manage(&house, "PUT", "users/app", r#"{"roles":[]}"#).await.status, 200);
     });
 }

@@ -392,8 +392,14 @@ impl Backend for Fake {
         &self.authenticator
     }
 
-    async fn change_accounts(&self, context: &Context, change: Change) -> Result<Receipt, Refusal> {
+    async fn change_accounts(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        change: Change,
+    ) -> Result<Receipt, Refusal> {
         self.begin(context).await?;
+        self.authenticator.accounts().confirm(caller)?;
         self.apply(&change)
     }
 

@@ -163,7 +163,8 @@ impl Member {
                 Err(_) => malformed += 1,
             }
         }
-        for command in frame.commands.drain(..) {
+        let is_open = !self.map().needs_identity();
+        for command in frame.commands.drain(..).filter(|command| is_open || command.is_authorized) {
             match get_command(command) {
                 Ok((id, request)) => self.control.handle_command(now, from, id, request),
                 Err(_) => malformed += 1,
@@ -393,7 +394,7 @@ impl Member {
                 return self.send(to, Frame { delta: Some((&delta).into()), ..Frame::default() });
             }
             ControlEffect::Command { to, id, request } => {
-                let commands = vec![put_command(id, &request)];
+                let commands = vec![put_command(id, &request, self.map().needs_identity())];
                 return self.send(to, Frame { commands, ..Frame::default() });
             }
             ControlEffect::AnswerCommand { to, id, result } => {

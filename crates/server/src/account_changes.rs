@@ -15,7 +15,7 @@ use ringfort_auth::{Accounts, Caller, Change, ROOT, Receipt, SigningKey, Token, 
 use ringfort_node::Member;
 use ringfort_node::control::{AccountsRecord, Command, CommandRequest};
 use ringfort_types::{
-    Code, Epoch, FeatureLevel, Monotonic, NodeNumber, Refusal, Version, join_names,
+    Code, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Refusal, Version, join_names,
 };
 
 use crate::accounts::{self, RESET_FILE};
@@ -29,13 +29,14 @@ const SILENT_AFTER: Duration = Duration::from_millis(2500);
 /// Time for one attempt of a change that the start of the node asks for.
 const ATTEMPT_TIME: Duration = Duration::from_secs(5);
 
-/// Changes the accounts, and waits until every reachable node enforces them.
+/// Changes the accounts, and waits until every reachable node enforces them. Without a caller, the node itself asks.
 ///
 /// # Errors
 /// The change is not possible, or the catalog's leader did not answer.
 pub(crate) async fn change(
     host: &Host,
     deadline: Monotonic,
+    caller: Option<&Caller>,
     change: &Change,
 ) -> Result<Receipt, Refusal> {
     let copy = &host.shared.accounts;
@@ -45,13 +46,26 @@ pub(crate) async fn change(
     }
     let deadline = cluster_changes::before(deadline);
     await_level(host, deadline).await?;
+    let enables = matches!(change, Change::Enable(_));
+    if enables && !copy.authenticator.accounts().is_enabled {
+        await_all_nodes(host, deadline).await?;
+    }
     let turn = take_turn(&copy.changing, deadline).await?;
-    let (changed, version) = store(host, deadline, change).await?;
+    let (changed, version) = store(host, deadline, caller, change).await?;
     drop(turn);
     let (me, started) = (host.shared.info.number, host.shared.started);
     let receipt =
         watch(host, deadline, move |member| receipt(member, me, started, Epoch(version.0)));
     let (Ok(receipt) | Err(receipt)) = receipt.await?;
+    // These nodes have no reason to distrust their copy, so there is no bound to promise.
+    if enables && !receipt.unreachable.is_empty() {
+        let nodes: Vec<_> = receipt.unreachable.iter().map(NodeId::as_str).collect();
+        let detail = format!(
+            "authentication is on, but not on {} until the other nodes are reached",
+            join_names(&nodes, "and")
+        );
+        return Err(Refusal::unknown(Code::Unavailable, detail));
+    }
     Ok(Receipt { changed, unreachable_within: copy.options.auth_staleness, ..receipt })
 }
 
@@ -75,7 +89,7 @@ pub(crate) async fn issue_token(
         let new = SigningKey::generate(host.shared.info.node_id.as_str(), copy.options.token_ttl)?;
         let add = Change::AddKey(new.public().clone());
         let added = Attempt::begin(Actor::default(), add.to_string())
-            .end(change(host, deadline, &add).await);
+            .end(change(host, deadline, None, &add).await);
         added.map_err(|refusal| Refusal::not_applied(refusal.code, refusal.detail))?;
         *key = Some(new);
     }
@@ -105,7 +119,7 @@ async fn insist(host: &Host, wanted: &Change, origin: &str) {
     attempts.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         attempts.tick().await;
-        match change(host, clock::now() + ATTEMPT_TIME, wanted).await {
+        match change(host, clock::now() + ATTEMPT_TIME, None, wanted).await {
             Ok(receipt) if receipt.changed => {
                 return drop(
                     Attempt::begin(Actor::default(), format!("{wanted} ({origin})")).end(Ok(())),
@@ -142,10 +156,32 @@ async fn await_level(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
     watch(host, deadline, look).await?
 }
 
+/// Waits for a sign of life from every other node.
+async fn await_all_nodes(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
+    let (me, since) = (host.shared.info.number, clock::now());
+    let look = move |member: &Member| {
+        let is_heard = |number| {
+            number == me || member.peer_status(number).is_some_and(|status| status.at > since)
+        };
+        let silent = member.map().members().filter(|node| !is_heard(node.number));
+        let silent: Vec<_> = silent.map(|node| node.info.name.id.as_str()).collect();
+        if silent.is_empty() {
+            return Ok(());
+        }
+        let silent = join_names(&silent, "and");
+        let detail = format!(
+            "all nodes must run when authentication is turned on: start or remove {silent}"
+        );
+        Err(Refusal::not_applied(Code::Conflict, detail))
+    };
+    watch(host, deadline.min(since + 2 * SILENT_AFTER), look).await?
+}
+
 /// Stores a change in the catalog. Returns whether it changed anything, and a version of the record that has it.
 async fn store(
     host: &Host,
     deadline: Monotonic,
+    caller: Option<&Caller>,
     change: &Change,
 ) -> Result<(bool, Version), Refusal> {
     let mut conflict = None;
@@ -154,6 +190,7 @@ async fn store(
         if let Some((_, refusal)) = conflict.take().filter(|(version, _)| *version == replaces) {
             return Err(refusal);
         }
+        caller.into_iter().try_for_each(|caller| present.confirm(caller))?;
         let next = present.changed(change, unix_seconds())?;
         if next == present {
             return Ok((false, replaces));

@@ -214,8 +214,13 @@ impl Backend for NodeBackend {
         &self.host.shared.accounts.authenticator
     }
 
-    async fn change_accounts(&self, context: &Context, change: Change) -> Result<Receipt, Refusal> {
-        account_changes::change(&self.host, context.deadline, &change).await
+    async fn change_accounts(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        change: Change,
+    ) -> Result<Receipt, Refusal> {
+        account_changes::change(&self.host, context.deadline, Some(caller), &change).await
     }
 
     async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {

@@ -281,7 +281,12 @@ impl Backend for StartingBackend {
         self.founder.as_ref().filter(|_| self.is_forming()).unwrap_or(&self.accounts.authenticator)
     }
 
-    async fn change_accounts(&self, _: &Context, _: Change) -> Result<Receipt, Refusal> {
+    async fn change_accounts(
+        &self,
+        _: &Context,
+        _: &Caller,
+        _: Change,
+    ) -> Result<Receipt, Refusal> {
         Err(self.not_applied())
     }
 

@@ -41,7 +41,7 @@ pub(crate) async fn serve<B: Backend>(
     let document = match change {
         Some(change) => {
             let attempt = call.access.audit(&context, change.to_string());
-            let receipt = attempt.end(backend.change_accounts(&context, change).await)?;
+            let receipt = attempt.end(backend.change_accounts(&context, &caller, change).await)?;
             auth_json::receipt(&receipt, *method == Method::DELETE)
         }
         None if route == AuthRoute::Token => {

@@ -376,7 +376,13 @@ impl ControlPlane {
         if let Some((boot, own)) = self.own.clone() {
             self.announced.announce(self.me, boot, own, &self.catalog);
         }
+        let was_open = !self.map.needs_identity();
         self.update_map();
+        if was_open && self.map.needs_identity() {
+            let ended = self.pending.end_anonymous().into_iter();
+            self.effects
+                .extend(ended.map(|(id, result)| ControlEffect::CommandEnded { id, result }));
+        }
         self.effects.push_back(ControlEffect::SaveCatalog);
         // Nodes that hear of the new epoch and lack it receive a delta.
         self.peers.gossip_now(now);

@@ -320,6 +320,9 @@ pub struct Command {
     /// Nothing changes; the answer says what would.
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
+    /// The sender knows that authentication is on, and has checked the permission. Feature level 3.
+    #[prost(bool, tag = "9")]
+    pub is_authorized: bool,
     #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8")]
     pub what: ::core::option::Option<command::What>,
 }

@@ -233,7 +233,8 @@ fn frame_of_level_2() -> Frame {
         command::What::Remove("b".into()),
         command::What::Set(change),
     ];
-    let command = |(id, what)| Command { id, dry_run: id == 3, what: Some(what) };
+    let command =
+        |(id, what)| Command { id, dry_run: id == 3, is_authorized: false, what: Some(what) };
     let answer = CommandAnswer {
         id: 1,
         detail: "detail".into(),

@@ -146,28 +146,85 @@ fn a_node_that_cannot_be_reached_is_named_and_stops_trusting_its_copy() -> Resul
     await_whoami(&mut open, 401)
 }
 
-#[test]
-fn neither_an_old_data_directory_nor_a_snapshot_revives_a_user() -> Result<()> {
-    let setup = Setup::new()?;
-    let mut cluster = Cluster::start(3, 3, |_, options| {
-        with_small_segments(options).client_authorization(&basic("root"))
-    })?;
-    manage(cluster.node(0), "POST", "enable", &json!({"password": password("root")}))?;
-    add_user(cluster.node(0), "app")?;
+/// Makes a change. Afterwards only node 2 runs, with a data directory from before it.
+fn start_alone_without(
+    cluster: &mut Cluster,
+    method: &str,
+    rest: &str,
+    body: &Value,
+) -> Result<()> {
     cluster.kill(2)?;
-    let old = setup.file("old");
+    let old = cluster.node(2).home().join("old");
     ensure!(
         Command::new("cp").arg("-a").arg(cluster.node(2).data_dir()).arg(&old).status()?.success()
     );
     cluster.start_all()?;
-    manage(cluster.node(0), "DELETE", "users/app", &Value::Null)?;
+    manage(cluster.node(0), method, rest, body)?;
     cluster.kill_all()?;
     std::fs::remove_dir_all(cluster.node(2).data_dir())?;
     std::fs::rename(old, cluster.node(2).data_dir())?;
     cluster.spawn(2)?;
     wait_until("the third start", PATIENCE, || {
         Ok((cluster.node(2).log_text().matches("serving clients").count() == 3).then_some(()))
+    })
+}
+
+#[test]
+fn a_node_from_before_authentication_passes_no_anonymous_request_on() -> Result<()> {
+    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    add_user(cluster.node(0), "app")?;
+    start_alone_without(&mut cluster, "POST", "enable", &json!({"password": password("root")}))?;
+    let requests = [
+        ("PUT", "/v1/auth/users/app", json!({"roles": ["root"]})),
+        ("PATCH", "/v1/cluster/settings", json!({"moves_max": 7})),
+        ("PUT", "/v1/kv/a", json!(1)),
+    ];
+    let waiting = requests.map(|(method, target, body)| {
+        let mut client = client(cluster.node(2), "");
+        std::thread::spawn(move || send(&mut client, method, target, &body))
+    });
+    (0..2).try_for_each(|node| cluster.spawn(node))?;
+    for request in waiting {
+        let response = request.join().unwrap()?;
+        ensure!([401, 503].contains(&response.status), "{}", response.text());
+    }
+    cluster.await_ready(0)?;
+    ensure!(
+        client(cluster.node(0), &basic("root")).get("/v1/cluster/settings")?.json()["moves_max"]
+            == 4
+    );
+    Ok(())
+}
+
+#[test]
+fn changes_that_wait_do_not_bring_their_removed_sender_back() -> Result<()> {
+    let setup = Setup::new()?;
+    let cluster = Cluster::start(3, 3, |_, options| setup.apply(options))?;
+    let admin = json!({"password": password("admin"), "roles": ["root"]});
+    manage(cluster.node(0), "PUT", "users/admin", &admin)?;
+    let insisting = [(); 8].map(|()| {
+        let mut client = client(cluster.node(1), &basic("admin"));
+        let mut put =
+            move || send(&mut client, "PUT", "/v1/auth/users/admin", &json!({"roles": ["root"]}));
+        std::thread::spawn(move || {
+            wait_until("401", PATIENCE, || Ok((put()?.status == 401).then_some(())))
+        })
+    });
+    await_log(cluster.node(1), "put user admin")?;
+    manage(cluster.node(0), "DELETE", "users/admin", &Value::Null)?;
+    insisting.into_iter().try_for_each(|thread| thread.join().unwrap())?;
+    ensure!(cluster.node(1).client().get("/v1/auth/users/admin")?.status == 404);
+    Ok(())
+}
+
+#[test]
+fn neither_an_old_data_directory_nor_a_snapshot_revives_a_user() -> Result<()> {
+    let mut cluster = Cluster::start(3, 3, |_, options| {
+        with_small_segments(options).client_authorization(&basic("root"))
     })?;
+    manage(cluster.node(0), "POST", "enable", &json!({"password": password("root")}))?;
+    add_user(cluster.node(0), "app")?;
+    start_alone_without(&mut cluster, "DELETE", "users/app", &Value::Null)?;
     ensure!(whoami(&mut client(cluster.node(2), &basic("app")))? == 503);
     (0..2).try_for_each(|node| cluster.spawn(node))?;
     await_refusal(&mut client(cluster.node(2), &basic("app")))?;
@@ -183,7 +240,6 @@ fn authentication_is_turned_on_only_with_all_nodes() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| options)?;
     add_user(cluster.node(0), "app")?;
     cluster.kill(2)?;
-    ensure!(add_user(cluster.node(0), "app")?["unreachable"] == json!(["n2"]));
     let root = json!({"password": password("root")});
     let refused = send(&mut client(cluster.node(1), ""), "POST", "/v1/auth/enable", &root)?;
     ensure!(

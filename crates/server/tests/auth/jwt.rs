@@ -36,6 +36,7 @@ fn claims_are_checked_with_their_types() -> Result<()> {
         (json!({"nbf": "0"}), 401),
         (json!({"nbf": now + 600}), 401),
         (json!({"iss": "other"}), 401),
+        (json!({"iss": ["issuer", "other"]}), 401),
         (json!({"iss": null}), 401),
         (json!({"aud": []}), 401),
         (json!({"aud": null}), 401),

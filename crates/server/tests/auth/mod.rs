@@ -1,6 +1,7 @@
 //! Authentication and roles on real servers.
 
 mod cluster;
+mod fixture;
 mod jwt;
 mod node;
 mod rotation;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use ringfort_types::Monotonic;
 
-use super::{CommandId, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult};
+use super::{
+    Command, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult,
+};
 
 /// A command is sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,6 +60,16 @@ impl PendingCommands {
     /// Ends a command. Returns false if it has ended before.
     pub(in super::super) fn end(&mut self, id: CommandId) -> bool {
         self.commands.remove(&id).is_some()
+    }
+
+    /// Ends the commands of operators, because this node has just learned that they need an identity.
+    pub(in super::super) fn end_anonymous(&mut self) -> Vec<(CommandId, CommandResult)> {
+        let anonymous = self.commands.extract_if(.., |_, pending| {
+            !matches!(pending.request.command, Command::Join { .. } | Command::Accounts { .. })
+        });
+        let reason = "authentication was turned on: repeat the request with credentials";
+        let refusal = CommandRefusal::new(CommandRefusalKind::Unavailable, reason);
+        anonymous.map(|(id, _)| (id, Err(refusal.clone()))).collect()
     }
 
     /// Ends the commands whose deadline has passed, with their results.

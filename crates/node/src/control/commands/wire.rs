@@ -15,7 +15,11 @@ use super::{
 const DETAIL_CHARS_MAX: usize = 2_000;
 
 /// Encodes a command.
-pub(crate) fn put_command(id: CommandId, request: &CommandRequest) -> pb::Command {
+pub(crate) fn put_command(
+    id: CommandId,
+    request: &CommandRequest,
+    is_authorized: bool,
+) -> pb::Command {
     use pb::command::What;
     let what = match &request.command {
         Command::Join { node, replaces, level } => What::Join(pb::JoinCommand {
@@ -36,7 +40,7 @@ pub(crate) fn put_command(id: CommandId, request: &CommandRequest) -> pb::Comman
             moves_max: change.moves_max,
         }),
     };
-    pb::Command { id: id.0, dry_run: request.dry_run, what: Some(what) }
+    pb::Command { id: id.0, dry_run: request.dry_run, is_authorized, what: Some(what) }
 }
 
 /// Decodes a command.

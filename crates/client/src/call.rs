@@ -1,25 +1,21 @@
-//! Executes a call: attempts on one endpoint after the other, until one succeeds, no retry is permitted, or the deadline has passed.
+//! Calls, and their execution without routing: attempts on one endpoint after the other.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
 use ringfort_route::{RetryDecision, RetrySafety, RetryState};
 use tokio::time::Instant;
 
+use crate::attempt::Attempt;
+use crate::client::Options;
 use crate::endpoint::Endpoint;
-use crate::error::{ConnectError, Error, Failure};
-use crate::handshake::Mismatch;
-use crate::pool::{Connection, Pool};
+use crate::error::{ConnectError, Error};
+use crate::pool::Pool;
 use crate::retry::{self, Retries};
-use crate::routing::KeyRoute;
 use crate::wire;
 
-/// The server's deadline is earlier than that of the call by this time, or by a tenth of the remaining time if that is less. Its response
-/// with the outcome can thus arrive in time.
-const GRACE: Duration = Duration::from_millis(100);
 /// Attempts with a body of this size get all of the remaining time.
 const LARGE_BODY: usize = 64 << 10;
 /// How often each endpoint is tried.
@@ -31,13 +27,15 @@ pub(crate) struct Call {
     pub(crate) method: Method,
     /// The encoded path and query.
     pub(crate) target: String,
-    pub(crate) headers: HeaderMap,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) body: Bytes,
     pub(crate) safety: RetrySafety,
     /// Whether the route supports `Ringfort-Timeout-Ms`.
     pub(crate) bounded: bool,
     /// Whether a healthy server may need most of the timeout.
     pub(crate) is_slow: bool,
+    /// Whether the last response is the result, also if it is a refusal.
+    pub(crate) is_raw: bool,
 }
 
 impl Call {
@@ -45,21 +43,26 @@ impl Call {
         Self {
             method,
             target,
-            headers: HeaderMap::new(),
+            headers: Vec::new(),
             body: Bytes::new(),
             safety,
             bounded: false,
             is_slow: false,
+            is_raw: false,
         }
     }
 
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
-        self.headers.insert(name, value);
+        self.headers.push((name, value));
         self
     }
 
+    pub(crate) fn has_header(&self, name: &HeaderName) -> bool {
+        self.headers.iter().any(|(known, _)| known == name)
+    }
+
     /// Whether one attempt gets all of the time: the request cannot be repeated, or takes long to send or to execute.
-    fn needs_all_time(&self) -> bool {
+    pub(crate) fn needs_all_time(&self) -> bool {
         self.safety == RetrySafety::NotIdempotent || self.is_slow || self.body.len() >= LARGE_BODY
     }
 }
@@ -81,73 +84,71 @@ impl Answer {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
+
+    /// The value of a header that is a number.
+    pub(crate) fn number(&self, name: &HeaderName) -> Option<u64> {
+        self.headers.get(name)?.to_str().ok()?.parse().ok()
+    }
 }
 
 /// The limits of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) timeout: Duration,
+    pub(crate) deadline: Instant,
     pub(crate) connect_timeout: Duration,
     pub(crate) answer_bytes_max: usize,
 }
 
-/// Executes a call. A response whose status `accepts` refuses is an error. With a `route`, the call goes to the leader of the key's shard, if
-/// it is known.
+impl Bounds {
+    /// The limits of a call that begins now.
+    pub(crate) fn new(options: Options, timeout: Duration) -> Self {
+        let Options { connect_timeout, answer_bytes_max, .. } = options;
+        Self { timeout, deadline: Instant::now() + timeout, connect_timeout, answer_bytes_max }
+    }
+}
+
+/// Executes a call on the given endpoints. A response whose status `accepts` refuses is an error.
 pub(crate) async fn execute(
     pools: &[Arc<Pool>],
     retries: &Retries,
     bounds: Bounds,
     call: &Call,
-    route: Option<KeyRoute<'_>>,
     accepts: fn(StatusCode) -> bool,
 ) -> Result<Answer, Error> {
-    let deadline = Instant::now() + bounds.timeout;
+    let deadline = bounds.deadline;
     let mut state = RetryState::new(call.safety, retries.handle_request(deadline));
     let mut error = Error::invalid("no endpoint is given", call.safety.is_write());
     let mut pause = Duration::ZERO;
-    // With a route, attempts continue until the deadline.
-    let attempts_max = if route.is_some() { usize::MAX } else { ROUNDS as usize * pools.len() };
     let first = retries.endpoint();
     let mut mismatches = 0;
-    for made in 0..attempts_max {
+    for made in 0..ROUNDS as usize * pools.len() {
         let turn = made % pools.len();
         let endpoint = (first + turn) % pools.len();
         // There is no pause between different endpoints.
-        if made > 0 && (turn == 0 || route.is_some()) {
+        if made > 0 && turn == 0 {
             if pause >= deadline.saturating_duration_since(Instant::now()) {
                 break;
             }
             tokio::time::sleep(pause).await;
         }
-        if let Some(route) = &route {
-            route.refresh(pools, bounds, deadline).await;
-        }
-        // If the address from the map cannot be reached, the given endpoints may still be reachable.
-        let is_unsent =
-            matches!(error.failure, Failure::NotSent(_) | Failure::TimedOut { sent: false, .. });
-        let target = route.as_ref().filter(|_| !is_unsent).and_then(KeyRoute::target);
-        let pool = target.as_ref().map_or(&pools[endpoint], |target| &target.pool);
+        let pool = &pools[endpoint];
         // An endpoint that hangs must leave time for the others.
         let others = u32::try_from(pools.len() - turn).unwrap_or(u32::MAX);
         let share = deadline.saturating_duration_since(Instant::now()) / others;
         let bounds = Bounds { connect_timeout: bounds.connect_timeout.min(share), ..bounds };
         let until =
             if call.needs_all_time() { deadline } else { deadline.min(Instant::now() + share) };
-        let failure = match attempt(pool, bounds, call, until, deadline).await {
+        let attempt = Attempt { until, ..Attempt::new(pool, call, bounds) };
+        let failure = match attempt.run(|_| false).await {
             Ok(answer) if accepts(answer.status) => {
-                match (&route, &target) {
-                    (Some(route), Some(target)) => route.handle_answer(target),
-                    _ => retries.handle_answer(endpoint),
-                }
+                retries.handle_answer(endpoint);
                 let may_be_repeated = state.may_be_applied();
                 return Ok(Answer { may_be_repeated, ..answer });
             }
             Ok(answer) => wire::refused(&answer, call.safety),
             Err(failure) => failure,
         };
-        if let (Some(route), Some(target)) = (&route, &target) {
-            route.handle_failure(target, &failure);
-        }
         let decision = retries.handle_failure(&mut state, &failure);
         let retry_after = retry::retry_after(&failure);
         error = Error {
@@ -157,7 +158,7 @@ pub(crate) async fn execute(
             attempts: u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1),
         };
         let is_mismatch = error.connect_error().is_some_and(ConnectError::is_tls_mismatch);
-        mismatches = if is_mismatch && target.is_none() { mismatches + 1 } else { 0 };
+        mismatches = if is_mismatch { mismatches + 1 } else { 0 };
         match decision {
             _ if mismatches == pools.len() => break,
             RetryDecision::Retry { after } => pause = retry_after.unwrap_or(after),
@@ -165,105 +166,4 @@ pub(crate) async fn execute(
         }
     }
     Err(error)
-}
-
-/// Makes one attempt, over an idle connection or a new one. The response must begin by `until` and end by `deadline`. The server receives
-/// `deadline`.
-pub(crate) async fn attempt(
-    pool: &Pool,
-    bounds: Bounds,
-    call: &Call,
-    until: Instant,
-    deadline: Instant,
-) -> Result<Answer, Failure> {
-    let mut request = Some(build(pool, call, deadline)?);
-    let timed_out = |sent| Failure::TimedOut { after: bounds.timeout, sent };
-    while let Some(connection) = pool.take_idle().await {
-        let Some(unsent) = request.take() else { break };
-        match send(pool, connection, unsent, bounds, (until, deadline)).await {
-            // The idle connection was closed and took nothing of the request. Try the next one.
-            Err(SendError::NotSent(unsent, _)) => request = Some(*unsent),
-            Err(SendError::Failed(failure)) => return Err(failure),
-            Ok(answer) => return Ok(answer),
-        }
-    }
-    let time_left = until.saturating_duration_since(Instant::now());
-    let connecting = tokio::time::timeout(time_left.min(bounds.connect_timeout), pool.connect());
-    let connection = match connecting.await {
-        Ok(connection) => connection.map_err(|error| Failure::NotSent(error.into()))?,
-        Err(_) => return Err(timed_out(false)),
-    };
-    let Some(unsent) = request else {
-        return Err(Failure::Invalid("the request was already sent".into()));
-    };
-    match send(pool, connection, unsent, bounds, (until, deadline)).await {
-        Ok(answer) => Ok(answer),
-        Err(SendError::NotSent(_, error)) => Err(Failure::NotSent(error.into())),
-        Err(SendError::Failed(failure)) => Err(failure),
-    }
-}
-
-type Request = http::Request<Full<Bytes>>;
-
-fn build(pool: &Pool, call: &Call, deadline: Instant) -> Result<Request, Failure> {
-    let mut request = Request::new(Full::new(call.body.clone()));
-    *request.method_mut() = call.method.clone();
-    *request.uri_mut() = call.target.parse().map_err(|error| {
-        Failure::Invalid(format!("the path of the request is malformed: {error}"))
-    })?;
-    *request.headers_mut() = call.headers.clone();
-    let headers = request.headers_mut();
-    headers.insert(http::header::HOST, pool.authority());
-    if let Some(credentials) = pool.credentials() {
-        headers.insert(http::header::AUTHORIZATION, credentials.into_header());
-    }
-    if call.bounded {
-        let remaining = deadline.saturating_duration_since(Instant::now());
-        let timeout = (remaining - GRACE.min(remaining / 10)).as_millis();
-        let timeout = u64::try_from(timeout).unwrap_or(u64::MAX);
-        let timeout = timeout.clamp(1, ringfort_types::limits::TIMEOUT_MS_MAX);
-        headers.insert(wire::TIMEOUT, HeaderValue::from(timeout));
-    }
-    Ok(request)
-}
-
-/// Why there is no response.
-enum SendError {
-    /// The connection took nothing of the request, which is returned.
-    NotSent(Box<Request>, hyper::Error),
-    Failed(Failure),
-}
-
-async fn send(
-    pool: &Pool,
-    mut connection: Connection,
-    request: Request,
-    bounds: Bounds,
-    (until, deadline): (Instant, Instant),
-) -> Result<Answer, SendError> {
-    let timed_out = |_| SendError::Failed(Failure::TimedOut { after: bounds.timeout, sent: true });
-    let lost = |error| SendError::Failed(Failure::Lost(error));
-    let sent = tokio::time::timeout_at(until, connection.try_send_request(request));
-    let response = match sent.await.map_err(timed_out)? {
-        Ok(response) => response,
-        Err(mut error) => {
-            let request = error.take_message();
-            let error = error.into_error();
-            if let Some(mismatch) = Mismatch::find(&error) {
-                let error = ConnectError::new(pool.endpoint().clone(), mismatch.clone().into());
-                return Err(SendError::Failed(Failure::NotSent(error.into())));
-            }
-            return Err(match request {
-                Some(request) => SendError::NotSent(Box::new(request), error),
-                None => lost(error.into()),
-            });
-        }
-    };
-    let (head, body) = response.into_parts();
-    let body = Limited::new(body, bounds.answer_bytes_max).collect();
-    let body = tokio::time::timeout_at(deadline, body).await.map_err(timed_out)?;
-    let body = body.map_err(lost)?.to_bytes();
-    pool.give_back(connection);
-    let (status, headers, endpoint) = (head.status, head.headers, pool.endpoint().clone());
-    Ok(Answer { status, headers, body, may_be_repeated: false, endpoint })
 }

@@ -12,12 +12,18 @@ use crate::call::{self, Answer, Bounds, Call};
 use crate::cluster::{Cluster, Readiness, Route};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Failure};
-use crate::pool::{Pool, Shared};
-use crate::retry::Retries;
-use crate::routing::{KeyRoute, Routing};
+use crate::gateway::Envelope;
+use crate::pool::{AGE_DEFAULT, Pool, Shared};
+use crate::requests::Requester;
+use crate::retry::{BUDGET, GATEWAY_BUDGET, Retries};
+use crate::routing::{Health, Mode, Routing, Settings};
 use crate::security::{Credentials, Security};
+use crate::sessions::Sessions;
 use crate::tls::Tls;
 use crate::wire;
+
+/// The map is refreshed at this interval, because clients are not notified when leaders change.
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Options of a client.
 #[derive(Clone, Copy, Debug)]
@@ -48,13 +54,15 @@ impl Default for Options {
 pub struct Client {
     pools: Vec<Arc<Pool>>,
     shared: Arc<Shared>,
-    routing: Option<Routing>,
+    pub(crate) routing: Option<Arc<Routing>>,
+    pub(crate) sessions: Option<Sessions>,
     retries: Retries,
     options: Options,
 }
 
 impl Client {
-    /// Creates a client for these endpoints. It does not connect yet.
+    /// Creates a client for these endpoints, without sessions or a background task. It does not connect yet. Long-lived programs should
+    /// use [`Client::builder`].
     ///
     /// # Errors
     /// There is no endpoint, or the timeout is zero or longer than 60 s. Only some endpoints are `https`, or there is no CA to verify them.
@@ -82,6 +90,17 @@ impl Client {
         options: Options,
         security: Security,
     ) -> Result<Self, Error> {
+        let routing =
+            options.route.then_some(Settings { mode: Mode::Inline, interval: REFRESH_INTERVAL });
+        Self::assemble(endpoints, options, Shared::new(security, AGE_DEFAULT), routing)
+    }
+
+    pub(crate) fn assemble(
+        endpoints: &[Endpoint],
+        options: Options,
+        shared: Shared,
+        routing: Option<Settings>,
+    ) -> Result<Self, Error> {
         if endpoints.iter().any(Endpoint::is_tls) {
             if let Some(plain) = endpoints.iter().find(|endpoint| !endpoint.is_tls()) {
                 let detail =
@@ -89,7 +108,7 @@ impl Client {
                 return Err(Error::invalid(detail, false));
             }
             // The CAs of the system are read now, so that no call waits for files.
-            Tls::or_system(security.tls.as_ref())?;
+            Tls::or_system(shared.tls().as_ref())?;
         }
         if endpoints.is_empty() {
             return Err(Error::invalid("no endpoint is given", false));
@@ -97,15 +116,20 @@ impl Client {
         if options.timeout.is_zero() || options.timeout.as_millis() > u128::from(TIMEOUT_MS_MAX) {
             return Err(Error::invalid("the timeout must be more than 0 and at most 60s", false));
         }
-        let shared = Arc::new(Shared::new(security));
+        let shared = Arc::new(shared);
         let pools = endpoints.iter().map(|endpoint| {
             Pool::new(endpoint.clone(), Arc::clone(&shared))
                 .map(Arc::new)
                 .map_err(|_| Error::invalid(format!("{endpoint}: the host is malformed"), false))
         });
-        let pools = pools.collect::<Result<_, _>>()?;
-        let routing = options.route.then(Routing::new);
-        Ok(Self { pools, shared, routing, retries: Retries::new(), options })
+        let pools = pools.collect::<Result<Vec<_>, _>>()?;
+        let is_gateway = routing.is_some_and(|settings| settings.mode == Mode::Gateway);
+        let retries = Retries::new(if is_gateway { GATEWAY_BUDGET } else { BUDGET });
+        let routing = routing.map(|settings| Arc::new(Routing::new(&pools, options, settings)));
+        if let Some(routing) = &routing {
+            routing.start();
+        }
+        Ok(Self { pools, shared, routing, sessions: None, retries, options })
     }
 
     /// Creates a client for one endpoint, with default options.
@@ -116,9 +140,32 @@ impl Client {
         Self::new(&[endpoint], Options::default())
     }
 
-    /// Replaces the credentials for all later attempts, for example with a new token. Connections stay open.
+    /// Replaces the credentials for all later attempts, for example with a new token. Connections stay open. With sessions, calls
+    /// that are under way keep the earlier credentials.
     pub fn set_credentials(&self, credentials: Option<Credentials>) {
         self.shared.set_credentials(credentials);
+        self.forget_sessions();
+    }
+
+    /// Replaces the trusted CAs and the client certificate. Open connections finish their request and take no other.
+    pub fn set_tls(&self, tls: Tls) {
+        self.shared.set_tls(tls);
+        self.forget_sessions();
+    }
+
+    /// Sessions belong to a user, who may have changed.
+    fn forget_sessions(&self) {
+        if let Some(sessions) = &self.sessions {
+            sessions.clear();
+        }
+    }
+
+    /// The health of the nodes and the map, as the background task of a client from [`Client::builder`] knows it.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let Some(routing) = &self.routing else { return Health::default() };
+        routing.start();
+        routing.health(self.retries.count())
     }
 
     /// The endpoints, in the given order.
@@ -186,7 +233,7 @@ impl Client {
     pub async fn ready(&self) -> Result<Readiness, Error> {
         let call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
         let accepts = |status| matches!(status, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE);
-        let answer = self.execute(&call, accepts).await?;
+        let answer = self.execute_on_endpoints(&call, accepts).await?;
         Ok(Readiness::parse(answer.status == StatusCode::OK, &answer.body))
     }
 
@@ -196,7 +243,7 @@ impl Client {
     /// The node does not respond.
     pub async fn ready_at(&self, endpoint: &Endpoint) -> Result<Readiness, Error> {
         // The route needs no credentials, so an arbitrary endpoint does not receive them.
-        let security = Security { tls: self.shared.tls().cloned(), credentials: None };
+        let security = Security { tls: self.shared.tls(), credentials: None };
         let endpoint =
             endpoint.clone().with_tls(endpoint.is_tls() || self.endpoints().any(Endpoint::is_tls));
         Self::with_security(&[endpoint], self.options, security)?.ready().await
@@ -208,7 +255,7 @@ impl Client {
     /// See [`Error`].
     pub async fn metrics(&self) -> Result<String, Error> {
         let call = Call::new(Method::GET, "/metrics".into(), RetrySafety::Read);
-        let answer = self.execute(&call, is_success).await?;
+        let answer = self.execute_on_endpoints(&call, is_success).await?;
         Ok(String::from_utf8_lossy(&answer.body).into_owned())
     }
 
@@ -250,7 +297,7 @@ impl Client {
         // Founders may take long to agree, so the node must know the deadline.
         call.bounded = true;
         call.body = bytes::Bytes::from_static(b"{}");
-        let answer = self.execute(&call, is_success).await?;
+        let answer = self.execute_on_endpoints(&call, is_success).await?;
         let formed: Formed = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
         Ok(formed.cluster_id)
     }
@@ -274,32 +321,48 @@ impl Client {
         call: &Call,
         accepts: fn(StatusCode) -> bool,
     ) -> Result<Answer, Error> {
-        self.execute_by(call, None, accepts).await
+        self.execute_for(Bounds::new(self.options, self.options.timeout), None, call, accepts).await
     }
 
-    /// Executes a call for one key, or for several keys of one shard.
+    /// Executes a call that concerns the given servers themselves.
+    async fn execute_on_endpoints(
+        &self,
+        call: &Call,
+        accepts: fn(StatusCode) -> bool,
+    ) -> Result<Answer, Error> {
+        let bounds = Bounds::new(self.options, self.options.timeout);
+        call::execute(&self.pools, &self.retries, bounds, call, accepts).await
+    }
+
+    /// Executes a call that the leader for `key` serves best.
     pub(crate) async fn execute_for(
         &self,
-        key: &Key,
+        bounds: Bounds,
+        key: Option<&Key>,
         call: &Call,
         accepts: fn(StatusCode) -> bool,
     ) -> Result<Answer, Error> {
-        let route = self.routing.as_ref().map(|routing| routing.route(key));
-        self.execute_by(call, route, accepts).await
+        match &self.routing {
+            Some(routing) if key.is_some() || routing.is_monitored() => {
+                routing.execute(&self.retries, bounds, call, key, accepts).await
+            }
+            _ => call::execute(&self.pools, &self.retries, bounds, call, accepts).await,
+        }
     }
 
-    async fn execute_by(
-        &self,
-        call: &Call,
-        route: Option<KeyRoute<'_>>,
-        accepts: fn(StatusCode) -> bool,
-    ) -> Result<Answer, Error> {
-        let bounds = Bounds {
-            timeout: self.options.timeout,
-            connect_timeout: self.options.connect_timeout,
-            answer_bytes_max: self.options.answer_bytes_max,
-        };
-        call::execute(&self.pools, &self.retries, bounds, call, route, accepts).await
+    /// Whether health checks find a node that hangs, so that slow calls need not keep time for another node.
+    pub(crate) fn is_monitored(&self) -> bool {
+        self.routing.as_ref().is_some_and(|routing| routing.is_monitored())
+    }
+
+    pub(crate) fn requester(&self) -> Requester<'_> {
+        self.requester_for(Envelope::new(self.options.timeout))
+    }
+
+    pub(crate) fn requester_for<'a>(&'a self, envelope: Envelope<'a>) -> Requester<'a> {
+        let bounds = Bounds::new(self.options, envelope.timeout);
+        let credentials = self.sessions.as_ref().and_then(|_| self.shared.credentials());
+        Requester { client: self, envelope, bounds, credentials }
     }
 
     /// Decodes a response. If the response to a successful write is malformed, the outcome is `unknown`.
@@ -315,6 +378,14 @@ impl Client {
             outcome: call.safety.is_write().then_some(ringfort_types::Outcome::Unknown),
             attempts: 1,
         })
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        if let Some(routing) = &self.routing {
+            routing.stop();
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// The default client port of a node.
 const PORT_DEFAULT: u16 = 7400;
@@ -10,7 +11,7 @@ const PORT_DEFAULT: u16 = 7400;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     /// An IPv6 address has no brackets here.
-    host: String,
+    host: Arc<str>,
     port: u16,
     is_tls: bool,
 }
@@ -27,7 +28,7 @@ impl Endpoint {
     /// Creates an `http` endpoint. The host is a name or an address; IPv6 addresses have no brackets.
     #[must_use]
     pub fn new(host: impl Into<String>, port: u16) -> Self {
-        Self { host: host.into(), port, is_tls: false }
+        Self { host: host.into().into(), port, is_tls: false }
     }
 
     /// The same address with `https`, or with `http`.

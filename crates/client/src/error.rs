@@ -150,6 +150,21 @@ impl Error {
     }
 }
 
+/// The refusal that a gateway passes on, with the outcome of all attempts.
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        let outcome = error.outcome;
+        let code = match error.failure {
+            Failure::Refused(rejection) => return Self { outcome, ..rejection.refusal },
+            Failure::Invalid(_) => Code::InvalidArgument,
+            Failure::Malformed(_) => Code::Internal,
+            Failure::TimedOut { sent, .. } if sent || error.attempts == 0 => Code::Timeout,
+            Failure::TimedOut { .. } | Failure::NotSent(_) | Failure::Lost(_) => Code::Unavailable,
+        };
+        Self { outcome, ..Self::new(code, error.to_string()) }
+    }
+}
+
 impl Failure {
     fn connect_error(&self) -> Option<&ConnectError> {
         match self {

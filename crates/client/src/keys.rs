@@ -3,16 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
-use http::{HeaderName, HeaderValue, Method, StatusCode};
-use ringfort_types::request::{Condition, Consistency, Done, Found, Got, Item, Operation};
-use ringfort_types::{Key, Refusal, Version, format_duration};
+use ringfort_types::request::{Condition, Consistency, Done, Got, Identity, Item, Operation};
+use ringfort_types::{Key, Refusal, Version};
 
-use crate::call::Call;
-use crate::client::{Client, is_success};
+use crate::client::Client;
 use crate::error::Error;
-use crate::wire;
-use ringfort_route::RetrySafety;
 
 /// Options of a put.
 #[derive(Clone, Debug, Default)]
@@ -97,32 +92,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
-        let query = match consistency {
-            Consistency::Linearizable => "",
-            Consistency::Stale => "?consistency=stale",
-        };
-        let call = Call {
-            bounded: true,
-            ..Call::new(Method::GET, key_target(key) + query, RetrySafety::Read)
-        };
-        let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
-        let answer = self.execute_for(key, &call, accepts).await?;
-        self.decode(&call, &answer, |answer| {
-            let number = |name| answer.header(name).and_then(|number| number.parse().ok());
-            let staleness_ms = number("ringfort-staleness-ms");
-            if answer.status == StatusCode::NOT_FOUND {
-                return match answer.header("ringfort-code") {
-                    Some("key_not_found") => Ok(Got { found: None, staleness_ms }),
-                    _ => Err("404 without key_not_found: is this a Ringfort server?".into()),
-                };
-            }
-            let found = Found {
-                version: wire::version_of_tag(answer)?,
-                value: answer.body.clone(),
-                ttl_ms: number("ringfort-ttl-ms"),
-            };
-            Ok(Got { found: Some(found), staleness_ms })
-        })
+        self.requester().get(key, consistency).await
     }
 
     /// Sets a key.
@@ -136,22 +106,14 @@ impl Client {
         value: Bytes,
         options: &PutOptions,
     ) -> Result<Written, Error> {
-        let mut target = key_target(key);
-        if let Some(ttl) = options.ttl {
-            target = target + "?ttl=" + &format_duration(ttl);
-        }
-        let mut call = write_call(
-            Method::PUT,
-            target,
-            &options.condition,
-            options.idempotency_key.as_deref(),
-        )?;
-        call.body = value;
-        let answer = self.execute_for(key, &call, is_success).await?;
-        self.decode(&call, &answer, |answer| {
-            let put: wire::PutAnswer = wire::json(&answer.body)?;
-            Ok(Written { version: Version(put.version), replayed: wire::is_replayed(answer) })
-        })
+        let (key, ttl, condition) = (key.clone(), options.ttl, options.condition.clone());
+        let identity = identity(options.idempotency_key.as_deref());
+        let result = self
+            .requester()
+            .write(&Operation::Put { key, value, ttl, condition }, &identity)
+            .await?;
+        let Done::Put(version) = result.done else { unreachable!("the request was a put") };
+        Ok(Written { version, replayed: result.replayed })
     }
 
     /// Removes a key.
@@ -159,22 +121,11 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]. An absent key is not an error.
     pub async fn delete(&self, key: &Key, options: &DeleteOptions) -> Result<Deleted, Error> {
-        let call = write_call(
-            Method::DELETE,
-            key_target(key),
-            &options.condition,
-            options.idempotency_key.as_deref(),
-        )?;
-        let answer = self.execute_for(key, &call, is_success).await?;
-        self.decode(&call, &answer, |answer| {
-            let deleted: wire::DeleteAnswer = wire::json(&answer.body)?;
-            let version = match (deleted.deleted, deleted.version) {
-                (false, _) => None,
-                (true, Some(version)) => Some(Version(version)),
-                (true, None) => return Err("the result of the delete has no version".into()),
-            };
-            Ok(Deleted { version, replayed: wire::is_replayed(answer) })
-        })
+        let delete = Operation::Delete { key: key.clone(), condition: options.condition.clone() };
+        let identity = identity(options.idempotency_key.as_deref());
+        let result = self.requester().write(&delete, &identity).await?;
+        let Done::Deleted(version) = result.done else { unreachable!("the request was a delete") };
+        Ok(Deleted { version, replayed: result.replayed })
     }
 
     /// Returns one page of a listing.
@@ -182,18 +133,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self, query: &ListQuery) -> Result<ListPage, Error> {
-        // No key is less than the empty one. The server would interpret an empty end as no end.
-        if query.end.as_ref().is_some_and(Bytes::is_empty) {
-            return Ok(ListPage { items: Vec::new(), next_cursor: None });
-        }
-        let call =
-            Call { bounded: true, ..Call::new(Method::GET, list_target(query), RetrySafety::Read) };
-        let answer = self.execute(&call, is_success).await?;
-        self.decode(&call, &answer, |answer| {
-            let page: wire::PageAnswer = wire::json(&answer.body)?;
-            let items = page.items.into_iter().map(wire::ItemAnswer::into_item);
-            Ok(ListPage { items: items.collect::<Result<_, _>>()?, next_cursor: page.next_cursor })
-        })
+        Ok(self.requester().list(query).await?.0)
     }
 
     /// Executes several operations and returns their results in order. An atomic batch that was not executed is an error.
@@ -209,117 +149,12 @@ impl Client {
         atomic: bool,
         idempotency_key: Option<&str>,
     ) -> Result<Vec<BatchResult>, Error> {
-        let writes = operations.iter().any(Operation::is_write);
-        let ops = operations.iter().map(wire::OperationRequest::of).collect::<Result<_, _>>();
-        let ops = ops.map_err(|detail| Error::invalid(detail, writes))?;
-        let body = serde_json::to_vec(&wire::BatchRequest { ops, atomic });
-        let body = body.map_err(|error| Error::invalid(error.to_string(), writes))?;
-        let mut call = if writes {
-            write_call(Method::POST, "/v1/batch".into(), &Condition::Always, idempotency_key)?
-        } else {
-            Call { bounded: true, ..Call::new(Method::POST, "/v1/batch".into(), RetrySafety::Read) }
-        };
-        call = call.header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
-        call.body = body.into();
-        let answer = match operations.first() {
-            // All keys are in one shard, or the server refuses the batch.
-            Some(first) if atomic => self.execute_for(first.key(), &call, is_success).await?,
-            _ => self.execute(&call, is_success).await?,
-        };
-        self.decode(&call, &answer, |answer| {
-            let batch: wire::BatchAnswer = wire::json(&answer.body)?;
-            if batch.results.len() != operations.len() {
-                return Err(format!(
-                    "{} results for {} operations",
-                    batch.results.len(),
-                    operations.len()
-                ));
-            }
-            let results = batch.results.into_iter().zip(operations);
-            results
-                .map(|(result, operation)| result.into_result(operation, answer.may_be_repeated))
-                .collect()
-        })
+        let results =
+            self.requester().batch(operations, atomic, &identity(idempotency_key)).await?;
+        Ok(results.into_iter().map(|result| result.map(|result| result.done)).collect())
     }
 }
 
-fn key_target(key: &Key) -> String {
-    format!("/v1/kv/{}", wire::encode_path(key.as_bytes()))
-}
-
-fn list_target(query: &ListQuery) -> String {
-    let mut pairs = Vec::new();
-    let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
-    if !query.prefix.is_empty() {
-        pair("prefix", wire::encode_query(&query.prefix));
-    }
-    if !query.start.is_empty() {
-        pair("start", wire::encode_query(&query.start));
-    }
-    if let Some(end) = &query.end {
-        pair("end", wire::encode_query(end));
-    }
-    if let Some(limit) = query.limit {
-        pair("limit", limit.to_string());
-    }
-    if query.keys_only {
-        pair("keys_only", "true".into());
-    }
-    if query.consistency == Consistency::Stale {
-        pair("consistency", "stale".into());
-    }
-    if let Some(cursor) = &query.cursor {
-        pair("cursor", wire::encode_query(cursor.as_bytes()));
-    }
-    if pairs.is_empty() {
-        return "/v1/kv".into();
-    }
-    format!("/v1/kv?{}", pairs.join("&"))
-}
-
-fn write_call(
-    method: Method,
-    target: String,
-    condition: &Condition,
-    idempotency_key: Option<&str>,
-) -> Result<Call, Error> {
-    let safety = if idempotency_key.is_some() {
-        RetrySafety::Idempotent
-    } else {
-        RetrySafety::NotIdempotent
-    };
-    let mut call = Call { bounded: true, ..Call::new(method, target, safety) };
-    if let Some((name, value)) = condition_header(condition) {
-        call = call.header(name, value.map_err(|error| Error::invalid(error.to_string(), true))?);
-    }
-    if let Condition::VersionNotIn(versions) = condition
-        && versions.contains(&Version::ABSENT)
-    {
-        // No ETag represents an absent key.
-        call = call.header(IF_MATCH, HeaderValue::from_static("*"));
-    }
-    if let Some(key) = idempotency_key {
-        let value = HeaderValue::from_str(key);
-        let value = value.map_err(|_| {
-            Error::invalid("the idempotency key has characters other than visible ASCII", true)
-        })?;
-        call = call.header(wire::IDEMPOTENCY_KEY, value);
-    }
-    Ok(call)
-}
-
-type HeaderResult = Result<HeaderValue, http::header::InvalidHeaderValue>;
-
-fn condition_header(condition: &Condition) -> Option<(HeaderName, HeaderResult)> {
-    let tags = |versions: &[Version]| {
-        let tags: Vec<_> = versions.iter().map(|version| format!("\"{version}\"")).collect();
-        HeaderValue::try_from(tags.join(", "))
-    };
-    match condition {
-        Condition::Always => None,
-        Condition::Exists => Some((IF_MATCH, Ok(HeaderValue::from_static("*")))),
-        Condition::Absent => Some((IF_NONE_MATCH, Ok(HeaderValue::from_static("*")))),
-        Condition::VersionIn(versions) => Some((IF_MATCH, tags(versions))),
-        Condition::VersionNotIn(versions) => Some((IF_NONE_MATCH, tags(versions))),
-    }
+fn identity(idempotency_key: Option<&str>) -> Identity {
+    idempotency_key.map_or(Identity::None, |key| Identity::IdempotencyKey(key.to_owned().into()))
 }

@@ -1,54 +1,71 @@
 //! A client for the HTTP API: typed calls to one or several endpoints, over a pool of keep-alive connections.
 //!
-//! A [`Client`] tries its endpoints in the given order and prefers the one that answered last. If an attempt fails and a retry is safe,
-//! the next endpoint follows, for two rounds or until the deadline. An endpoint that does not respond gets an equal share of the
-//! remaining time. The crate `ringfort_route` decides what is retried and whether a write may have been applied. An idempotency key makes
-//! a write safe to retry. All calls of a client share one retry budget.
+//! [`Client::builder`] gives the client for applications. It sends each request to the leader of the key's shard, avoids nodes that fail,
+//! and numbers writes in sessions, so that a retried write is applied once. An outdated shard map is harmless: a node that receives a
+//! request for another node forwards it. A [`Gateway`] is the same client for programs that pass on the requests of others.
 //!
-//! With [`Options::route`], a request for a key goes directly to the leader of the key's shard. The client then keeps a copy of the cluster's
-//! shard map. An outdated copy is harmless: a node that receives a request for another node forwards it.
+//! [`Client::new`] gives a client for short-lived programs, which sends only what it is asked to. It tries its endpoints in the given order
+//! and prefers the one that answered last. If an attempt fails and a retry is safe, the next endpoint follows, for two rounds or until the
+//! deadline. An endpoint that does not respond gets an equal share of the remaining time. An idempotency key makes a write safe to retry.
+//!
+//! The crate `ringfort_route` decides what is retried and whether a write may have been applied. All calls of a client share one retry
+//! budget.
 //!
 //! # Invariants
 //!
 //! - **Outcomes.** Every error contains the outcome of the write ([`Error::outcome`]). It is `not_applied` only if no attempt can have been
-//!   applied. After one ambiguous attempt, every later failure is `unknown`, except for responses that the idempotency key ties to the
+//!   applied. After one ambiguous attempt, every later failure is `unknown`, except for responses that the write's identity ties to the
 //!   first attempt (412, 422).
 //! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails. The only exception is a
 //!   server that refuses the TLS handshake.
 //! - **Deadlines.** A call ends by its deadline. The server receives a slightly earlier one, so that its response arrives in time.
+//! - **The map.** No failure discards it. A map with an older epoch, or that of another cluster, never replaces it.
 //! - **Connections.** A connection is reused only after its response was read completely.
 //! - **No downgrade.** A client with `https` endpoints makes no connection without TLS, also not to the nodes of the map.
 //! - **Secrets.** No password, token or private key appears in an error or in `Debug` output.
 //!
 //! Not included: hedged requests, and the automatic renewal of tokens (see [`Client::set_credentials`]).
 
+mod attempt;
 mod auth;
+mod batch_wire;
+mod builder;
 mod call;
 mod changes;
 mod client;
 mod cluster;
 mod endpoint;
 mod error;
+mod gateway;
 mod handshake;
 mod keys;
+mod pages;
 mod pool;
+mod requests;
 mod retry;
 mod routing;
+mod scan;
 mod security;
+mod sessions;
 mod stream;
 mod tls;
 mod wire;
+mod writes;
 
 pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
+pub use builder::Builder;
 pub use changes::{ClusterOverview, ClusterSettings, ClusterTask, EngineTables};
 pub use client::{Client, Options};
 pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Error, Failure, Rejection};
+pub use gateway::{Envelope, Gateway};
 pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,
 };
+pub use routing::{Health, NodeHealth};
+pub use scan::Scan;
 pub use security::{Credentials, Security};
 pub use stream::Stream;
 pub use tls::Tls;

@@ -6,9 +6,11 @@
 //!                                                                 └──► otherwise ──────────► close
 //! ```
 //!
-//! Requests are not pipelined, so the failure of a connection affects only one request.
+//! Requests are not pipelined, so the failure of a connection affects only one request. Connections are replaced after a while, so
+//! that a restarted server behind a name or a load balancer gets its share again.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -25,13 +27,21 @@ use crate::stream::Stream;
 use crate::tls::Tls;
 
 /// The maximum number of idle connections. Others are closed after their response.
-const IDLE_MAX: usize = 256;
+const IDLE_MAX: usize = 1024;
 /// The maximum idle time of a connection. Servers and proxies close idle connections after a minute or more, and a request that is sent at
 /// that moment is lost.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(50);
+/// The default of the maximum age of a connection.
+pub(crate) const AGE_DEFAULT: Duration = Duration::from_secs(60);
 
 /// A connection that can carry one request at a time.
-pub(crate) type Connection = SendRequest<Full<Bytes>>;
+pub(crate) struct Connection {
+    pub(crate) sender: SendRequest<Full<Bytes>>,
+    /// It takes no request after this time.
+    expires: Instant,
+    /// The generation of the TLS settings that it was made with.
+    generation: u64,
+}
 
 /// The connections to one endpoint.
 pub(crate) struct Pool {
@@ -41,20 +51,32 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Idle>>,
 }
 
-/// What all pools of a client share.
+/// What all pools of a client share. Values are replaced as a whole, so a poisoned lock is usable.
 pub(crate) struct Shared {
-    tls: Option<Tls>,
-    /// The value is replaced as a whole, so a poisoned lock is usable.
+    tls: RwLock<Option<Tls>>,
+    /// How often the TLS settings were replaced.
+    generation: AtomicU64,
     credentials: RwLock<Option<Credentials>>,
+    age_max: Duration,
 }
 
 impl Shared {
-    pub(crate) fn new(security: Security) -> Self {
-        Self { tls: security.tls, credentials: RwLock::new(security.credentials) }
+    pub(crate) fn new(security: Security, age_max: Duration) -> Self {
+        let (tls, credentials) = (RwLock::new(security.tls), RwLock::new(security.credentials));
+        Self { tls, generation: AtomicU64::new(0), credentials, age_max }
     }
 
-    pub(crate) fn tls(&self) -> Option<&Tls> {
-        self.tls.as_ref()
+    pub(crate) fn tls(&self) -> Option<Tls> {
+        self.tls.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_tls(&self, tls: Tls) {
+        *self.tls.write().unwrap_or_else(PoisonError::into_inner) = Some(tls);
+        self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.credentials.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn set_credentials(&self, credentials: Option<Credentials>) {
@@ -92,7 +114,7 @@ impl Pool {
 
     /// The current credentials of the client.
     pub(crate) fn credentials(&self) -> Option<Credentials> {
-        self.shared.credentials.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.credentials()
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -107,34 +129,50 @@ impl Pool {
     /// Returns the most recently used idle connection that is still open. The server may close it before the next request arrives.
     pub(crate) async fn take_idle(&self) -> Option<Connection> {
         loop {
-            let Idle { mut connection, since } = self.lock().pop()?;
-            if since.elapsed() > IDLE_TIME_MAX {
-                // All others have been idle for longer.
-                self.lock().clear();
-                return None;
-            }
-            if connection.ready().await.is_ok() {
-                return Some(connection);
+            let mut idle = self.lock().pop()?;
+            if !self.is_usable(&idle) {
+                self.close_expired();
+            } else if idle.connection.sender.ready().await.is_ok() {
+                return Some(idle.connection);
             }
         }
+    }
+
+    /// Closes the idle connections that will not be used again.
+    pub(crate) fn close_expired(&self) {
+        self.lock().retain(|idle| self.is_usable(idle));
+    }
+
+    /// Closes all idle connections.
+    pub(crate) fn close_idle(&self) {
+        self.lock().clear();
+    }
+
+    fn is_usable(&self, Idle { connection, since }: &Idle) -> bool {
+        Instant::now() < connection.expires.min(*since + IDLE_TIME_MAX)
+            && connection.generation == self.shared.generation.load(Ordering::Acquire)
     }
 
     /// Opens a new connection. Its driver runs as a task and ends with the connection.
     pub(crate) async fn connect(&self) -> Result<Connection, ConnectError> {
         let failed = |error: io::Error| ConnectError::new(self.endpoint.clone(), error);
+        let generation = self.shared.generation.load(Ordering::Acquire);
         let stream =
-            Stream::connect(&self.endpoint, self.shared.tls.as_ref()).await.map_err(failed)?;
+            Stream::connect(&self.endpoint, self.shared.tls().as_ref()).await.map_err(failed)?;
         let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (connection, driver) = handshake.map_err(|error| failed(io::Error::other(error)))?;
+        let (sender, driver) = handshake.map_err(|error| failed(io::Error::other(error)))?;
         // The open request receives any error of the driver. Without a request, the error does not matter.
         tokio::spawn(async move { driver.await.unwrap_or_default() });
-        Ok(connection)
+        // Connections that were made together do not end together. Without random bits, only this jitter is missing.
+        let fraction = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
+        let expires = Instant::now() + self.shared.age_max.mul_f64(1.0 - fraction / 2.0);
+        Ok(Connection { sender, expires, generation })
     }
 
     /// Returns a connection to the pool after its response was read completely.
     pub(crate) fn give_back(&self, connection: Connection) {
         let mut idle = self.lock();
-        if !connection.is_closed() && idle.len() < IDLE_MAX {
+        if !connection.sender.is_closed() && idle.len() < IDLE_MAX {
             idle.push(Idle { connection, since: Instant::now() });
         }
     }

@@ -1,6 +1,6 @@
 //! Connects the calls of a client with the retry policy of `ringfort_route`.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,8 +10,11 @@ use tokio::time::Instant;
 
 use crate::error::Failure;
 
-/// The burst covers as many calls as a pool has connections, because all of them may fail together.
-const BUDGET: BudgetConfig = BudgetConfig { percent: 20, burst: 256, floor_per_second: 10 };
+/// The burst is for concurrent calls, because all of them may fail together.
+pub(crate) const BUDGET: BudgetConfig =
+    BudgetConfig { percent: 20, burst: 256, floor_per_second: 10 };
+/// A gateway has the calls of many clients.
+pub(crate) const GATEWAY_BUDGET: BudgetConfig = BudgetConfig { burst: 2048, ..BUDGET };
 
 /// The retry policy that all calls of a client share.
 pub(crate) struct Retries {
@@ -19,14 +22,29 @@ pub(crate) struct Retries {
     policy: Mutex<RetryPolicy>,
     /// The index of the endpoint that answered last.
     endpoint: AtomicUsize,
+    /// The number of retries of routed calls.
+    count: AtomicU64,
 }
 
 impl Retries {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(budget: BudgetConfig) -> Self {
         // The seed only determines the jitter, so any number is sufficient if the system has no random bits.
         let seed = getrandom::u64().unwrap_or_default();
-        let policy = RetryPolicy::new(Monotonic(0), seed, BUDGET);
-        Self { origin: Instant::now(), policy: Mutex::new(policy), endpoint: AtomicUsize::new(0) }
+        let policy = RetryPolicy::new(Monotonic(0), seed, budget);
+        Self {
+            origin: Instant::now(),
+            policy: Mutex::new(policy),
+            endpoint: AtomicUsize::new(0),
+            count: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn count_retry(&self) {
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
     }
 
     /// Handles the start of a call. Returns its deadline on the clock of the policy.
@@ -69,7 +87,7 @@ pub(crate) fn retry_after(failure: &Failure) -> Option<Duration> {
     }
 }
 
-fn route_failure(failure: &Failure) -> ringfort_route::Failure<'_> {
+pub(crate) fn route_failure(failure: &Failure) -> ringfort_route::Failure<'_> {
     use ringfort_route::Failure as Route;
     match failure {
         Failure::NotSent(_) | Failure::TimedOut { sent: false, .. } => Route::NotSent,

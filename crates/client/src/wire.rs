@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use ringfort_types::request::{Condition, Done, Found, Item, Operation};
-use ringfort_types::{Code, Key, Outcome, Refusal, Version, format_duration};
-use serde::{Deserialize, Serialize};
+use ringfort_types::request::Item;
+use ringfort_types::{Code, Key, Outcome, Refusal, Version};
+use serde::Deserialize;
 
 use crate::call::Answer;
 use crate::error::{Failure, Rejection};
@@ -17,6 +17,10 @@ use ringfort_route::RetrySafety;
 
 pub(crate) const TIMEOUT: HeaderName = HeaderName::from_static("ringfort-timeout-ms");
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) const SESSION: HeaderName = HeaderName::from_static("ringfort-session");
+pub(crate) const TRACE: HeaderName = HeaderName::from_static("traceparent");
+pub(crate) const STALENESS: HeaderName = HeaderName::from_static("ringfort-staleness-ms");
+pub(crate) const TTL: HeaderName = HeaderName::from_static("ringfort-ttl-ms");
 pub(crate) const JSON: &str = "application/json";
 
 /// The maximum pause that a server can request.
@@ -24,8 +28,6 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Characters that are not encoded in a query.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// Characters that are not encoded in the path of a key. `/` is part of the key.
-const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 pub(crate) fn encode_query(bytes: &[u8]) -> String {
     percent_encode(bytes, QUERY).to_string()
@@ -36,18 +38,21 @@ pub(crate) fn encode_segment(bytes: &[u8]) -> String {
     encode_path(bytes).replace('/', "%2F")
 }
 
-/// Encodes a key as the rest of a path. The segments `.` and `..` are encoded, so that proxies do not interpret them as directories.
-pub(crate) fn encode_path(key: &[u8]) -> String {
-    let encoded = percent_encode(key, PATH).to_string();
-    if !encoded.split('/').any(|segment| matches!(segment, "." | "..")) {
-        return encoded;
+fn encode_path(key: &[u8]) -> String {
+    let mut path = String::new();
+    push_path(&mut path, key);
+    path
+}
+
+/// Appends a key as the rest of a path. The segments `.` and `..` are encoded, so that proxies do not interpret them as directories.
+pub(crate) fn push_path(path: &mut String, key: &[u8]) {
+    for (index, segment) in key.split(|byte| *byte == b'/').enumerate() {
+        if index > 0 {
+            path.push('/');
+        }
+        let encoded = if matches!(segment, b"." | b"..") { NON_ALPHANUMERIC } else { QUERY };
+        path.extend(percent_encode(segment, encoded));
     }
-    let segments = encoded.split('/').map(|segment| match segment {
-        "." => "%2E",
-        ".." => "%2E%2E",
-        other => other,
-    });
-    segments.collect::<Vec<_>>().join("/")
 }
 
 pub(crate) fn json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, String> {
@@ -110,7 +115,7 @@ pub(crate) fn is_replayed(answer: &Answer) -> bool {
 }
 
 /// The outcome of a write. If the response contains none, a client error (4xx) means that nothing was applied.
-fn outcome(text: Option<&str>, status: StatusCode) -> Outcome {
+pub(crate) fn outcome(text: Option<&str>, status: StatusCode) -> Outcome {
     match text {
         Some("not_applied") => Outcome::NotApplied,
         None if status.is_client_error() => Outcome::NotApplied,
@@ -119,7 +124,7 @@ fn outcome(text: Option<&str>, status: StatusCode) -> Outcome {
 }
 
 /// The code of a response without one. Such responses usually come from another program.
-fn code_of_status(status: StatusCode) -> Code {
+pub(crate) fn code_of_status(status: StatusCode) -> Code {
     // `key_not_found` is a statement about a key, which only Ringfort can make.
     if status == StatusCode::NOT_FOUND {
         return Code::RouteNotFound;
@@ -192,142 +197,11 @@ impl ItemAnswer {
     }
 }
 
-#[derive(Serialize)]
-pub(crate) struct BatchRequest {
-    pub(crate) ops: Vec<OperationRequest>,
-    pub(crate) atomic: bool,
-}
-
-#[derive(Default, Serialize)]
-pub(crate) struct OperationRequest {
-    op: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_b64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    if_version: Option<u64>,
-}
-
 /// Encodes bytes as text if they are valid UTF-8, otherwise as base64.
 pub(crate) fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
-    }
-}
-
-impl OperationRequest {
-    pub(crate) fn of(operation: &Operation) -> Result<Self, String> {
-        let (key, key_b64) = text_or_base64(operation.key().as_bytes());
-        let base = Self { key, key_b64, ..Self::default() };
-        Ok(match operation {
-            Operation::Get { .. } => Self { op: "get", ..base },
-            Operation::Delete { condition, .. } => {
-                Self { op: "delete", if_version: version_asked(condition)?, ..base }
-            }
-            Operation::Put { value, ttl, condition, .. } => {
-                let (value, value_b64) = text_or_base64(value);
-                Self {
-                    op: "put",
-                    value,
-                    value_b64,
-                    ttl: ttl.map(format_duration),
-                    if_version: version_asked(condition)?,
-                    ..base
-                }
-            }
-        })
-    }
-}
-
-/// Converts a condition to `if_version`, the only condition that batches support. 0: the key is absent.
-fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
-    match condition {
-        Condition::Always => Ok(None),
-        Condition::Absent => Ok(Some(0)),
-        Condition::VersionIn(versions) => match &**versions {
-            [version] => Ok(Some(version.0)),
-            _ => Err("an operation of a batch supports only one version as its condition".into()),
-        },
-        Condition::Exists | Condition::VersionNotIn(_) => {
-            Err("an operation of a batch supports only a version as its condition".into())
-        }
-    }
-}
-
-#[derive(Deserialize)]
-pub(crate) struct BatchAnswer {
-    pub(crate) results: Vec<ResultAnswer>,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct ResultAnswer {
-    status: u16,
-    version: Option<u64>,
-    deleted: Option<bool>,
-    value: Option<String>,
-    value_b64: Option<String>,
-    ttl_ms: Option<u64>,
-    #[serde(default)]
-    replayed: bool,
-    code: Option<String>,
-    detail: Option<String>,
-    outcome: Option<String>,
-    current_version: Option<u64>,
-}
-
-impl ResultAnswer {
-    /// Converts the result of an operation. `may_be_repeated`: an earlier attempt of the batch may have been applied.
-    pub(crate) fn into_result(
-        self,
-        operation: &Operation,
-        may_be_repeated: bool,
-    ) -> Result<crate::BatchResult, String> {
-        let absent = self.status == 404 && !operation.is_write();
-        if absent {
-            return Ok(Ok(Done::Got(None)));
-        }
-        if !(200..300).contains(&self.status) {
-            return Ok(Err(self.into_refusal(operation.is_write(), may_be_repeated)));
-        }
-        let version = self.version.map(Version);
-        let needed = || version.ok_or("a result has no version");
-        Ok(Ok(match operation {
-            Operation::Put { .. } => Done::Put(needed()?),
-            Operation::Delete { .. } if self.deleted == Some(false) => Done::Deleted(None),
-            Operation::Delete { .. } => Done::Deleted(Some(needed()?)),
-            Operation::Get { .. } => Done::Got(Some(Found {
-                version: needed()?,
-                value: bytes_of(self.value, self.value_b64.as_deref())?
-                    .ok_or("a result has no value")?,
-                ttl_ms: self.ttl_ms,
-            })),
-        }))
-    }
-
-    fn into_refusal(self, write: bool, may_be_repeated: bool) -> Refusal {
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let code =
-            self.code.as_deref().and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
-        let outcome = outcome(self.outcome.as_deref(), status);
-        let remembered = matches!(code, Code::PreconditionFailed | Code::IdempotencyMismatch);
-        Refusal {
-            outcome: write.then_some(if may_be_repeated && !remembered {
-                Outcome::Unknown
-            } else {
-                outcome
-            }),
-            current_version: self.current_version.map(Version),
-            replayed: self.replayed,
-            ..Refusal::new(code, self.detail.unwrap_or_else(|| format!("status {}", self.status)))
-        }
     }
 }
 

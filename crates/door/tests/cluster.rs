@@ -129,6 +129,7 @@ fn the_map_holds_what_a_client_routes_by() {
     run(async {
         let house = House::new();
         let map = house.get("/v1/cluster/map").await.json();
+        assert_eq!(map["cluster_id"], house.get("/v1/cluster").await.json()["cluster_id"]);
         assert_eq!(map["epoch"], 3);
         assert_eq!(map["nodes"], json!([{"id": "a", "client": "127.0.0.1:7400"}]));
         assert_eq!(map["shards"].as_array().unwrap().len(), SHARDS as usize);

@@ -18,8 +18,9 @@ pub const OPEN_MAX: Duration = Duration::from_millis(3200);
 /// Consecutive requests without a response that open a circuit breaker.
 pub const TIMEOUTS_MAX: u8 = 3;
 
+/// The circuit breaker of one node. It is closed at first.
 #[derive(Clone, Copy, Debug, Default)]
-struct CircuitBreaker {
+pub struct CircuitBreaker {
     /// 0: closed.
     failures: u8,
     timeouts: u8,
@@ -29,6 +30,47 @@ struct CircuitBreaker {
 }
 
 impl CircuitBreaker {
+    /// Handles a failed connection.
+    pub fn handle_unreachable(&mut self, now: Monotonic) {
+        // All requests on a connection fail with it. This counts as one failure.
+        if self.failures == 0 || self.is_testing || self.open_until <= now {
+            self.failures = self.failures.saturating_add(1);
+            self.is_testing = false;
+        }
+        self.open_until = self.open_until.max(now + self.period());
+    }
+
+    /// Handles a request that the node did not serve. [`TIMEOUTS_MAX`] of them in a row open the breaker.
+    pub fn handle_timeout(&mut self, now: Monotonic) {
+        self.timeouts = self.timeouts.saturating_add(1);
+        if self.timeouts >= TIMEOUTS_MAX {
+            self.timeouts = 0;
+            self.handle_unreachable(now);
+        }
+    }
+
+    /// Handles a response, which closes the breaker.
+    pub fn handle_reachable(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Whether the node has failed and has not responded since.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Whether a request may go to the node now. The caller must then send it: if the breaker is open, it is the test request of
+    /// this period.
+    pub fn admit(&mut self, now: Monotonic) -> bool {
+        let is_test = self.is_open() && self.open_until <= now;
+        if is_test {
+            self.open_until = now + self.period();
+            self.is_testing = true;
+        }
+        is_test || !self.is_open()
+    }
+
     fn period(self) -> Duration {
         OPEN_MIN.saturating_mul(1 << self.failures.saturating_sub(1).min(8)).min(OPEN_MAX)
     }
@@ -40,49 +82,25 @@ pub(crate) struct CircuitBreakers(Vec<CircuitBreaker>);
 
 impl CircuitBreakers {
     pub(crate) fn handle_unreachable(&mut self, now: Monotonic, node: NodeNumber) {
-        let breaker = self.breaker(node);
-        // All requests on a connection fail with it. This counts as one failure.
-        if breaker.failures == 0 || breaker.is_testing || breaker.open_until <= now {
-            breaker.failures = breaker.failures.saturating_add(1);
-            breaker.is_testing = false;
-        }
-        breaker.open_until = breaker.open_until.max(now + breaker.period());
+        self.breaker(node).handle_unreachable(now);
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Monotonic, node: NodeNumber) {
-        let breaker = self.breaker(node);
-        breaker.timeouts = breaker.timeouts.saturating_add(1);
-        if breaker.timeouts >= TIMEOUTS_MAX {
-            breaker.timeouts = 0;
-            self.handle_unreachable(now, node);
-        }
+        self.breaker(node).handle_timeout(now);
     }
 
     pub(crate) fn handle_reachable(&mut self, node: NodeNumber) {
         if let Some(breaker) = self.0.get_mut(usize::from(node.0)) {
-            *breaker = CircuitBreaker::default();
+            breaker.handle_reachable();
         }
     }
 
-    /// Whether the node has failed and has not responded since.
     pub(crate) fn is_open(&self, node: NodeNumber) -> bool {
-        self.0.get(usize::from(node.0)).is_some_and(|breaker| breaker.failures > 0)
+        self.0.get(usize::from(node.0)).is_some_and(CircuitBreaker::is_open)
     }
 
-    /// Whether a request may go to the node now. The caller must then send it: if the breaker is open, it is the test request of
-    /// this period.
     pub(crate) fn admit(&mut self, now: Monotonic, node: NodeNumber) -> bool {
-        match self.0.get_mut(usize::from(node.0)) {
-            Some(breaker) if breaker.failures > 0 => {
-                let is_due = breaker.open_until <= now;
-                if is_due {
-                    breaker.open_until = now + breaker.period();
-                    breaker.is_testing = true;
-                }
-                is_due
-            }
-            _ => true,
-        }
+        self.0.get_mut(usize::from(node.0)).is_none_or(|breaker| breaker.admit(now))
     }
 
     fn breaker(&mut self, node: NodeNumber) -> &mut CircuitBreaker {

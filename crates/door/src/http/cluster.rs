@@ -200,6 +200,7 @@ struct ShardsDocument<'a> {
 /// What a client routes by, and nothing that changes while that does not: no counts, no lags, no ages.
 #[derive(Serialize)]
 struct MapDocument<'a> {
+    cluster_id: String,
     epoch: u64,
     nodes: Vec<MapNode<'a>>,
     shards: Vec<MapShard<'a>>,
@@ -277,6 +278,7 @@ struct ReplicaDocument<'a> {
 
 fn map_document(view: &ClusterView) -> MapDocument<'_> {
     MapDocument {
+        cluster_id: view.cluster_id.to_string(),
         epoch: view.epoch.0,
         nodes: view
             .nodes

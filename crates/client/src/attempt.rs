@@ -1,0 +1,151 @@
+//! One attempt of a call: one request on one connection, under one timer.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::HeaderValue;
+use http::header::{AUTHORIZATION, HOST};
+use http_body_util::{BodyExt, Full, Limited};
+use ringfort_types::limits::TIMEOUT_MS_MAX;
+use tokio::time::Instant;
+
+use crate::call::{Answer, Bounds, Call};
+use crate::error::{ConnectError, Failure};
+use crate::handshake::Mismatch;
+use crate::pool::{Connection, Pool};
+use crate::wire;
+
+/// The server's deadline is earlier than the client's by this time, or by a tenth of the remaining time if that is less. Its response
+/// with the outcome can thus arrive in time.
+const GRACE: Duration = Duration::from_millis(100);
+/// A waiting attempt asks at this interval whether its node hangs.
+pub(crate) const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+
+/// An attempt with its time limits.
+pub(crate) struct Attempt<'a> {
+    pub(crate) pool: &'a Pool,
+    pub(crate) call: &'a Call,
+    pub(crate) bounds: Bounds,
+    /// The response must begin by this time. It must end by the deadline in `bounds`.
+    pub(crate) until: Instant,
+    /// The time that the server may take, including [`GRACE`].
+    pub(crate) server_time: Duration,
+}
+
+/// How far an attempt got. The fields are atomic only so that its future is `Send`.
+#[derive(Default)]
+struct Progress {
+    is_sent: AtomicBool,
+    has_head: AtomicBool,
+}
+
+impl<'a> Attempt<'a> {
+    /// An attempt that has all the time of its call.
+    pub(crate) fn new(pool: &'a Pool, call: &'a Call, bounds: Bounds) -> Self {
+        let server_time = bounds.deadline.saturating_duration_since(Instant::now());
+        Self { pool, call, bounds, until: bounds.deadline, server_time }
+    }
+
+    /// Makes the attempt. It ends early if `should_leave`, which is told whether the request was sent.
+    pub(crate) async fn run(&self, should_leave: impl Fn(bool) -> bool) -> Result<Answer, Failure> {
+        let progress = Progress::default();
+        let mut exchange = pin!(self.exchange(&progress));
+        let mut limit = self.until;
+        loop {
+            let wake = limit.min(Instant::now() + WATCH_INTERVAL);
+            if let Ok(result) = tokio::time::timeout_at(wake, &mut exchange).await {
+                return result;
+            }
+            if progress.has_head.load(Relaxed) {
+                limit = self.bounds.deadline;
+            }
+            let sent = progress.is_sent.load(Relaxed);
+            if wake >= limit {
+                return Err(Failure::TimedOut { after: self.bounds.timeout, sent });
+            }
+            if should_leave(sent) {
+                let cause = "the node does not respond to health checks".into();
+                return Err(if sent { Failure::Lost(cause) } else { Failure::NotSent(cause) });
+            }
+        }
+    }
+
+    async fn exchange(&self, progress: &Progress) -> Result<Answer, Failure> {
+        let mut server_time = self.server_time;
+        let (connection, response) = loop {
+            let idle = self.pool.take_idle().await;
+            let is_new = idle.is_none();
+            let mut connection = match idle {
+                Some(connection) => connection,
+                // The box keeps the future of every call small.
+                None => Box::pin(self.connect(&mut server_time)).await?,
+            };
+            let sending = connection.sender.try_send_request(self.request(server_time)?);
+            progress.is_sent.store(true, Relaxed);
+            let mut error = match sending.await {
+                Ok(response) => break (connection, response),
+                Err(error) => error,
+            };
+            let is_unsent = error.take_message().is_some();
+            let error = error.into_error();
+            if let Some(mismatch) = Mismatch::find(&error) {
+                let error =
+                    ConnectError::new(self.pool.endpoint().clone(), mismatch.clone().into());
+                return Err(Failure::NotSent(error.into()));
+            }
+            match (is_unsent, is_new) {
+                (false, _) => return Err(Failure::Lost(error.into())),
+                (true, true) => return Err(Failure::NotSent(error.into())),
+                // The idle connection was closed and took nothing of the request. Try the next one.
+                (true, false) => progress.is_sent.store(false, Relaxed),
+            }
+        };
+        progress.has_head.store(true, Relaxed);
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, self.bounds.answer_bytes_max).collect().await;
+        let body = body.map_err(Failure::Lost)?.to_bytes();
+        self.pool.give_back(connection);
+        let (status, headers, endpoint) = (head.status, head.headers, self.pool.endpoint().clone());
+        Ok(Answer { status, headers, body, may_be_repeated: false, endpoint })
+    }
+
+    /// Connects, and subtracts the time for that from the server's.
+    async fn connect(&self, server_time: &mut Duration) -> Result<Connection, Failure> {
+        // An invalid request fails as such, also if the server is unreachable.
+        self.request(*server_time)?;
+        let begun = Instant::now();
+        let result = tokio::time::timeout(self.bounds.connect_timeout, self.pool.connect()).await;
+        *server_time = server_time.saturating_sub(begun.elapsed());
+        match result {
+            Ok(connection) => connection.map_err(|error| Failure::NotSent(error.into())),
+            Err(_) => Err(Failure::TimedOut { after: self.bounds.timeout, sent: false }),
+        }
+    }
+
+    fn request(&self, server_time: Duration) -> Result<http::Request<Full<Bytes>>, Failure> {
+        let call = self.call;
+        let mut request = http::Request::new(Full::new(call.body.clone()));
+        *request.method_mut() = call.method.clone();
+        *request.uri_mut() = call.target.parse().map_err(|error| {
+            Failure::Invalid(format!("the path of the request is malformed: {error}"))
+        })?;
+        let headers = request.headers_mut();
+        headers.insert(HOST, self.pool.authority());
+        for (name, value) in &call.headers {
+            headers
+                .try_append(name, value.clone())
+                .map_err(|error| Failure::Invalid(format!("the headers: {error}")))?;
+        }
+        if let Some(credentials) = self.pool.credentials() {
+            headers.entry(AUTHORIZATION).or_insert(credentials.into_header());
+        }
+        if call.bounded {
+            let timeout = (server_time - GRACE.min(server_time / 10)).as_millis();
+            let timeout = u64::try_from(timeout).unwrap_or(u64::MAX).clamp(1, TIMEOUT_MS_MAX);
+            headers.insert(wire::TIMEOUT, HeaderValue::from(timeout));
+        }
+        Ok(request)
+    }
+}

@@ -1,0 +1,177 @@
+//! The JSON bodies of batches.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::StatusCode;
+use ringfort_types::request::{BatchResults, Condition, Done, Found, Operation, OperationResult};
+use ringfort_types::{Code, Outcome, Refusal, Version, format_duration};
+use serde::{Deserialize, Serialize};
+
+use crate::call::Answer;
+use crate::wire::{bytes_of, code_of_status, json, outcome, text_or_base64};
+
+pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
+    let ops = operations.iter().map(OperationRequest::of).collect::<Result<_, _>>()?;
+    serde_json::to_vec(&BatchRequest { ops, atomic })
+        .map(Bytes::from)
+        .map_err(|error| error.to_string())
+}
+
+pub(crate) fn decode(answer: &Answer, operations: &[Operation]) -> Result<BatchResults, String> {
+    let BatchAnswer { results } = json(&answer.body)?;
+    if results.len() != operations.len() {
+        return Err(format!("{} results for {} operations", results.len(), operations.len()));
+    }
+    let convert = |(result, operation): (ResultAnswer, _)| {
+        let replayed = result.replayed;
+        let result = result.into_result(operation, answer.may_be_repeated)?;
+        Ok(result.map(|done| OperationResult { done, replayed }))
+    };
+    results.into_iter().zip(operations).map(convert).collect()
+}
+
+#[derive(Serialize)]
+struct BatchRequest {
+    ops: Vec<OperationRequest>,
+    atomic: bool,
+}
+
+#[derive(Default, Serialize)]
+struct OperationRequest {
+    op: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_version: Option<u64>,
+}
+
+/// Encodes bytes as text, or as base64 if that is shorter. Escapes could make a batch six times as large, and so exceed the node's limit.
+fn compact(bytes: &[u8]) -> (Option<String>, Option<String>) {
+    let growth = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 8 | 12 => 1,
+        ..0x20 => 5,
+        _ => 0,
+    };
+    // The padding and the longer name of the member take up to 7 bytes.
+    if bytes.iter().map(growth).sum::<usize>() > bytes.len() / 3 + 7 {
+        return (None, Some(STANDARD.encode(bytes)));
+    }
+    text_or_base64(bytes)
+}
+
+impl OperationRequest {
+    fn of(operation: &Operation) -> Result<Self, String> {
+        let (key, key_b64) = compact(operation.key().as_bytes());
+        let base = Self { key, key_b64, ..Self::default() };
+        Ok(match operation {
+            Operation::Get { .. } => Self { op: "get", ..base },
+            Operation::Delete { condition, .. } => {
+                Self { op: "delete", if_version: version_asked(condition)?, ..base }
+            }
+            Operation::Put { value, ttl, condition, .. } => {
+                let (value, value_b64) = compact(value);
+                Self {
+                    op: "put",
+                    value,
+                    value_b64,
+                    ttl: ttl.map(format_duration),
+                    if_version: version_asked(condition)?,
+                    ..base
+                }
+            }
+        })
+    }
+}
+
+/// Converts a condition to `if_version`, the only condition that batches support. 0: the key is absent.
+fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
+    match condition {
+        Condition::Always => Ok(None),
+        Condition::Absent => Ok(Some(0)),
+        Condition::VersionIn(versions) => match &**versions {
+            [version] => Ok(Some(version.0)),
+            _ => Err("an operation of a batch supports only one version as its condition".into()),
+        },
+        Condition::Exists | Condition::VersionNotIn(_) => {
+            Err("an operation of a batch supports only a version as its condition".into())
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct BatchAnswer {
+    results: Vec<ResultAnswer>,
+}
+
+#[derive(Deserialize)]
+struct ResultAnswer {
+    status: u16,
+    version: Option<u64>,
+    deleted: Option<bool>,
+    value: Option<String>,
+    value_b64: Option<String>,
+    ttl_ms: Option<u64>,
+    #[serde(default)]
+    replayed: bool,
+    code: Option<String>,
+    detail: Option<String>,
+    outcome: Option<String>,
+    current_version: Option<u64>,
+}
+
+impl ResultAnswer {
+    /// Converts the result of an operation. `may_be_repeated`: an earlier attempt of the batch may have been applied.
+    fn into_result(
+        self,
+        operation: &Operation,
+        may_be_repeated: bool,
+    ) -> Result<crate::BatchResult, String> {
+        let absent = self.status == 404 && !operation.is_write();
+        if absent {
+            return Ok(Ok(Done::Got(None)));
+        }
+        if !(200..300).contains(&self.status) {
+            return Ok(Err(self.into_refusal(operation.is_write(), may_be_repeated)));
+        }
+        let version = self.version.map(Version);
+        let needed = || version.ok_or("a result has no version");
+        Ok(Ok(match operation {
+            Operation::Put { .. } => Done::Put(needed()?),
+            Operation::Delete { .. } if self.deleted == Some(false) => Done::Deleted(None),
+            Operation::Delete { .. } => Done::Deleted(Some(needed()?)),
+            Operation::Get { .. } => Done::Got(Some(Found {
+                version: needed()?,
+                value: bytes_of(self.value, self.value_b64.as_deref())?
+                    .ok_or("a result has no value")?,
+                ttl_ms: self.ttl_ms,
+            })),
+        }))
+    }
+
+    fn into_refusal(self, write: bool, may_be_repeated: bool) -> Refusal {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let code =
+            self.code.as_deref().and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
+        let outcome = outcome(self.outcome.as_deref(), status);
+        let remembered = matches!(code, Code::PreconditionFailed | Code::IdempotencyMismatch);
+        Refusal {
+            outcome: write.then_some(if may_be_repeated && !remembered {
+                Outcome::Unknown
+            } else {
+                outcome
+            }),
+            current_version: self.current_version.map(Version),
+            replayed: self.replayed,
+            ..Refusal::new(code, self.detail.unwrap_or_else(|| format!("status {}", self.status)))
+        }
+    }
+}

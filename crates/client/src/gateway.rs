@@ -1,0 +1,173 @@
+//! Calls for programs that pass on the requests of others, such as the router.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use ringfort_route::RetrySafety;
+use ringfort_types::request::{
+    Batch, BatchResults, Get, Got, List, OperationResult, Page, Trace, Write,
+};
+use ringfort_types::{Key, Refusal, SessionId, ShardId};
+
+use crate::call::Call;
+use crate::client::Client;
+use crate::pages::Pages;
+use crate::requests::Requester;
+use crate::routing::Health;
+
+/// Headers that concern one connection (RFC 9110, section 7.6.1).
+const HOP_BY_HOP: [&str; 9] = [
+    "connection",
+    "expect",
+    "keep-alive",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+/// Longer timeouts are reduced to this, so that a deadline can be computed.
+const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What accompanies one call of a [`Gateway`].
+#[derive(Clone, Copy)]
+pub struct Envelope<'a> {
+    pub(crate) timeout: Duration,
+    pub(crate) trace: Option<&'a Trace>,
+    pub(crate) headers: &'a [(HeaderName, HeaderValue)],
+    pub(crate) scope: &'a str,
+}
+
+impl<'a> Envelope<'a> {
+    /// An envelope for a call that must end within this time.
+    #[must_use]
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout: timeout.min(TIMEOUT_MAX), trace: None, headers: &[], scope: "" }
+    }
+
+    /// Passes on a trace context, unless it is empty.
+    #[must_use]
+    pub fn with_trace(self, trace: &'a Trace) -> Self {
+        Self { trace: (!trace.0.is_empty()).then_some(trace), ..self }
+    }
+
+    /// Adds headers to each request of the call, also to one that opens a session.
+    #[must_use]
+    pub fn with_headers(self, headers: &'a [(HeaderName, HeaderValue)]) -> Self {
+        Self { headers, ..self }
+    }
+
+    /// Names the user for whom the call is made. Only calls with the same scope share sessions.
+    #[must_use]
+    pub fn with_scope(self, scope: &'a str) -> Self {
+        Self { scope, ..self }
+    }
+}
+
+/// A client with the request types of a node; see [`Builder::build_gateway`](crate::Builder::build_gateway).
+///
+/// A write keeps its identity, or gets one from a session of its scope.
+///
+/// # Errors
+/// Calls return the refusal of the last node with the outcome of all attempts. Without a reachable node, they fail at once with
+/// `unavailable`.
+pub struct Gateway {
+    pub(crate) client: Client,
+    pub(crate) pages: Pages,
+}
+
+impl Gateway {
+    /// Reads one key.
+    pub async fn get(&self, envelope: Envelope<'_>, get: &Get) -> Result<Got, Refusal> {
+        Ok(self.client.requester_for(envelope).get(&get.key, get.consistency).await?)
+    }
+
+    /// Writes one key.
+    pub async fn write(
+        &self,
+        envelope: Envelope<'_>,
+        write: &Write,
+    ) -> Result<OperationResult, Refusal> {
+        Ok(self.client.requester_for(envelope).write(&write.operation, &write.identity).await?)
+    }
+
+    /// Executes several operations.
+    pub async fn batch(
+        &self,
+        envelope: Envelope<'_>,
+        batch: &Batch,
+    ) -> Result<BatchResults, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        Ok(Box::pin(requester.batch(&batch.operations, batch.atomic, &batch.identity)).await?)
+    }
+
+    /// Returns one page of a listing.
+    pub async fn list(&self, envelope: Envelope<'_>, list: &List) -> Result<Page, Refusal> {
+        let query = self.pages.query(list);
+        let (page, staleness_ms) = self.client.requester_for(envelope).list(&query).await?;
+        Ok(self.pages.cut(list, page, staleness_ms))
+    }
+
+    /// Opens a session for the caller's own use.
+    pub async fn open_session(&self, envelope: Envelope<'_>) -> Result<SessionId, Refusal> {
+        Ok(self.client.requester_for(envelope).open_session().await?)
+    }
+
+    /// Sends any request to a healthy node, and returns the response whatever its status. GET and HEAD fail over to other nodes; other
+    /// methods only if nothing was applied. Headers of the envelope replace those of the request. Hop-by-hop headers are removed in both
+    /// directions.
+    pub async fn send(
+        &self,
+        envelope: Envelope<'_>,
+        request: http::Request<Bytes>,
+    ) -> Result<http::Response<Bytes>, Refusal> {
+        let (mut head, body) = request.into_parts();
+        let requester = Requester { credentials: None, ..self.client.requester_for(envelope) };
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
+        let safety =
+            if head.method.is_safe() { RetrySafety::Read } else { RetrySafety::NotIdempotent };
+        let call = requester.call(head.method, target, safety);
+        let mut call = Call { body, bounded: false, is_slow: true, is_raw: true, ..call };
+        remove_hop_by_hop(&mut head.headers);
+        for name in call.headers.iter().map(|(name, _)| name).chain(&[HOST, CONTENT_LENGTH]) {
+            head.headers.remove(name);
+        }
+        call.headers.extend(head.headers.iter().map(|(name, value)| (name.clone(), value.clone())));
+        let accepts = |status| status != StatusCode::SERVICE_UNAVAILABLE;
+        let answer = self.client.execute_for(requester.bounds, None, &call, accepts).await?;
+        let mut response = http::Response::new(answer.body);
+        *response.status_mut() = answer.status;
+        *response.headers_mut() = answer.headers;
+        remove_hop_by_hop(response.headers_mut());
+        Ok(response)
+    }
+
+    /// The health of the nodes and the map. This sends no request.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.client.health()
+    }
+
+    /// The shard of a key. `None`: there is no map yet.
+    #[must_use]
+    pub fn shard_of(&self, key: &Key) -> Option<ShardId> {
+        self.client.routing.as_ref()?.shard_of(key)
+    }
+
+    /// The client, for calls in the gateway's own name.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+}
+
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let lists: Vec<_> = headers.get_all(CONNECTION).iter().cloned().collect();
+    let named = lists.iter().filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
+    for name in named.chain(HOP_BY_HOP) {
+        headers.remove(name.trim());
+    }
+}

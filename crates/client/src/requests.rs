@@ -1,0 +1,251 @@
+//! The requests for keys and sessions, as [`Client`] and [`Gateway`](crate::Gateway) share them.
+
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderValue, Method, StatusCode};
+use ringfort_route::RetrySafety;
+use ringfort_types::request::{
+    BatchResults, Condition, Consistency, Done, Found, Got, Identity, Operation, OperationResult,
+};
+use ringfort_types::{Key, SessionId, Version, format_duration};
+
+use crate::call::{Answer, Bounds, Call};
+use crate::client::{Client, is_success};
+use crate::error::Error;
+use crate::gateway::Envelope;
+use crate::keys::{ListPage, ListQuery};
+use crate::security::Credentials;
+use crate::{batch_wire, wire};
+
+/// Sends the requests of one call, under one deadline.
+#[derive(Clone)]
+pub(crate) struct Requester<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) envelope: Envelope<'a>,
+    pub(crate) bounds: Bounds,
+    /// A session belongs to a user, so a client with sessions keeps the credentials throughout a call.
+    pub(crate) credentials: Option<Credentials>,
+}
+
+impl Requester<'_> {
+    pub(crate) async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
+        let mut target = key_target(key);
+        if consistency == Consistency::Stale {
+            target.push_str("?consistency=stale");
+        }
+        let call = self.call(Method::GET, target, RetrySafety::Read);
+        let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
+        let answer = self.client.execute_for(self.bounds, Some(key), &call, accepts).await?;
+        self.client.decode(&call, &answer, |answer| {
+            let staleness_ms = answer.number(&wire::STALENESS);
+            if answer.status == StatusCode::NOT_FOUND {
+                return match answer.header("ringfort-code") {
+                    Some("key_not_found") => Ok(Got { found: None, staleness_ms }),
+                    _ => Err("404 without key_not_found: is this a Ringfort server?".into()),
+                };
+            }
+            let found = Found {
+                version: wire::version_of_tag(answer)?,
+                value: answer.body.clone(),
+                ttl_ms: answer.number(&wire::TTL),
+            };
+            Ok(Got { found: Some(found), staleness_ms })
+        })
+    }
+
+    /// Returns a page, and the bound of its age if it is stale.
+    pub(crate) async fn list(&self, query: &ListQuery) -> Result<(ListPage, Option<u64>), Error> {
+        // No key is less than the empty one. The server would interpret an empty end as no end.
+        if query.end.as_ref().is_some_and(Bytes::is_empty) {
+            let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
+            return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
+        }
+        let mut call = self.call(Method::GET, list_target(query), RetrySafety::Read);
+        call.is_slow = self.client.is_monitored();
+        let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
+        self.client.decode(&call, &answer, |answer| {
+            let wire::PageAnswer { items, next_cursor } = wire::json(&answer.body)?;
+            let items =
+                items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
+            Ok((ListPage { items, next_cursor }, answer.number(&wire::STALENESS)))
+        })
+    }
+
+    pub(crate) async fn open_session(&self) -> Result<SessionId, Error> {
+        #[derive(serde::Deserialize)]
+        struct Opened {
+            session: String,
+        }
+
+        // A session whose id is lost expires unused, so the request can be repeated like a read.
+        let call = self.call(Method::POST, "/v1/sessions".into(), RetrySafety::Read);
+        let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
+        self.client.decode(&call, &answer, |answer| {
+            let Opened { session } = wire::json(&answer.body)?;
+            session.parse().map(SessionId).map_err(|error| format!("the session: {error}"))
+        })
+    }
+
+    /// Sends a put or a delete with exactly this identity.
+    pub(crate) async fn send_write(
+        &self,
+        operation: &Operation,
+        identity: &Identity,
+    ) -> Result<OperationResult, Error> {
+        let mut target = key_target(operation.key());
+        let (method, body, condition) = match operation {
+            Operation::Put { value, ttl, condition, .. } => {
+                if let Some(ttl) = ttl {
+                    target = target + "?ttl=" + &format_duration(*ttl);
+                }
+                (Method::PUT, value.clone(), condition)
+            }
+            Operation::Delete { condition, .. } => (Method::DELETE, Bytes::new(), condition),
+            Operation::Get { .. } => return Err(Error::invalid("a get is not a write", true)),
+        };
+        let mut call = Call { body, ..self.call(method, target, RetrySafety::of_write(identity)) };
+        add_condition(&mut call, condition)?;
+        add_identity(&mut call, identity)?;
+        let answer =
+            self.client.execute_for(self.bounds, Some(operation.key()), &call, is_success).await?;
+        let done = self.client.decode(&call, &answer, |answer| done(&call.method, answer))?;
+        Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
+    }
+
+    /// Sends a batch with exactly this identity.
+    pub(crate) async fn send_batch(
+        &self,
+        operations: &[Operation],
+        atomic: bool,
+        identity: &Identity,
+    ) -> Result<BatchResults, Error> {
+        let writes = operations.iter().any(Operation::is_write);
+        let safety = if writes { RetrySafety::of_write(identity) } else { RetrySafety::Read };
+        let mut call = self
+            .call(Method::POST, "/v1/batch".into(), safety)
+            .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+        call.body =
+            batch_wire::encode(operations, atomic).map_err(|why| Error::invalid(why, writes))?;
+        // At the end of a shortened attempt, the node would answer 200 with unfinished operations.
+        call.is_slow = !atomic && self.client.is_monitored();
+        add_identity(&mut call, identity)?;
+        // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
+        let key =
+            operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
+        let answer = self.client.execute_for(self.bounds, key, &call, is_success).await?;
+        self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))
+    }
+
+    /// A request with the headers of the envelope.
+    pub(crate) fn call(&self, method: Method, target: String, safety: RetrySafety) -> Call {
+        let mut call = Call { bounded: true, ..Call::new(method, target, safety) };
+        call.headers.extend_from_slice(self.envelope.headers);
+        // A malformed trace is ignored, as W3C Trace Context requires.
+        if let Some(trace) = self.envelope.trace
+            && let Ok(value) = HeaderValue::from_maybe_shared(trace.0.clone())
+        {
+            call.headers.push((wire::TRACE, value));
+        }
+        if let Some(credentials) = &self.credentials
+            && !call.has_header(&AUTHORIZATION)
+        {
+            call.headers.push((AUTHORIZATION, credentials.clone().into_header()));
+        }
+        call
+    }
+}
+
+fn done(method: &Method, answer: &Answer) -> Result<Done, String> {
+    if method == Method::PUT {
+        return wire::json(&answer.body)
+            .map(|put: wire::PutAnswer| Done::Put(Version(put.version)));
+    }
+    let deleted: wire::DeleteAnswer = wire::json(&answer.body)?;
+    match (deleted.deleted, deleted.version) {
+        (false, _) => Ok(Done::Deleted(None)),
+        (true, Some(version)) => Ok(Done::Deleted(Some(Version(version)))),
+        (true, None) => Err("the result of the delete has no version".into()),
+    }
+}
+
+fn add_identity(call: &mut Call, identity: &Identity) -> Result<(), Error> {
+    let (name, value) = match identity {
+        Identity::None => return Ok(()),
+        Identity::IdempotencyKey(key) => (wire::IDEMPOTENCY_KEY, key.clone()),
+        Identity::Session { session, sequence, lowest_open } => {
+            let mut text = String::with_capacity(64);
+            write!(text, "{}, {sequence}, {lowest_open}", session.0)
+                .expect("a string takes any text");
+            (wire::SESSION, text.into())
+        }
+    };
+    let value = HeaderValue::from_maybe_shared(value).map_err(|_| {
+        Error::invalid("the idempotency key has characters other than visible ASCII", true)
+    })?;
+    call.headers.push((name, value));
+    Ok(())
+}
+
+fn add_condition(call: &mut Call, condition: &Condition) -> Result<(), Error> {
+    const ANY: HeaderValue = HeaderValue::from_static("*");
+    let tags = |versions: &[Version]| {
+        // A header needs a tag, and "0" matches nothing.
+        let versions = if versions.is_empty() { &[Version::ABSENT] } else { versions };
+        let tags: Vec<_> = versions.iter().map(|version| format!("\"{version}\"")).collect();
+        HeaderValue::try_from(tags.join(", "))
+            .map_err(|error| Error::invalid(error.to_string(), true))
+    };
+    match condition {
+        Condition::Always => {}
+        Condition::Exists => call.headers.push((IF_MATCH, ANY)),
+        Condition::Absent => call.headers.push((IF_NONE_MATCH, ANY)),
+        Condition::VersionIn(versions) => call.headers.push((IF_MATCH, tags(versions)?)),
+        Condition::VersionNotIn(versions) => {
+            call.headers.push((IF_NONE_MATCH, tags(versions)?));
+            if versions.contains(&Version::ABSENT) {
+                // No ETag represents an absent key.
+                call.headers.push((IF_MATCH, ANY));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn key_target(key: &Key) -> String {
+    let mut target = String::with_capacity(key.as_bytes().len() + 48);
+    target.push_str("/v1/kv/");
+    wire::push_path(&mut target, key.as_bytes());
+    target
+}
+
+fn list_target(query: &ListQuery) -> String {
+    let mut pairs = Vec::new();
+    let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
+    if !query.prefix.is_empty() {
+        pair("prefix", wire::encode_query(&query.prefix));
+    }
+    if !query.start.is_empty() {
+        pair("start", wire::encode_query(&query.start));
+    }
+    if let Some(end) = &query.end {
+        pair("end", wire::encode_query(end));
+    }
+    if let Some(limit) = query.limit {
+        pair("limit", limit.to_string());
+    }
+    if query.keys_only {
+        pair("keys_only", "true".into());
+    }
+    if query.consistency == Consistency::Stale {
+        pair("consistency", "stale".into());
+    }
+    if let Some(cursor) = &query.cursor {
+        pair("cursor", wire::encode_query(cursor.as_bytes()));
+    }
+    if pairs.is_empty() {
+        return "/v1/kv".into();
+    }
+    format!("/v1/kv?{}", pairs.join("&"))
+}

@@ -1,0 +1,131 @@
+//! The background task of a client. It refreshes the map, and runs a task with health checks for each node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use ringfort_route::RetrySafety;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::node::{Check, Node};
+use super::refresh::FETCH_TIMEOUT;
+use super::state::Routing;
+use crate::attempt::Attempt;
+use crate::call::{Bounds, Call};
+use crate::error::Failure;
+
+/// A node that answers neither a check nor a call within this time is down. Its shards elect new leaders after about the same time.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The minimum pause between two checks of a node.
+const CHECK_PAUSE_MIN: Duration = Duration::from_millis(50);
+/// A check is repeated at once if its connection breaks, up to this many attempts.
+const CHECK_ATTEMPTS: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// Tells the task that a refresh is due earlier.
+    pub(super) wake: Notify,
+    is_running: AtomicBool,
+    task: Mutex<Option<Task>>,
+}
+
+/// A task that ends when this is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// A client can outlive the runtime of its task. The next call then starts another one.
+struct Running(Arc<Routing>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.monitor.is_running.store(false, Ordering::Release);
+    }
+}
+
+impl Routing {
+    /// Starts the background task if this client needs one, has none, and is within a runtime.
+    pub(crate) fn start(self: &Arc<Self>) {
+        let Monitor { is_running, task, .. } = &self.monitor;
+        if self.is_monitored()
+            && !is_running.load(Ordering::Acquire)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && !is_running.swap(true, Ordering::AcqRel)
+        {
+            let mut task = task.lock().unwrap_or_else(PoisonError::into_inner);
+            *task = Some(Task(runtime.spawn(run(Running(Arc::clone(self))))));
+        }
+    }
+
+    /// Ends the background task.
+    pub(crate) fn stop(&self) {
+        *self.monitor.task.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+async fn run(running: Running) {
+    let routing = &running.0;
+    let mut checked: Vec<(Arc<Node>, Task)> = Vec::new();
+    loop {
+        let nodes: Vec<_> = routing.lock().map.nodes().cloned().collect();
+        checked.retain(|(known, _)| nodes.iter().any(|node| Arc::ptr_eq(node, known)));
+        for node in nodes {
+            if !checked.iter().any(|(known, _)| Arc::ptr_eq(known, &node)) {
+                let task = tokio::spawn(keep_checking(Arc::clone(routing), Arc::clone(&node)));
+                checked.push((node, Task(task)));
+            }
+        }
+        if !routing.options.route {
+            return std::future::pending().await;
+        }
+        let due = routing.lock().schedule.due;
+        if due <= Instant::now() {
+            routing.refresh(FETCH_TIMEOUT).await;
+        } else {
+            wait(due - Instant::now(), &routing.monitor.wake).await;
+        }
+    }
+}
+
+async fn keep_checking(routing: Arc<Routing>, node: Arc<Node>) {
+    let interval = routing.settings.interval;
+    loop {
+        let begun = Instant::now();
+        let check = check(&routing, &node).await;
+        routing.handle_check(&node, begun, check);
+        node.pool.close_expired();
+        let pause = if check == Check::Ready { interval } else { interval / 5 };
+        sleep(CHECK_PAUSE_MIN).await;
+        wait(pause.saturating_sub(CHECK_PAUSE_MIN), &node.check_now).await;
+    }
+}
+
+async fn check(routing: &Routing, node: &Node) -> Check {
+    let call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
+    let attempt = Attempt::new(&node.pool, &call, Bounds::new(routing.options, CHECK_TIMEOUT));
+    for _ in 0..CHECK_ATTEMPTS {
+        match attempt.run(|_| false).await {
+            Ok(answer) if answer.status == StatusCode::OK => return Check::Ready,
+            Ok(_) => return Check::NotReady,
+            Err(Failure::Lost(_)) => {}
+            Err(_) => break,
+        }
+    }
+    // After a failure of the network, each idle connection could fail another check.
+    node.pool.close_idle();
+    Check::Down
+}
+
+async fn wait(time: Duration, early: &Notify) {
+    tokio::select! {
+        () = sleep(time) => {}
+        () = early.notified() => {}
+    }
+}

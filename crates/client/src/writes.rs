@@ -1,0 +1,182 @@
+//! Writes in the client's own sessions.
+//!
+//! A write moves to a new session only if no attempt in the expired one can have been applied. The caller knows nothing of these
+//! sessions, so it sees neither `session_expired` nor a replay.
+
+use std::collections::HashSet;
+
+use ringfort_types::request::{BatchResults, Identity, Operation, OperationResult};
+use ringfort_types::{Code, Outcome, Refusal};
+use tokio::time::Instant;
+
+use crate::call::Bounds;
+use crate::error::{Error, Failure};
+use crate::requests::Requester;
+use crate::sessions::Ticket;
+
+/// How often a call replaces an expired session.
+const REPLACEMENTS_MAX: u32 = 2;
+
+impl Requester<'_> {
+    /// Executes a put or a delete.
+    pub(crate) async fn write(
+        &self,
+        operation: &Operation,
+        identity: &Identity,
+    ) -> Result<OperationResult, Error> {
+        let mut replacements = 0;
+        loop {
+            let ticket = self.ticket(identity).await;
+            let own = ticket.as_ref().map(Ticket::identity);
+            let result = self.send_write(operation, own.as_ref().unwrap_or(identity)).await;
+            let Some(ticket) = ticket else { return result };
+            match result {
+                Ok(result) => return Ok(OperationResult { replayed: false, ..result }),
+                Err(error) => handle_error(&ticket, error, &mut replacements)?,
+            }
+        }
+    }
+
+    /// Executes a batch.
+    pub(crate) async fn batch(
+        &self,
+        operations: &[Operation],
+        atomic: bool,
+        identity: &Identity,
+    ) -> Result<BatchResults, Error> {
+        if !operations.iter().any(Operation::is_write) {
+            return self.send_batch(operations, atomic, &Identity::None).await;
+        }
+        let (mut results, expired) = self.batch_in_session(operations, atomic, identity).await?;
+        if expired.is_empty() {
+            return Ok(results);
+        }
+        let rest: Vec<_> = expired.iter().map(|index| operations[*index].clone()).collect();
+        let repeated = match self.batch_in_session(&rest, atomic, identity).await {
+            Ok((repeated, _)) => repeated,
+            Err(error) => {
+                let refusal = Refusal::from(error);
+                let refuse = |operation: &Operation| {
+                    let outcome = refusal.outcome.filter(|_| operation.is_write());
+                    Err(Refusal { outcome, ..refusal.clone() })
+                };
+                rest.iter().map(refuse).collect()
+            }
+        };
+        for (index, result) in expired.into_iter().zip(repeated) {
+            results[index] = result;
+        }
+        Ok(results)
+    }
+
+    /// Returns the results, and the positions of the operations that can be repeated because only their shards lost the session.
+    async fn batch_in_session(
+        &self,
+        operations: &[Operation],
+        atomic: bool,
+        identity: &Identity,
+    ) -> Result<(BatchResults, Vec<usize>), Error> {
+        let mut replacements = 0;
+        let (ticket, mut results) = loop {
+            let Some(ticket) = self.ticket(identity).await else {
+                return Ok((self.send_batch(operations, atomic, identity).await?, Vec::new()));
+            };
+            match self.send_batch(operations, atomic, &ticket.identity()).await {
+                Ok(results) => break (ticket, results),
+                Err(error) => handle_error(&ticket, error, &mut replacements)?,
+            }
+        };
+        let mut expired = Vec::new();
+        if !atomic {
+            expired = expired_positions(operations, &results);
+            refuse_late_reads(operations, &mut results);
+        }
+        for result in &mut results {
+            match result {
+                Ok(result) => result.replayed = false,
+                Err(refusal) => handle_refusal(&ticket, refusal),
+            }
+        }
+        Ok((results, expired))
+    }
+
+    /// The number for a write. `None`: it has the caller's identity, or there are no sessions.
+    async fn ticket(&self, identity: &Identity) -> Option<Ticket> {
+        let sessions = self.client.sessions.as_ref().filter(|_| *identity == Identity::None)?;
+        let now = Instant::now();
+        let scope = sessions.scope(self.envelope.scope, now);
+        if let Some(ticket) = scope.ticket(now) {
+            return Some(ticket);
+        }
+        // The other half of the time is for the write.
+        let deadline = now + (self.bounds.deadline - now) / 2;
+        let opener = Self { bounds: Bounds { deadline, ..self.bounds }, ..self.clone() };
+        Box::pin(scope.open(deadline, opener.open_session())).await
+    }
+}
+
+/// Returns the error for the caller, unless the write is to be repeated in another session.
+fn handle_error(ticket: &Ticket, mut error: Error, replacements: &mut u32) -> Result<(), Error> {
+    let is_expired = error.code() == Some(Code::SessionExpired);
+    if let Failure::Refused(rejection) = &mut error.failure {
+        handle_refusal(ticket, &mut rejection.refusal);
+        if is_expired {
+            rejection.status = rejection.refusal.code.status();
+        }
+    }
+    *replacements += 1;
+    let is_safe = is_expired && error.outcome == Some(Outcome::NotApplied);
+    if is_safe && *replacements <= REPLACEMENTS_MAX { Ok(()) } else { Err(error) }
+}
+
+fn handle_refusal(ticket: &Ticket, refusal: &mut Refusal) {
+    refusal.replayed = false;
+    if refusal.code == Code::SessionExpired {
+        ticket.expire();
+        refusal.code = Code::Unavailable;
+        refusal.detail = "the session for retries expired during the write".into();
+    }
+}
+
+/// The positions of all operations on keys whose writes were all refused for an expired session. Repeating them keeps the order.
+fn expired_positions(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
+    let is_expired = |refusal: &Refusal| {
+        refusal.code == Code::SessionExpired && refusal.outcome == Some(Outcome::NotApplied)
+    };
+    let keys = |expired: bool| {
+        let pairs = operations.iter().zip(results);
+        pairs
+            .filter(move |(operation, result)| {
+                operation.is_write() && result.as_ref().is_err_and(is_expired) == expired
+            })
+            .map(|(operation, _)| operation.key().as_bytes())
+    };
+    let mut expired: HashSet<_> = keys(true).collect();
+    if expired.is_empty() {
+        return Vec::new();
+    }
+    for key in keys(false) {
+        expired.remove(key);
+    }
+    (0..operations.len())
+        .filter(|index| expired.contains(operations[*index].key().as_bytes()))
+        .collect()
+}
+
+/// A retry executes reads again. One that precedes a write of its key may then have seen that write.
+fn refuse_late_reads(operations: &[Operation], results: &mut BatchResults) {
+    let mut written = HashSet::new();
+    for (operation, result) in operations.iter().zip(results).rev() {
+        let key = operation.key().as_bytes();
+        let may_be_earlier = match &*result {
+            Ok(result) => result.replayed,
+            Err(refusal) => refusal.outcome == Some(Outcome::Unknown),
+        };
+        if operation.is_write() && may_be_earlier {
+            written.insert(key);
+        } else if !operation.is_write() && result.is_ok() && written.contains(key) {
+            let detail = "the read may have been repeated after a later write of the same batch";
+            *result = Err(Refusal::new(Code::Unavailable, detail));
+        }
+    }
+}

@@ -20,4 +20,15 @@ pub trait PeerCertificate: fmt::Debug {
     /// # Errors
     /// The certificate names no user, or is no longer trusted: a sentence for the client.
     fn user(&self) -> Result<Arc<str>, String>;
+
+    /// The router that the certificate names, while it is trusted as one. Called for each request.
+    fn router(&self) -> Option<Arc<str>>;
+}
+
+impl Peer {
+    /// The name of the client, if it is a trusted router.
+    #[must_use]
+    pub fn router(&self) -> Option<Arc<str>> {
+        self.certificate.as_ref()?.router()
+    }
 }

@@ -14,13 +14,14 @@ use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_auth::{Accounts, Caller, Change, ROOT, Receipt, SigningKey, Token, unix_seconds};
 use ringfort_node::Member;
 use ringfort_node::control::{AccountsRecord, Command, CommandRequest};
+use ringfort_serving::clock;
 use ringfort_types::{
     Code, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Refusal, Version, join_names,
 };
 
 use crate::accounts::{self, RESET_FILE};
+use crate::cluster_changes;
 use crate::host::Host;
-use crate::{clock, cluster_changes};
 
 /// How often a change looks whether what it waits for has happened.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

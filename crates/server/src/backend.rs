@@ -5,6 +5,8 @@ use std::rc::Rc;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{Backend, MetricsFormat, Observation};
 use ringfort_node::{merge_pages, shards_of_worker};
+use ringfort_serving::clock;
+use ringfort_serving::inflight::BytesInFlight;
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
     List, Operation, OperationResult, Page, ReadyCheck, Request, Write,
@@ -14,10 +16,9 @@ use ringfort_types::{
 };
 
 use crate::account_changes;
-use crate::clock;
 use crate::cluster_changes;
 use crate::host::Host;
-use crate::inflight::{BytesInFlight, Delivered, Executing, is_write};
+use crate::inflight::{Delivered, Executing, is_write};
 use crate::scrape;
 use crate::sessions;
 use crate::unavailable::{explained, explained_listing};

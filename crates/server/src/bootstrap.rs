@@ -10,10 +10,11 @@ use ringfort_node::control::{
     FormationRecord, Identity, IdentityContent, InitialGroups, NodeInfo, NodeName,
 };
 use ringfort_node::host::Zone;
+use ringfort_serving::certificates::Certificates;
+use ringfort_serving::random;
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 use tokio::sync::{mpsc, watch};
 
-use crate::certificates::Certificates;
 use crate::disk::FileDisk;
 use crate::formation::{Forming, FormingError, Init};
 use crate::identity::{self, IdentityError};
@@ -21,7 +22,6 @@ use crate::listeners::Listeners;
 use crate::options::ServerOptions;
 use crate::peers::{Directory, Own, PeerTls};
 use crate::phase::Phase;
-use crate::random;
 use crate::settings::{capacity, cluster_settings, log_options};
 use crate::start_error::{StartError, system};
 
@@ -71,7 +71,7 @@ pub(crate) fn bootstrap(
     let tls = match &options.peer_tls {
         Some(files) => {
             let tls = Arc::new(PeerTls::load(files.clone(), identity.name.id.clone())?);
-            certificates.set_peers(&tls);
+            certificates.add(Some("peer"), Arc::clone(&tls.files), |configs| &configs.expiries);
             Some(tls)
         }
         None => None,
@@ -178,7 +178,7 @@ fn node_info(
     Ok(NodeInfo {
         name,
         peer: advertised(&options.listen.advertise_peer, listeners.peer_address()),
-        client: advertised(&options.listen.advertise_client, listeners.client_address()),
+        client: advertised(&options.listen.advertise_client, listeners.clients.address()),
         zone: Zone(options.node.zone.as_str().into()),
         capacity: capacity(options.node.capacity)?,
     })

@@ -9,11 +9,11 @@ use ringfort_node::control::{
     SettingsChange, formation::JoinRequest,
 };
 use ringfort_node::host::ReplicationFactor;
+use ringfort_serving::clock;
 use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterSettingsChange, Context};
 use ringfort_types::{Code, Monotonic, NodeNumber, Refusal};
 use tokio::sync::oneshot;
 
-use crate::clock;
 use crate::host::Host;
 
 /// How long the admission of a node may take: less than the node waits for an answer.

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringfort_env::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_serving::clock;
 
 use self::handles::Handles;
-use crate::clock;
 
 /// Prefix of files that are written again after a rename: the log's segments, which are recycled.
 const RECYCLED_PREFIX: &str = "log-";

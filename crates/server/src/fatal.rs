@@ -1,5 +1,6 @@
 //! The errors that end the process.
 
+pub(crate) use ringfort_serving::panics::guard;
 use ringfort_types::NodeId;
 
 /// Exit code of a process whose disk failed. It did not do what it was asked: 3, as everywhere.
@@ -28,20 +29,4 @@ pub(crate) fn outdated(other: &NodeId) -> ! {
         "node {other} belongs to this cluster, and the data directory does not know it: it is a copy from before the cluster grew. The process ends. Start the node with its newest directory, or empty this one, and it joins again"
     );
     std::process::exit(EXIT_DUPLICATE);
-}
-
-/// Exit code after a panic: an invariant was broken.
-const EXIT_BROKEN: i32 = 70;
-
-/// Runs a thread's work. A panic means that an invariant is broken: the state that it touched cannot be trusted, so the
-/// process ends, and what is durable is replayed at the next start.
-pub(crate) fn guard<T>(work: impl FnOnce() -> T) -> T {
-    match std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)) {
-        Ok(result) => result,
-        Err(_) => {
-            // The panic's message was printed when it happened.
-            tracing::error!("a thread of the server panicked, the process ends");
-            std::process::exit(EXIT_BROKEN);
-        }
-    }
 }

@@ -23,17 +23,17 @@ use ringfort_node::control::{
 use ringfort_proto::cluster as wire;
 use ringfort_proto::decode_message;
 use ringfort_proto::peer::Refused;
+use ringfort_serving::clock;
+use ringfort_serving::limits;
 use ringfort_types::{BootId, ClusterId, NodeNumber};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::atomic_file;
-use crate::clock;
 use crate::cluster_changes;
 use crate::disk::FileDisk;
 use crate::fatal;
 use crate::host::Host;
 use crate::identity::{self, IdentityError};
-use crate::limits;
 use crate::peers::{
     Answered, Channel, Directory, Hello, Loss, PeerHost, PeerLinks, PeerOptions, PeerTls, Received,
 };

@@ -13,6 +13,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use ringfort_node::control::ClusterMap;
 use ringfort_node::host::TableStore;
 use ringfort_node::{Driver, Input, Worker};
+use ringfort_serving::certificates::Certificates;
+use ringfort_serving::clock;
+use ringfort_serving::connections::OpenConnections;
+use ringfort_serving::inflight::InFlight;
 use ringfort_types::request::{Context, Limits, Request};
 use ringfort_types::{
     ClusterId, Code, Key, Monotonic, NamespaceId, NodeId, NodeNumber, Refusal, ShardId,
@@ -21,15 +25,13 @@ use ringfort_types::{
 use tokio::sync::oneshot;
 
 use crate::accounts::AccountsCopy;
-use crate::certificates::Certificates;
-use crate::clock;
 use crate::disk_space::DiskSpace;
 use crate::fatal;
 use crate::inbox::Inbox;
-use crate::inflight::{Delivered, Executing, InFlight, Waiter, is_write};
+use crate::inflight::{Delivered, Executing, Waiter, is_write};
 use crate::log_thread::LogInput;
 use crate::memory::MemoryWatch;
-use crate::metrics::{PublishedLogStats, RequestMetrics};
+use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
 use crate::options::EngineKind;
 use crate::peer_connections::PeerConnections;
 use crate::peers::WindowPermit;
@@ -112,8 +114,9 @@ pub(crate) struct Host {
     pub(crate) number: usize,
     pub(crate) shared: Arc<Shared>,
     pub(crate) requests: RefCell<RequestMetrics>,
+    pub(crate) stages: RefCell<StageMetrics>,
     /// Client connections that are open.
-    pub(crate) connections: Cell<usize>,
+    pub(crate) connections: OpenConnections,
     /// Never dropped: the end of the process frees the memory at once, a drop would free it record by record.
     driver: ManuallyDrop<RefCell<Driver<Waiter>>>,
     pub(crate) peers: PeerConnections,
@@ -140,7 +143,8 @@ impl Host {
             number,
             shared: Arc::clone(shared),
             requests: RefCell::default(),
-            connections: Cell::new(0),
+            stages: RefCell::default(),
+            connections: OpenConnections::default(),
             driver: ManuallyDrop::new(RefCell::new(driver)),
             peers,
             unsynced: RefCell::default(),
@@ -197,7 +201,9 @@ impl Host {
             self.with_driver(|driver| driver.request(clock::now(), context, request, waiter));
         match (result, receiver) {
             (None, Some(receiver)) => Executing::Waiting { receiver, is_write },
-            (Some(response), _) if is_part => Executing::Done(self.inflight.hold(response)),
+            (Some(response), _) if is_part => {
+                Executing::Done(Delivered::held(&self.inflight, response))
+            }
             (Some(response), _) => Executing::Done(Delivered { response, reservation: None }),
             (None, None) => {
                 let lost = Refusal::unknown(Code::Internal, "a request was lost");

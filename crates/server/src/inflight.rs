@@ -1,31 +1,9 @@
-//! Requests in flight on a worker's thread: the memory that they take, and the receivers of their responses.
+//! Requests in flight on a worker's thread: the receivers of their responses.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
+use ringfort_serving::inflight::{BytesInFlight, InFlight};
 use ringfort_types::request::Request;
 use ringfort_types::{Code, Refusal, RequestResult, Response};
 use tokio::sync::oneshot;
-
-/// Bytes of request bodies and large answers that a worker's thread holds, and how many it may.
-#[derive(Debug)]
-pub(crate) struct InFlight {
-    bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
-}
-
-/// Counts a request's body or a large response towards `limits.inflight_bytes` until it is dropped.
-#[derive(Debug)]
-pub(crate) struct BytesInFlight {
-    bytes: usize,
-    of: Arc<AtomicUsize>,
-}
-
-impl Drop for BytesInFlight {
-    fn drop(&mut self) {
-        self.of.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
 
 /// The receiver of a response, behind a channel.
 pub(crate) struct Waiter {
@@ -52,59 +30,33 @@ impl Waiter {
         let (sender, receiver) = oneshot::channel();
         (Self { sender, is_part: true }, receiver)
     }
+
+    /// Sends a response to its receiver.
+    pub(crate) fn deliver(self, inflight: &InFlight, response: RequestResult) {
+        let delivered = match self.is_part {
+            true => Delivered::held(inflight, response),
+            false => Delivered { response, reservation: None },
+        };
+        // The client may have gone. A write is executed all the same.
+        drop(self.sender.send(delivered));
+    }
 }
 
-impl InFlight {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes: Arc::default(), bytes_max }
-    }
-
-    /// The number of bytes that are reserved.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Reserves memory for a request's body or a large response.
-    ///
-    /// # Errors
-    /// The limit is reached.
-    pub(crate) fn admit(&self, bytes: usize) -> Result<BytesInFlight, Refusal> {
-        let taken = self.bytes();
-        // One request always fits, however low the limit is.
-        if taken + bytes > self.bytes_max && taken > 0 {
-            return Err(Refusal::not_applied(
-                Code::Overloaded,
-                "requests and responses in flight have reached limits.inflight_bytes",
-            ));
-        }
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        Ok(BytesInFlight { bytes, of: Arc::clone(&self.bytes) })
-    }
-
+impl Delivered {
     /// The response to a part of a request, with a reservation for the values that it read; without the values if the limit is reached.
-    pub(crate) fn hold(&self, response: RequestResult) -> Delivered {
+    pub(crate) fn held(inflight: &InFlight, response: RequestResult) -> Self {
         let bytes = response.as_ref().map_or(0, Response::read_bytes);
         if bytes == 0 {
             return Delivered { response, reservation: None };
         }
-        match self.admit(bytes) {
+        match inflight.admit(bytes) {
             Ok(reservation) => Delivered { response, reservation: Some(reservation) },
             Err(refusal) => {
-                let free = self.bytes_max.saturating_sub(self.bytes());
+                let free = inflight.free_bytes();
                 let response = response.and_then(|response| response.limit_values(free, &refusal));
                 Delivered { response, reservation: None }
             }
         }
-    }
-
-    /// Sends a response to its receiver.
-    pub(crate) fn deliver(&self, waiter: Waiter, response: RequestResult) {
-        let delivered = match waiter.is_part {
-            true => self.hold(response),
-            false => Delivered { response, reservation: None },
-        };
-        // The client may have gone. A write is executed all the same.
-        drop(waiter.sender.send(delivered));
     }
 }
 

@@ -18,23 +18,21 @@
 //!
 //! A failed write or sync of the log ends the process at once: no write may be acknowledged after it.
 //!
-//! A connection beyond `limits.connections` gets a single answer: the requested health or metrics, or a refusal.
+//! Listeners, client connections and their limits are in `ringfort-serving`, which routers use too.
 //!
 //! Files import each other in one direction only, which `cargo xtask tidy` checks. From the bottom up:
 //!
 //! | layer | files |
 //! | --- | --- |
-//! | the system | `disk`, `data_dir`, `identity`, `clock`, `limits`, `accept`, `fatal` |
+//! | the system | `disk`, `data_dir`, `identity`, `fatal` |
 //! | other nodes | `peers`, `peer_connections`, `formation` |
-//! | TLS | `certificates`, `client_handshake` |
 //! | options and errors | `options`, `start_error`, `settings` |
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
 //! | the state of a worker's thread | `host` |
-//! | its users | `view`, `unavailable`, `scrape`, `account_changes`, `backend`, `client_connections`, `peer_events`, `turns` |
+//! | its users | `view`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `turns` |
 //! | threads and start-up | `recovery`, `worker_thread`, `worker_spawner`, `server` |
 
-mod accept;
 mod account_changes;
 mod accounts;
 mod atomic_file;
@@ -42,10 +40,6 @@ mod backend;
 mod background;
 mod bootstrap;
 mod cached_catalog;
-mod certificates;
-mod client_connections;
-mod client_handshake;
-mod clock;
 mod cluster_changes;
 mod data_dir;
 mod disk;
@@ -60,11 +54,9 @@ mod host;
 mod identity;
 mod inbox;
 mod inflight;
-mod limits;
 mod listeners;
 mod log_events;
 mod log_thread;
-mod log_throttle;
 mod memory;
 mod metrics;
 mod options;
@@ -72,7 +64,6 @@ mod peer_connections;
 mod peer_events;
 mod peers;
 mod phase;
-mod random;
 mod recovery;
 mod scrape;
 mod server;
@@ -90,7 +81,6 @@ mod worker_spawner;
 mod worker_thread;
 
 pub use accounts::{ResetError, reset_root};
-pub use certificates::Certificates;
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;
 pub use fatal::EXIT_DISK_FAILED;
@@ -102,5 +92,6 @@ pub use options::{
     NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions,
 };
 pub use peers::{PeerTlsFiles, TlsError};
+pub use ringfort_serving::certificates::Certificates;
 pub use server::Server;
 pub use start_error::StartError;

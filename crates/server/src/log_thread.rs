@@ -10,9 +10,9 @@ use ringfort_env::{Disk, DiskCompletion, DiskError, DiskOperation, DiskRequest, 
 use ringfort_node::Input;
 use ringfort_node::host::{FileLog, Headroom, LogEvent, LogStore, SourceId, Submission};
 use ringfort_node::log_target;
+use ringfort_serving::clock;
 
 use crate::background::Job;
-use crate::clock;
 use crate::disk::FileDisk;
 use crate::fatal;
 use crate::metrics::{LogFigures, PublishedLogStats};

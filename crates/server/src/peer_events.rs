@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringfort_node::{Connection, Input};
 use ringfort_proto::peer::Refused;
+use ringfort_serving::clock;
 use ringfort_types::NodeNumber;
 
-use crate::clock;
 use crate::fatal;
 use crate::formation::{self, FormationHost};
 use crate::host::{Host, WorkerInput};

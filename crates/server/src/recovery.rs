@@ -7,11 +7,13 @@ use ringfort_node::host::{FileLog, Guards, LogOptions, recover};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,
 };
+use ringfort_serving::{clock, random};
 use ringfort_types::Levels;
 use ringfort_types::request::Limits;
 use tokio::sync::watch;
 
 use crate::bootstrap::Membership;
+use crate::cached_catalog;
 use crate::disk::FileDisk;
 use crate::engines::Engines;
 use crate::host::NodeInfo;
@@ -22,7 +24,6 @@ use crate::phase::Phase;
 use crate::settings::{Sizes, log_options, raft_settings, worker_config};
 use crate::start_error::{StartError, system};
 use crate::startup_warnings::warnings;
-use crate::{cached_catalog, clock, random};
 
 /// If memory is scarce, about this many bytes of the log are read at once.
 const LOADED_BYTES_MAX: u64 = 16 << 20;

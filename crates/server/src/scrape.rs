@@ -6,13 +6,14 @@ use ringfort_node::{ForwardStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::host::Host;
-use crate::metrics::{self, NodeMetrics, ProcessMetrics, RequestMetrics};
+use crate::metrics::{self, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics};
 use crate::peers::PeerStats;
 use crate::view;
 
 /// The metrics of one worker's thread.
 struct WorkerMetrics {
     requests: RequestMetrics,
+    stages: StageMetrics,
     connections: usize,
     inflight_bytes: usize,
     pending: usize,
@@ -29,6 +30,7 @@ impl WorkerMetrics {
         });
         Self {
             requests: host.requests.borrow().clone(),
+            stages: host.stages.borrow().clone(),
             connections: host.connections.get(),
             inflight_bytes: host.inflight.bytes(),
             pending,
@@ -48,6 +50,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         let Ok(worker) = host.on_host(number, WorkerMetrics::of).await else { continue };
         all.peers.add(&host.shared.map(), &worker.peers);
         all.requests.add(&worker.requests);
+        all.stages.add(&worker.stages);
         all.connections += worker.connections as u64;
         all.inflight_bytes += worker.inflight_bytes as u64;
         all.pending += worker.pending as u64;

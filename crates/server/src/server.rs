@@ -8,13 +8,14 @@ use std::thread::JoinHandle;
 use ringfort_node::control::{CreatedGroups, IdentityContent};
 use ringfort_node::creation_submission;
 use ringfort_node::host::{GroupWrite, Headroom};
+use ringfort_serving::certificates::{CertificateWatch, Certificates};
+use ringfort_serving::clock;
+use ringfort_serving::limits;
 use tokio::sync::{mpsc, watch};
 
 use crate::accounts::AccountsCopy;
 use crate::background;
 use crate::bootstrap::bootstrap;
-use crate::certificates::{CertificateWatch, Certificates};
-use crate::clock;
 use crate::data_dir::DataDir;
 use crate::disk::FileDisk;
 use crate::disk_space::DiskSpace;
@@ -22,7 +23,6 @@ use crate::engine_jobs::EngineJobs;
 use crate::host::Shared;
 use crate::identity;
 use crate::inbox::Inbox;
-use crate::limits;
 use crate::listeners::Listeners;
 use crate::log_events::LogEvents;
 use crate::log_thread::{LogInput, LogThread};
@@ -139,7 +139,7 @@ impl Server {
         phase.send_replace(Phase::Electing);
         workers.iter().try_for_each(|_| receive(&workers_done))?;
         phase.send_replace(Phase::Serving);
-        tracing::info!(address = %listeners.client_address(), "serving clients");
+        tracing::info!(address = %listeners.clients.address(), "serving clients");
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
         Ok(Self {
             startup_responder,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use ringfort_node::OpenError;
 use ringfort_node::host::LogError;
+use ringfort_serving::listeners::ListenError;
 
 use crate::data_dir::DataDirError;
 use crate::identity::IdentityError;
@@ -72,6 +73,17 @@ impl StartError {
                 Some("storage.segment_bytes")
             }
             _ => None,
+        }
+    }
+}
+
+impl From<ListenError> for StartError {
+    fn from(error: ListenError) -> Self {
+        match error {
+            ListenError::Tls(error) => Self::Tls(error.into()),
+            ListenError::Bind { setting, address, source } => {
+                Self::Listen { setting, address, source }
+            }
         }
     }
 }

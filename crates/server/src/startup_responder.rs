@@ -22,6 +22,11 @@ use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{Backend, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_serving::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
+use ringfort_serving::handshake::{handshake, peer_of};
+use ringfort_serving::limits::ConnectionSlots;
+use ringfort_serving::listeners::ClientListener;
+use ringfort_serving::{clock, limits};
 use ringfort_tls::Acceptor;
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
@@ -35,16 +40,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::either::Either;
 
-use crate::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
 use crate::accounts::AccountsCopy;
-use crate::client_handshake::{handshake, peer_of};
+use crate::fatal;
 use crate::formation::Init;
-use crate::limits::ConnectionSlots;
-use crate::listeners::{ClientListener, Listeners};
+use crate::listeners::Listeners;
 use crate::metrics::{self, ProcessMetrics};
 use crate::options::ServerOptions;
 use crate::phase::{Phase, reached};
-use crate::{clock, fatal, limits};
 
 /// The largest body of `POST /v1/cluster/init`: an empty object.
 const INIT_BYTES_MAX: usize = 1024;
@@ -62,8 +64,8 @@ pub(crate) fn start(
     formation: mpsc::Sender<Init>,
 ) -> std::io::Result<(JoinHandle<()>, Vec<Handoffs>)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let slots = limits::slots_while_starting(listeners.client_count());
-    let listeners = listeners.for_clients(options, slots, &mut std::iter::empty())?;
+    let slots = limits::slots_while_starting(listeners.clients.count());
+    let listeners = listeners.clients.for_thread(slots, &mut std::iter::empty())?;
     // A channel has room for every connection that can be open.
     let channels = listeners.iter().map(|_| mpsc::channel(slots.served + slots.refused));
     let (handoffs, receivers): (Vec<_>, Vec<_>) = channels.unzip();

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use ringfort_node::host::SourceId;
 use ringfort_node::{Driver, Input, Output, Space, WorkerMessage};
+use ringfort_serving::clock;
 use tokio::sync::oneshot;
 
 use crate::background::Job;
-use crate::clock;
 use crate::disk;
 use crate::engine_jobs::EngineJobs;
 use crate::fatal;
@@ -210,8 +210,8 @@ impl Turns {
                 self.engine_jobs.run(job, done);
             }
             Output::Response { waiter, result, stages } => {
-                host.requests.borrow_mut().observe_stages(&stages);
-                host.inflight.deliver(waiter, result);
+                host.stages.borrow_mut().observe(&stages);
+                waiter.deliver(&host.inflight, result);
             }
             Output::ToWorker(worker, message) => {
                 if let WorkerMessage::Map(map) = &message {

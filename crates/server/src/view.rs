@@ -8,6 +8,7 @@ use ringfort_node::host::{
     EngineStats, LeaderHint, MemberState, Replica, ReplicaRole, ShardPlacement,
 };
 use ringfort_node::{Reach, ShardLead, ShardSummary};
+use ringfort_serving::clock;
 use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReadyCheck, ReplicaView, ShardView, TablesView,
     TaskView,
@@ -17,7 +18,6 @@ use ringfort_types::{
     ShardId, Term, token_range_of_shard,
 };
 
-use crate::clock;
 use crate::host::{Host, NodeWorker};
 
 /// A node that is connected but silent for longer may hang.

@@ -6,15 +6,15 @@ use std::thread::JoinHandle;
 
 use ringfort_node::WorkerPart;
 use ringfort_node::control::ControlPlane;
+use ringfort_serving::accept::Handoffs;
+use ringfort_serving::limits;
 use tokio::sync::watch;
 
-use crate::accept::Handoffs;
 use crate::background::Job;
 use crate::bootstrap::Membership;
 use crate::disk::FileDisk;
 use crate::engine_jobs::EngineJobs;
 use crate::host::Shared;
-use crate::limits;
 use crate::listeners::Listeners;
 use crate::options::ServerOptions;
 use crate::peers::PeerOptions;
@@ -51,7 +51,7 @@ impl WorkerSpawner<'_> {
         let mut member = Some((control, membership.clone()));
         let mut handoffs = handoffs.into_iter();
         // Each worker accepts from each listener.
-        let acceptors = parts.len() * listeners.client_count();
+        let acceptors = parts.len() * listeners.clients.count();
         let slots = limits::connection_slots(options.limits.connections, acceptors);
         // Clones share what was logged about other nodes: no line comes once for each worker.
         let peer_options =
@@ -69,7 +69,8 @@ impl WorkerSpawner<'_> {
                 background: self.background.clone(),
                 engine_jobs: self.engine_jobs.clone(),
                 listeners: listeners
-                    .for_clients(options, slots, &mut handoffs)
+                    .clients
+                    .for_thread(slots, &mut handoffs)
                     .map_err(system("a socket"))?,
                 slots,
                 member: member.take(),

@@ -9,23 +9,22 @@ use std::time::Duration;
 use ringfort_node::control::ControlPlane;
 use ringfort_node::host::GroupWrite;
 use ringfort_node::{Driver, Member, OpenError, WorkerPart};
+use ringfort_serving::clock;
+use ringfort_serving::connections::{self, Stop};
+use ringfort_serving::limits::ConnectionSlots;
+use ringfort_serving::listeners::ClientListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::accept;
 use crate::account_changes;
 use crate::backend::NodeBackend;
 use crate::background::Job;
 use crate::bootstrap::Membership;
-use crate::client_connections::{self, Doors};
-use crate::clock;
 use crate::disk::FileDisk;
 use crate::engine_jobs::EngineJobs;
 use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, Shared};
-use crate::limits::ConnectionSlots;
-use crate::listeners::ClientListener;
 use crate::peer_connections::PeerConnections;
 use crate::peer_events::PeerEvents;
 use crate::peers::{Own, PeerLinks, PeerOptions, PeerTls};
@@ -162,16 +161,9 @@ fn serve_clients(
     phases: &watch::Receiver<Phase>,
 ) -> JoinSet<()> {
     let backend = Rc::new(NodeBackend { host: Rc::clone(host) });
-    let mut serving = JoinSet::new();
-    for ClientListener { socket, http, tls, handoffs } in listeners {
-        let doors = Rc::new(Doors::new(&backend, http, tls, slots));
-        let (host, phases) = (Rc::clone(host), phases.clone());
-        let until = reached(phases.clone(), Phase::Stopping);
-        let serve_one = move |stream, slot| {
-            let (host, doors) = (Rc::clone(&host), Rc::clone(&doors));
-            client_connections::serve_one(host, doors, (stream, slot), phases.clone())
-        };
-        serving.spawn_local(accept::accept(socket, handoffs, slots, until, serve_one));
-    }
-    serving
+    let phases = phases.clone();
+    connections::serve(&backend, listeners, slots, &host.connections, move |step| match step {
+        Stop::Leaving => reached(phases.clone(), Phase::HandingOver),
+        Stop::Closing => reached(phases.clone(), Phase::Stopping),
+    })
 }

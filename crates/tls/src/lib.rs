@@ -8,6 +8,7 @@
 //! Invariants:
 //! - Certificate, key, CAs, revocation lists, ticket keys and session cache are replaced together, or not at all.
 //! - A client's certificate names a user only while the present CAs and lists accept it, however old its connection is.
+//! - Only the peer CA makes a router, and only a CA of clients makes a user. No certificate is both.
 //! - Handshakes are bounded in time and number. A new one never waits for an old one.
 //! - No error contains a part of a key.
 //!
@@ -21,6 +22,7 @@ mod listener;
 mod names;
 mod places;
 mod reload;
+mod routers;
 mod setting;
 mod trust;
 
@@ -28,7 +30,8 @@ pub use acceptor::{Accepted, Acceptor, HandshakeError, HandshakeLimits};
 pub use client_certificate::ClientCertificate;
 pub use expiry::Expiry;
 pub use listener::{ClientCertificates, ListenerFiles, ListenerTls};
-pub use names::alternative_names;
+pub use names::{alternative_names, router_name};
 pub use reload::Reloadable;
+pub use routers::{RouterTrust, load_router_trust};
 pub use setting::{FileSetting, SettingError};
 pub use trust::Trust;

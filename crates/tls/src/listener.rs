@@ -13,6 +13,7 @@ use rustls::{Error, ServerConfig};
 use crate::expiry::{Expiry, seconds};
 use crate::files::{read_certificates, read_key};
 use crate::reload::Reloadable;
+use crate::routers::{RouterTrust, UsersAndRouters};
 use crate::setting::{FileSetting, SettingError};
 use crate::trust::Trust;
 
@@ -44,6 +45,7 @@ pub struct ListenerTls {
     requesting: Arc<ServerConfig>,
     not_requesting: Arc<ServerConfig>,
     pub(crate) verifier: Option<Arc<dyn ClientCertVerifier>>,
+    pub(crate) routers: Option<RouterTrust>,
     /// The expiry of each file.
     pub expiries: Vec<Expiry>,
 }
@@ -54,6 +56,17 @@ impl ListenerFiles {
     /// # Errors
     /// A file cannot be used, the key belongs to another certificate, or clients would refuse the certificate now.
     pub fn load(&self) -> Result<Reloadable<ListenerTls, SettingError>, SettingError> {
+        self.load_with_routers(None)
+    }
+
+    /// Reads the files of a listener that also accepts these routers.
+    ///
+    /// # Errors
+    /// See [`Self::load`].
+    pub fn load_with_routers(
+        &self,
+        routers: Option<RouterTrust>,
+    ) -> Result<Reloadable<ListenerTls, SettingError>, SettingError> {
         let cert = FileSetting::new("security.client_cert", &self.cert);
         let key = FileSetting::new("security.client_key", &self.key);
         let ca = self.ca.as_ref().map(|path| FileSetting::new("security.client_ca", path));
@@ -61,7 +74,7 @@ impl ListenerFiles {
         let files = [&cert, &key].into_iter().chain(&ca).chain(&crl).cloned().collect();
         Reloadable::new(files, move || {
             let trust = ca.as_ref().map(|ca| Trust::optional(ca, crl.as_ref())).transpose()?;
-            ListenerTls::read(&cert, &key, trust)
+            ListenerTls::read(&cert, &key, trust, routers.clone())
         })
     }
 }
@@ -78,6 +91,7 @@ impl ListenerTls {
         cert: &FileSetting,
         key: &FileSetting,
         trust: Option<Trust>,
+        routers: Option<RouterTrust>,
     ) -> Result<Self, SettingError> {
         let own = Arc::new(read_own(cert, key)?);
         let (verifier, expiries) = trust.map(|trust| (trust.verifier, trust.expiries)).unzip();
@@ -85,8 +99,12 @@ impl ListenerTls {
         expiries.extend(Expiry::of(cert.setting, &own.cert));
         let config =
             |verifier| configure(&own, verifier).map_err(|error| cert.unusable(error.to_string()));
-        let (requesting, not_requesting) = (config(verifier.clone())?, config(None)?);
-        Ok(Self { requesting, not_requesting, verifier, expiries })
+        let of_handshakes = match routers.clone() {
+            Some(routers) => Some(Arc::new(UsersAndRouters::new(verifier.clone(), routers)) as _),
+            None => verifier.clone(),
+        };
+        let (requesting, not_requesting) = (config(of_handshakes)?, config(None)?);
+        Ok(Self { requesting, not_requesting, verifier, routers, expiries })
     }
 }
 

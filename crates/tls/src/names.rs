@@ -24,6 +24,16 @@ pub fn alternative_names(certificate: &CertificateDer<'_>) -> String {
     }
 }
 
+/// The name in the first URI `router:NAME`, short and printable. Such a certificate is never that of a node or a user.
+#[must_use]
+pub fn router_name(certificate: &CertificateDer<'_>) -> Option<Arc<str>> {
+    let parsed = EndEntityCert::try_from(certificate).ok()?;
+    let mut uris = parsed.valid_uri_names().filter_map(|uri| uri.split_once(':'));
+    let (_, name) =
+        uris.find(|(scheme, name)| scheme.eq_ignore_ascii_case("router") && !name.is_empty())?;
+    Some(name.escape_default().take(SHOWN_MAX).collect::<String>().into())
+}
+
 /// The user of the only URI `user:NAME`, or a sentence for the client.
 pub(crate) fn user(certificate: &CertificateDer<'_>) -> Result<Arc<str>, String> {
     let parsed = EndEntityCert::try_from(certificate)

@@ -41,7 +41,8 @@ impl FileSetting {
         read(&self.path).map_err(|source| SettingError { setting: self.setting, source })
     }
 
-    pub(crate) fn unusable(&self, why: impl Into<String>) -> SettingError {
+    /// An error about the content of the file.
+    pub fn unusable(&self, why: impl Into<String>) -> SettingError {
         SettingError { setting: self.setting, source: unusable(&self.path, why) }
     }
 }

@@ -5,7 +5,7 @@ use toml::{Table, Value};
 use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
-const ARROWS: [(&str, &[&str]); 24] = [
+const ARROWS: [(&str, &[&str]); 25] = [
     ("types", &[]),
     ("raft", &[]),
     ("gossip", &[]),
@@ -22,9 +22,10 @@ const ARROWS: [(&str, &[&str]); 24] = [
     ("auth", &[]),
     ("tls", &[]),
     ("door", &["auth", "proto"]),
-    ("server", &["node", "env", "tables", "dial", "auth", "tls", "door", "proto"]),
+    ("serving", &["auth", "tls", "door"]),
+    ("server", &["node", "serving", "env", "tables", "dial", "auth", "tls", "door", "proto"]),
     ("client", &["tls", "route", "dial", "proto"]),
-    ("router", &["door", "client"]),
+    ("router", &["auth", "tls", "door", "serving", "client"]),
     ("bench", &["client", "proto"]),
     ("ringfort", &["server", "auth", "tls", "router", "client", "bench"]),
     ("check", &[]),

@@ -7,10 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ringfort_auth::{
-    Accounts, Authenticator, Change, JwksSource, Password, PasswordHash, Provider, ProviderOptions,
-    SigningKey, Trust,
-};
+use ringfort_auth::{Accounts, Authenticator, Change, Password, PasswordHash, SigningKey, Trust};
 use ringfort_node::Member;
 use ringfort_types::request::ReadyCheck;
 use ringfort_types::{Monotonic, Version, text_file};
@@ -68,7 +65,10 @@ impl AccountsCopy {
         let trust = if is_guarded { Trust::never(UNCONFIRMED) } else { Trust::ALWAYS };
         let guarded_since = is_guarded.then(Monotonic::default);
         Ok(Self {
-            authenticator: Authenticator::new(trust, provider(&options)?),
+            authenticator: Authenticator::new(
+                trust,
+                options.provider().map_err(system("a thread"))?,
+            ),
             options,
             first_password,
             is_resetting: reset.is_some().into(),
@@ -173,25 +173,6 @@ fn read_password(path: &Path) -> Result<PasswordHash, String> {
     let line = text_file::only_line(&bytes).map_err(|why| format!("{file} {why}"))?;
     let hash = Password::new(line).and_then(|password| password.hash());
     hash.map_err(|refusal| format!("{file}: {}", refusal.detail))
-}
-
-fn provider(options: &AuthOptions) -> Result<Option<Provider>, StartError> {
-    let options = options.clone();
-    let source = options.jwks_file.map(JwksSource::File).or(options.jwks_url.map(JwksSource::Url));
-    let (Some(source), Some(issuer), Some(audience)) =
-        (source, options.jwt_issuer, options.jwt_audience)
-    else {
-        return Ok(None);
-    };
-    let provider = Provider::start(ProviderOptions {
-        source,
-        refresh: options.jwks_refresh,
-        issuer,
-        audience,
-        roles_claim: options.jwt_roles_claim,
-        algorithms: options.jwt_algorithms,
-    });
-    provider.map(Some).map_err(system("a thread"))
 }
 
 fn setting(setting: &'static str) -> impl Fn(String) -> StartError {

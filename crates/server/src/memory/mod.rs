@@ -6,11 +6,11 @@ mod reusable;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfort_node::{Fullness, FullnessWatch, Memory, MemoryReport, MemoryShare, memory_remedy};
+use ringfort_serving::clock;
 use ringfort_types::request::ReadyCheck;
 
 use self::limits::{Bound, MemoryLimits, Source, deciding};
 use self::reusable::Reusable;
-use crate::clock;
 use crate::options::{EngineKind, LimitOptions, ServerOptions};
 
 /// The lowest limit on the memory of this process, in bytes; `None` if the system shows none. `setting`: `limits.memory_bytes`.

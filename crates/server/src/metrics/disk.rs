@@ -1,8 +1,8 @@
 //! Metrics of the data directory's disk.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use ringfort_serving::metrics::encoding::{Encoded, gauge};
 
-use super::encoding::{Encoded, gauge};
 use crate::disk_space::DiskFigures;
 
 pub(super) fn encode(disk: &DiskFigures, encoder: &mut DescriptorEncoder<'_>) -> Encoded {

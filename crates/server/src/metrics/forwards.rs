@@ -2,8 +2,7 @@
 
 use prometheus_client::encoding::DescriptorEncoder;
 use ringfort_node::ForwardStats;
-
-use super::encoding::{Encoded, counter};
+use ringfort_serving::metrics::encoding::{Encoded, counter};
 
 type Of = fn(&ForwardStats) -> u64;
 

@@ -8,10 +8,9 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 use ringfort_node::host::LogStats;
+use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_serving::metrics::histogram::{Latencies, Sizes};
 use ringfort_types::Monotonic;
-
-use super::encoding::{Encoded, counter, gauge};
-use super::histogram::{Latencies, Sizes};
 
 /// How long a slow sync counts as recent.
 const SLOW_KEPT: Duration = Duration::from_secs(5);

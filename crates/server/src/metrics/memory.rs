@@ -1,8 +1,8 @@
 //! Metrics of the memory limit.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 
-use super::encoding::{Encoded, counter, gauge};
 use crate::memory::MemoryFigures;
 
 pub(super) fn encode(memory: &MemoryFigures, encoder: &mut DescriptorEncoder<'_>) -> Encoded {

@@ -6,17 +6,19 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_node::host::{LogStats, Status};
 use ringfort_node::{ForwardStats, ShardSummary, WorkerStats};
+use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_serving::metrics::process::ProcessMetrics;
+use ringfort_serving::metrics::requests::RequestMetrics;
+use ringfort_serving::metrics::{auth, certificates};
 use ringfort_tls::Expiry;
 use ringfort_types::request::TaskView;
 
-use super::encoding::{Encoded, counter, gauge};
 use super::engine::EngineMetrics;
 use super::log::LogFigures;
 use super::peers::PeerMetrics;
-use super::process::ProcessMetrics;
 use super::raft::RaftTotals;
-use super::requests::RequestMetrics;
-use super::{auth, certificates, disk, forwards, log, memory, tasks};
+use super::stages::StageMetrics;
+use super::{disk, forwards, log, memory, tasks};
 use crate::disk_space::DiskFigures;
 use crate::memory::MemoryFigures;
 
@@ -24,6 +26,7 @@ use crate::memory::MemoryFigures;
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
     pub(crate) requests: RequestMetrics,
+    pub(crate) stages: StageMetrics,
     pub(crate) connections: u64,
     pub(crate) inflight_bytes: u64,
     pub(crate) pending: u64,
@@ -65,6 +68,7 @@ impl Collector for NodeMetrics {
 impl NodeMetrics {
     fn encode_requests(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
         self.requests.encode(encoder)?;
+        self.stages.encode(encoder)?;
         gauge(encoder, "ringfort_client_connections", "Client connections open", self.connections)?;
         gauge(
             encoder,

@@ -6,8 +6,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_node::control::ClusterMap;
+use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 
-use super::encoding::{Encoded, counter, gauge};
 use crate::peers::{LinkStats, PeerStats};
 
 /// The connections with other nodes, over all threads.

@@ -8,8 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use ringfort_node::ShardSummary;
 use ringfort_node::host::{Counters, Status};
-
-use super::encoding::{Encoded, counter, gauge};
+use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 
 /// Sums and maxima over the groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

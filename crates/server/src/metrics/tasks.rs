@@ -3,9 +3,8 @@
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_serving::metrics::encoding::Encoded;
 use ringfort_types::request::TaskView;
-
-use super::encoding::Encoded;
 
 type Left = fn(&TaskView) -> u64;
 

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringfort_proto::MESSAGE_BYTES_MAX;
 use ringfort_proto::peer::Frame;
+use ringfort_serving::accept::{self as acceptor, Slot, no_handoffs};
+use ringfort_serving::limits::ConnectionSlots;
 use ringfort_types::{BootId, NodeNumber};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
@@ -23,8 +25,6 @@ use super::shared::{ANSWER_TIMEOUT, PeerHost, PeerOptions, Shared};
 use super::stats::{LinkKey, PeerStats};
 use super::tls::PeerTls;
 use super::{accept, duplicates};
-use crate::accept::{self as acceptor, Slot, no_handoffs};
-use crate::limits::ConnectionSlots;
 
 /// The answer to a question of formation.
 #[derive(Debug)]

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use ringfort_tls::files::{read_certificates, read_key};
-use ringfort_tls::{Expiry, FileSetting, Reloadable, Trust, alternative_names};
+use ringfort_tls::{Expiry, FileSetting, Reloadable, Trust, alternative_names, router_name};
 use ringfort_types::NodeId;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -44,7 +44,7 @@ impl PeerTlsFiles {
 /// What a node speaks TLS with. Shared by all threads.
 #[derive(Debug)]
 pub(crate) struct PeerTls {
-    pub(crate) files: Reloadable<Configs, TlsError>,
+    pub(crate) files: Arc<Reloadable<Configs, TlsError>>,
 }
 
 /// The result of one reading of the files.
@@ -73,7 +73,8 @@ impl PeerTls {
         let all = [(CA, &files.ca), (CERT, &files.cert), (KEY, &files.key)];
         let all = all.into_iter().chain(files.crl.iter().map(|crl| (CRL, crl)));
         let all = all.map(|(setting, path)| FileSetting::new(setting, path)).collect();
-        Ok(Self { files: Reloadable::new(all, move || read(&files, Some(&node_id), now()))? })
+        let files = Reloadable::new(all, move || read(&files, Some(&node_id), now()))?;
+        Ok(Self { files: Arc::new(files) })
     }
 
     pub(super) fn configs(&self) -> Arc<Configs> {
@@ -118,6 +119,10 @@ impl PeerCertificate {
         let Ok(certificate) = webpki::EndEntityCert::try_from(&self.0) else {
             return false;
         };
+        // A router may run on the machine of a node, and have its host name.
+        if router_name(&self.0).is_some() {
+            return false;
+        }
         let uri = format!("ringfort://node/{node_id}");
         certificate.valid_dns_names().any(|name| name == node_id.as_str())
             || certificate.valid_uri_names().any(|name| name == uri)

@@ -15,14 +15,14 @@ static FAILED: LogThrottle = LogThrottle::new();
 static REFUSED: LogThrottle = LogThrottle::new();
 
 /// The client of a connection, without a certificate.
-pub(crate) fn peer_of(stream: &TcpStream) -> Peer {
+pub fn peer_of(stream: &TcpStream) -> Peer {
     // There is no address if the client is gone already.
     let address = stream.peer_addr().ok().map(|address| address.ip().to_canonical());
     Peer { address, certificate: None }
 }
 
 /// Performs the handshake. If it fails, logs the reason and returns `None`.
-pub(crate) async fn handshake(
+pub async fn handshake(
     acceptor: &Acceptor,
     stream: TcpStream,
 ) -> Option<(Box<TlsStream<TcpStream>>, Peer)> {
@@ -40,6 +40,10 @@ struct Presented(ClientCertificate);
 impl PeerCertificate for Presented {
     fn user(&self) -> Result<Arc<str>, String> {
         self.0.user(UnixTime::now())
+    }
+
+    fn router(&self) -> Option<Arc<str>> {
+        self.0.router(UnixTime::now)
     }
 }
 

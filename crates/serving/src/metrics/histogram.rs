@@ -17,26 +17,27 @@ struct Buckets<const FIRST_LOG2: u32> {
 
 /// How long things of one kind took: from 32 microseconds to about 16.8 seconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Latencies {
+pub struct Latencies {
     micros: Buckets<5>,
     sum: Duration,
 }
 
 /// How large things of one kind were, in bytes or by number: from `2^FIRST_LOG2` to half a million times that.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sizes<const FIRST_LOG2: u32> {
+pub struct Sizes<const FIRST_LOG2: u32> {
     sizes: Buckets<FIRST_LOG2>,
     sum: u64,
 }
 
 impl Latencies {
-    pub(crate) fn observe(&mut self, elapsed: Duration) {
+    /// Counts a duration.
+    pub fn observe(&mut self, elapsed: Duration) {
         self.micros.observe(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX));
         self.sum += elapsed;
     }
 
     /// Those of another thread, too.
-    pub(super) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         for (mine, others) in self.micros.buckets.iter_mut().zip(other.micros.buckets) {
             *mine += others;
         }
@@ -45,26 +46,27 @@ impl Latencies {
     }
 
     /// Whether nothing took any time yet.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.micros.count == 0
     }
 
     /// Writes the histogram, in seconds.
-    pub(super) fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
+    pub fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
         let seconds = |micros| Duration::from_micros(micros).as_secs_f64();
         self.micros.encode(encoder, seconds, self.sum.as_secs_f64())
     }
 }
 
 impl<const FIRST_LOG2: u32> Sizes<FIRST_LOG2> {
-    pub(crate) fn observe(&mut self, size: u64) {
+    /// Counts a size.
+    pub fn observe(&mut self, size: u64) {
         self.sizes.observe(size);
         self.sum += size;
     }
 
     /// Writes the histogram.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
-    pub(super) fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
+    pub fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
         self.sizes.encode(encoder, |size| size as f64, self.sum as f64)
     }
 }

@@ -10,10 +10,11 @@ use ringfort_door::MetricsFormat;
 
 use super::text;
 
-pub(super) type Encoded = Result<(), std::fmt::Error>;
+/// The result of writing a metric.
+pub type Encoded = Result<(), std::fmt::Error>;
 
 /// All metrics of a collector, as text.
-pub(crate) fn write(collector: impl Collector, format: MetricsFormat) -> String {
+pub fn write(collector: impl Collector, format: MetricsFormat) -> String {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(collector));
     let mut open_metrics = String::new();
@@ -30,12 +31,8 @@ pub(crate) fn write(collector: impl Collector, format: MetricsFormat) -> String 
     }
 }
 
-pub(super) fn counter(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    value: u64,
-) -> Encoded {
+/// Writes a counter without labels.
+pub fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> Encoded {
     ConstCounter::new(value).encode(encoder.encode_descriptor(
         name,
         help,
@@ -44,11 +41,7 @@ pub(super) fn counter(
     )?)
 }
 
-pub(super) fn gauge(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    value: u64,
-) -> Encoded {
+/// Writes a gauge without labels.
+pub fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> Encoded {
     ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
 }

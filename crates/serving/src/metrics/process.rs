@@ -17,7 +17,7 @@ pub static LOG_LINES_LOST: AtomicU64 = AtomicU64::new(0);
 
 /// Numbers of `/proc/self`; zero where it cannot be read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ProcessMetrics {
+pub struct ProcessMetrics {
     cpu_seconds: f64,
     resident_bytes: u64,
     open_files: u64,
@@ -28,7 +28,8 @@ pub(crate) struct ProcessMetrics {
 }
 
 impl ProcessMetrics {
-    pub(crate) fn read() -> Self {
+    /// Reads the present numbers.
+    pub fn read() -> Self {
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
         // The name in parentheses may have any characters; fields are counted after it.
         let fields: Vec<u64> = stat

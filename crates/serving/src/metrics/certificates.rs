@@ -8,7 +8,8 @@ use rustls::pki_types::UnixTime;
 
 use super::encoding::Encoded;
 
-pub(super) fn encode(expiries: &[Expiry], encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+/// Writes the time that each file has left.
+pub fn encode(expiries: &[Expiry], encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     let name = "ringfort_certificate_expiry_days";
     let help = "Days until the first certificate or revocation list of a setting expires; negative after that";
     let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

@@ -5,7 +5,6 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Unit;
 use ringfort_door::{Observation, OperationKind};
-use ringfort_node::Stages;
 use ringfort_types::Outcome;
 
 use super::encoding::Encoded;
@@ -26,28 +25,19 @@ fn ending_of(status: u16, outcome: Option<Outcome>) -> usize {
 
 /// The requests of one worker's connections.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RequestMetrics {
+pub struct RequestMetrics {
     latencies: [[Latencies; ENDINGS.len()]; OperationKind::ALL.len()],
     /// Few statuses occur, so a short list finds them fastest.
     statuses: [Vec<(u16, u64)>; OperationKind::ALL.len()],
-    stages: [Latencies; Stages::NAMES.len()],
 }
 
 impl RequestMetrics {
-    pub(crate) fn observe(&mut self, observation: Observation) {
+    /// Counts an answered request.
+    pub fn observe(&mut self, observation: Observation) {
         let kind = observation.kind as usize;
         let ending = ending_of(observation.status, observation.outcome);
         self.latencies[kind][ending].observe(observation.elapsed);
         self.count(kind, observation.status, 1);
-    }
-
-    /// Takes the time that a request spent in the stages that it passed through.
-    pub(crate) fn observe_stages(&mut self, stages: &Stages) {
-        for (latencies, time) in self.stages.iter_mut().zip(stages.times()) {
-            if !time.is_zero() {
-                latencies.observe(time);
-            }
-        }
     }
 
     fn count(&mut self, kind: usize, status: u16, count: u64) {
@@ -57,10 +47,8 @@ impl RequestMetrics {
         }
     }
 
-    pub(crate) fn add(&mut self, other: &Self) {
-        for (mine, others) in self.stages.iter_mut().zip(&other.stages) {
-            mine.add(others);
-        }
+    /// Adds those of another worker.
+    pub fn add(&mut self, other: &Self) {
         for (kind, endings) in other.latencies.iter().enumerate() {
             for (mine, others) in self.latencies[kind].iter_mut().zip(endings) {
                 mine.add(others);
@@ -71,7 +59,8 @@ impl RequestMetrics {
         }
     }
 
-    pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+    /// Writes counts and durations.
+    pub fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
         let help = "Requests answered, by operation and status";
         let mut metric =
             encoder.encode_descriptor("ringfort_requests", help, None, MetricType::Counter)?;
@@ -94,13 +83,6 @@ impl RequestMetrics {
                 latencies.encode(metric.encode_family(&labels)?)?;
             }
         }
-        let help = "Time that requests spent in each stage, of those that were not answered at once: waiting to be proposed, until a quorum had them, until a replica knew that it may answer, and at other nodes";
-        let name = "ringfort_request_stage_duration";
-        let mut metric =
-            encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Histogram)?;
-        for (stage, latencies) in Stages::NAMES.into_iter().zip(&self.stages) {
-            latencies.encode(metric.encode_family(&[("stage", stage)])?)?;
-        }
         Ok(())
     }
 }
@@ -110,7 +92,13 @@ mod tests {
     use ringfort_door::MetricsFormat;
 
     use super::*;
-    use crate::metrics::{NodeMetrics, write};
+    use crate::metrics::encoding::write;
+
+    impl prometheus_client::collector::Collector for RequestMetrics {
+        fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Encoded {
+            Self::encode(self, &mut encoder)
+        }
+    }
 
     #[test]
     fn a_request_ends_well_or_by_its_own_fault_or_by_ours_or_nobody_knows_how() {
@@ -149,10 +137,7 @@ mod tests {
         other.observe(observation(OperationKind::Put, 200, None));
         other.observe(observation(OperationKind::Put, 504, Some(Outcome::Unknown)));
         one.add(&other);
-        let text = write(
-            NodeMetrics { requests: one, ..NodeMetrics::default() },
-            MetricsFormat::Prometheus,
-        );
+        let text = write(one, MetricsFormat::Prometheus);
         for line in [
             r#"ringfort_requests_total{operation="put",status="200"} 2"#,
             r#"ringfort_requests_total{operation="put",status="504"} 1"#,

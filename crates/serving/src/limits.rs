@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const RESERVE: u64 = 512;
 
 /// Raises the soft limit of open files to the hard one. The default soft limit is small, for programs that use `select`.
-pub(crate) fn raise_open_files() {
+pub fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {
         return;
@@ -21,10 +21,11 @@ pub(crate) fn raise_open_files() {
 
 /// Connections that one thread holds at once on a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ConnectionSlots {
-    pub(crate) served: usize,
+pub struct ConnectionSlots {
+    /// Connections that are served.
+    pub served: usize,
     /// Connections beyond those: each gets one answer, which is a refusal unless the request is about health.
-    pub(crate) refused: usize,
+    pub refused: usize,
 }
 
 /// Connections beyond the limit that get an answer at the same time.
@@ -33,7 +34,7 @@ const REFUSED_MAX: usize = 64;
 const PEERS_MAX: usize = 4096;
 
 /// Connections that each of so many acceptors may hold: as configured, or what the limit of open files leaves.
-pub(crate) fn connection_slots(configured: usize, acceptors: usize) -> ConnectionSlots {
+pub fn connection_slots(configured: usize, acceptors: usize) -> ConnectionSlots {
     let open_files = getrlimit(Resource::Nofile).current;
     let slots = share(configured, acceptors, open_files);
     if slots.served < configured {
@@ -51,12 +52,12 @@ const CONNECTIONS_WHILE_STARTING: usize = 256;
 
 /// Connections that each of so many listeners may hold while the node starts. Some of them may still be open when the
 /// workers accept theirs, so they get a small part of what the limit of open files leaves.
-pub(crate) fn slots_while_starting(listeners: usize) -> ConnectionSlots {
+pub fn slots_while_starting(listeners: usize) -> ConnectionSlots {
     share(CONNECTIONS_WHILE_STARTING, 4 * listeners, getrlimit(Resource::Nofile).current)
 }
 
 /// Connections that other nodes may have here.
-pub(crate) fn peer_connections() -> usize {
+pub fn peer_connections() -> usize {
     let (_, peers) = divide(getrlimit(Resource::Nofile).current);
     usize::try_from(peers).unwrap_or(usize::MAX)
 }

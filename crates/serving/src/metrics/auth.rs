@@ -7,7 +7,8 @@ use ringfort_auth::audit;
 
 use super::encoding::Encoded;
 
-pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+/// Writes the refusals of this process.
+pub fn encode(encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     let help = "Requests that were refused for their credentials or permissions";
     let mut metric =
         encoder.encode_descriptor("ringfort_auth_refusals", help, None, MetricType::Counter)?;

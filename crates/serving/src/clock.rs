@@ -4,7 +4,7 @@ use ringfort_types::Monotonic;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The time of a clock that also counts while the machine sleeps.
-pub(crate) fn now() -> Monotonic {
+pub fn now() -> Monotonic {
     let time = clock_gettime(ClockId::Boottime);
     // Neither part of a boot-time reading is negative.
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
@@ -14,7 +14,7 @@ pub(crate) fn now() -> Monotonic {
 
 /// Names the boot of the machine since which that clock counts. `None` where the system does not say, and in a time namespace with
 /// a clock of its own, which the next process may have set otherwise.
-pub(crate) fn machine_boot() -> Option<u128> {
+pub fn machine_boot() -> Option<u128> {
     let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     boot_of(&id, &offsets)

@@ -17,7 +17,7 @@ use crate::log_throttle::LogThrottle;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time for the head of a request, and for its answer, on a client's connection beyond the limit.
-pub(crate) const REFUSED_TIMEOUT: Duration = Duration::from_secs(1);
+pub const REFUSED_TIMEOUT: Duration = Duration::from_secs(1);
 
 static NOT_ACCEPTED: LogThrottle = LogThrottle::new();
 
@@ -26,22 +26,24 @@ static NOT_ACCEPTED: LogThrottle = LogThrottle::new();
 const BACKLOG: i32 = 4096;
 
 /// Connections that another thread accepted and hands off to this one.
-pub(crate) type Handoffs = mpsc::Receiver<std::net::TcpStream>;
+pub type Handoffs = mpsc::Receiver<std::net::TcpStream>;
 
 /// No thread hands off connections.
-pub(crate) fn no_handoffs() -> Handoffs {
+pub fn no_handoffs() -> Handoffs {
     mpsc::channel(1).1
 }
 
 /// A listening socket that several threads accept from.
 #[derive(Debug)]
-pub(crate) struct SharedListener {
+pub struct SharedListener {
     socket: std::net::TcpListener,
-    pub(crate) address: SocketAddr,
+    /// The address, with the port that the system has chosen.
+    pub address: SocketAddr,
 }
 
 impl SharedListener {
-    pub(crate) fn bind(address: SocketAddr) -> std::io::Result<Self> {
+    /// Binds an address, unless the system refuses it.
+    pub fn bind(address: SocketAddr) -> std::io::Result<Self> {
         let socket = std::net::TcpListener::bind(address)?;
         // Again: the standard library sets a backlog of 128, and clients beyond it try again a second later.
         rustix::net::listen(&socket, BACKLOG)?;
@@ -50,21 +52,23 @@ impl SharedListener {
         Ok(Self { socket, address })
     }
 
-    pub(crate) fn try_clone(&self) -> std::io::Result<std::net::TcpListener> {
+    /// The socket for one more thread.
+    pub fn try_clone(&self) -> std::io::Result<std::net::TcpListener> {
         self.socket.try_clone()
     }
 }
 
 /// What an accepted connection gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Slot {
+pub enum Slot {
+    /// The connection is within the limit.
     Served,
     /// The connection is beyond the limit. It gets one answer.
     Refused,
 }
 
 /// Accepts connections until `until` ends, no more at once than there are slots, then waits for them to end.
-pub(crate) async fn accept<F: Future<Output = ()> + 'static>(
+pub async fn accept<F: Future<Output = ()> + 'static>(
     socket: std::net::TcpListener,
     mut handoffs: Handoffs,
     slots: ConnectionSlots,

@@ -1,38 +1,79 @@
 //! The connections of clients, on a worker's thread.
 
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use ringfort_door::{HttpDoor, HttpOptions};
+use ringfort_door::{Backend, HttpDoor, HttpOptions};
 use ringfort_tls::Acceptor;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::task::JoinSet;
 
-use crate::accept::{REFUSED_TIMEOUT, Slot};
-use crate::backend::NodeBackend;
-use crate::client_handshake::{handshake, peer_of};
-use crate::host::Host;
+use crate::accept::{self, REFUSED_TIMEOUT, Slot};
+use crate::handshake::{handshake, peer_of};
 use crate::limits::ConnectionSlots;
+use crate::listeners::ClientListener;
 use crate::log_throttle::LogThrottle;
-use crate::phase::{Phase, reached};
 
 /// How often the system checks that the client of an idle connection is still there.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
 static FULL: LogThrottle = LogThrottle::new();
 
+/// The steps of a stop, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stop {
+    /// Answers tell clients that their connection ends. New connections are still served.
+    Leaving,
+    /// No connection is accepted any more.
+    Closing,
+}
+
+/// Counts the open connections of a worker. Clones share the number.
+#[derive(Clone, Debug, Default)]
+pub struct OpenConnections(Arc<AtomicUsize>);
+
+impl OpenConnections {
+    /// The present number.
+    pub fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Serves clients within a `LocalSet`. `reached` waits for a step of the stop. The tasks end when the last connection is closed.
+pub fn serve<B: Backend, F: Future<Output = ()> + 'static>(
+    backend: &Rc<B>,
+    listeners: Vec<ClientListener>,
+    slots: ConnectionSlots,
+    open: &OpenConnections,
+    reached: impl Fn(Stop) -> F + Clone + 'static,
+) -> JoinSet<()> {
+    let mut serving = JoinSet::new();
+    for ClientListener { socket, http, tls, handoffs } in listeners {
+        let doors = Rc::new(Doors::new(backend, http, tls, slots));
+        let (open, reached, until) = (open.clone(), reached.clone(), reached(Stop::Closing));
+        let serve_one = move |stream, slot| {
+            let (leaving, closing) = (reached(Stop::Leaving), reached(Stop::Closing));
+            serve_one(open.clone(), Rc::clone(&doors), (stream, slot), leaving, closing)
+        };
+        serving.spawn_local(accept::accept(socket, handoffs, slots, until, serve_one));
+    }
+    serving
+}
+
 /// The doors of a listener.
-pub(crate) struct Doors {
-    served: Rc<HttpDoor<NodeBackend>>,
-    refused: Rc<HttpDoor<NodeBackend>>,
+struct Doors<B> {
+    served: Rc<HttpDoor<B>>,
+    refused: Rc<HttpDoor<B>>,
     tls: Option<Acceptor>,
     slots: ConnectionSlots,
 }
 
-impl Doors {
-    pub(crate) fn new(
-        backend: &Rc<NodeBackend>,
+impl<B: Backend> Doors<B> {
+    fn new(
+        backend: &Rc<B>,
         http: HttpOptions,
         tls: Option<Acceptor>,
         slots: ConnectionSlots,
@@ -50,11 +91,12 @@ impl Doors {
 }
 
 /// Serves one connection of a worker, until the server stops.
-pub(crate) async fn serve_one(
-    host: Rc<Host>,
-    doors: Rc<Doors>,
+async fn serve_one<B: Backend>(
+    open: OpenConnections,
+    doors: Rc<Doors<B>>,
     (stream, slot): (TcpStream, Slot),
-    phases: watch::Receiver<Phase>,
+    leaving: impl Future<Output = ()>,
+    closing: impl Future<Output = ()>,
 ) {
     prepare(&stream);
     let door = match slot {
@@ -70,14 +112,12 @@ pub(crate) async fn serve_one(
             &doors.refused
         }
     };
-    let _count = Counted::new(&host);
-    // Clients learn that the connection ends from the time on at which leadership is handed over.
-    let leaving = reached(phases.clone(), Phase::HandingOver);
+    let _count = Counted::new(&open);
     let served = if let Some(acceptor) = &doors.tls {
         let secured = tokio::select! {
             biased;
             secured = handshake(acceptor, stream) => secured,
-            () = reached(phases, Phase::Stopping) => None,
+            () = closing => None,
         };
         let Some((stream, peer)) = secured else { return };
         Rc::clone(door).serve_connection(stream, peer, leaving).await
@@ -91,18 +131,18 @@ pub(crate) async fn serve_one(
 }
 
 /// Counts a connection for as long as it lives, however it ends.
-struct Counted<'a>(&'a Host);
+struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {
-    fn new(host: &'a Host) -> Self {
-        host.connections.set(host.connections.get() + 1);
-        Self(host)
+    fn new(open: &'a OpenConnections) -> Self {
+        open.0.fetch_add(1, Ordering::Relaxed);
+        Self(&open.0)
     }
 }
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        self.0.connections.set(self.0.connections.get() - 1);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

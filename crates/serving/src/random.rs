@@ -2,10 +2,12 @@
 
 use std::io;
 
-pub(crate) fn u64() -> io::Result<u64> {
+/// 64 random bits.
+pub fn u64() -> io::Result<u64> {
     getrandom::u64().map_err(io::Error::from)
 }
 
-pub(crate) fn u128() -> io::Result<u128> {
+/// 128 random bits.
+pub fn u128() -> io::Result<u128> {
     Ok(u128::from(u64()?) << 64 | u128::from(u64()?))
 }

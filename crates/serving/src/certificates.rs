@@ -1,0 +1,130 @@
+//! The certificates of a process: their reload while it runs, and their expiry.
+//!
+//! The files for clients and those for other nodes are two sets. A set that is refused does not hold back the other one.
+
+use std::fmt::Display;
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use ringfort_tls::{Expiry, Reloadable, SettingError};
+use rustls::pki_types::UnixTime;
+
+use crate::panics;
+
+/// A change is in use after at most two of these.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A handle to the certificates of a process. Its start fills it as soon as they are read, so that a node that still waits for
+/// its cluster can reload them too. Clones share the certificates. A handle serves one start.
+#[derive(Clone, Default)]
+pub struct Certificates {
+    sets: Arc<Mutex<Vec<Arc<dyn Set>>>>,
+}
+
+/// The thread that watches the files ends when this is dropped.
+pub struct CertificateWatch {
+    _alive: SyncSender<()>,
+}
+
+impl Certificates {
+    /// Reads all files again, and logs the outcome with this cause. A set that cannot be used leaves the earlier one in use.
+    pub fn reload(&self, cause: &str) {
+        self.sets().iter().for_each(|set| set.reload(cause));
+    }
+
+    /// Follows a set of files from now on. A set without a name is not reported: its files are also a part of another set.
+    pub fn add<T, E>(
+        &self,
+        name: Option<&'static str>,
+        files: Arc<Reloadable<T, E>>,
+        expiries: fn(&T) -> &[Expiry],
+    ) where
+        T: Send + Sync + 'static,
+        E: From<SettingError> + Display + 'static,
+    {
+        let set = Arc::new(Files { name, files, expiries });
+        self.sets.lock().unwrap_or_else(PoisonError::into_inner).push(set);
+    }
+
+    /// Starts a thread that reloads changed files and logs warnings about expiry.
+    pub fn watch(&self) -> std::io::Result<CertificateWatch> {
+        let (alive, dropped) = sync_channel(0);
+        let certificates = self.clone();
+        let watch = move || {
+            let mut logged = Vec::new();
+            while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                certificates.sets().iter().for_each(|set| set.poll());
+                let warnings = certificates.expiry_warnings();
+                for warning in warnings.iter().filter(|warning| !logged.contains(*warning)) {
+                    tracing::warn!("{warning}");
+                }
+                logged = warnings;
+            }
+        };
+        std::thread::Builder::new().name("certificates".into()).spawn(|| panics::guard(watch))?;
+        Ok(CertificateWatch { _alive: alive })
+    }
+
+    /// The expiry of each file in use.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.sets().iter().flat_map(|set| set.expiries()).collect()
+    }
+
+    /// What the operator should know: files that expire soon, and changes that were refused.
+    pub fn warnings(&self) -> Vec<String> {
+        let refused = self.sets().into_iter().filter_map(|set| set.failure());
+        let refused = refused.map(|why| format!("the certificates in use are kept: {why}"));
+        refused.chain(self.expiry_warnings()).collect()
+    }
+
+    fn expiry_warnings(&self) -> Vec<String> {
+        self.expiries().iter().filter_map(|expiry| expiry.warning(UnixTime::now())).collect()
+    }
+
+    /// A copy, so that no lock is held while files are read.
+    fn sets(&self) -> Vec<Arc<dyn Set>> {
+        self.sets.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Files that are replaced together, whatever is made of them.
+trait Set: Send + Sync {
+    fn reload(&self, cause: &str);
+    fn poll(&self);
+    fn failure(&self) -> Option<String>;
+    fn expiries(&self) -> Vec<Expiry>;
+}
+
+struct Files<T, E> {
+    name: Option<&'static str>,
+    files: Arc<Reloadable<T, E>>,
+    expiries: fn(&T) -> &[Expiry],
+}
+
+impl<T: Send + Sync, E: From<SettingError> + Display> Set for Files<T, E> {
+    fn reload(&self, cause: &str) {
+        report(cause, self.name, self.files.reload().map(|()| true));
+    }
+
+    fn poll(&self) {
+        report("files have changed", self.name, self.files.poll());
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.name.and(self.files.failure())
+    }
+
+    fn expiries(&self) -> Vec<Expiry> {
+        (self.expiries)(&self.files.current()).to_vec()
+    }
+}
+
+fn report(cause: &str, set: Option<&str>, replaced: Result<bool, impl Display>) {
+    let Some(set) = set else { return };
+    match replaced {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(set, "{cause}: the certificates were read again"),
+        Err(error) => tracing::warn!(set, "{cause}: the certificates in use are kept: {error}"),
+    }
+}

@@ -26,6 +26,7 @@ RUN find . -name '*.rs' -exec touch {} + \
  && cargo build --release --locked --target "$target" --package ringfort --bin ringfort \
  && mkdir /image \
  && cp "target/$target/release/ringfort" /image/ \
+ && ln -s ringfort /image/ringfort-router \
  && mkdir -m 1777 /image/data /image/authority /image/certificates
 
 FROM scratch
@@ -39,7 +40,7 @@ COPY --from=build /image/ /
 USER 10001:10001
 ENV RINGFORT_NODE__DATA_DIR=/data
 VOLUME /data
-EXPOSE 7400 7401
+EXPOSE 7400 7401 7500
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 CMD ["/ringfort", "health"]
 ENTRYPOINT ["/ringfort"]

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ringfort_types::{Code, Outcome, Refusal};
 
@@ -17,27 +17,29 @@ static UNAUTHENTICATED: Refusals = Refusals::new();
 static DENIED: Refusals = Refusals::new();
 
 /// The origin of an event.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Actor<'a> {
+#[derive(Clone, Debug, Default)]
+pub struct Actor {
     /// The user. Empty: unknown, or the node itself.
-    pub user: &'a str,
+    pub user: String,
     /// The address of the client.
     pub address: Option<IpAddr>,
+    /// The router that has forwarded the request.
+    pub router: Option<Arc<str>>,
 }
 
 /// A change under way. It is logged when it is dropped, so also if its client leaves before the answer.
 #[derive(Debug)]
-pub struct Attempt<'a> {
-    actor: Actor<'a>,
+pub struct Attempt {
+    actor: Actor,
     action: String,
     result: &'static str,
     reason: Option<String>,
 }
 
-impl<'a> Attempt<'a> {
+impl Attempt {
     /// Begins a change.
     #[must_use]
-    pub fn begin(actor: Actor<'a>, action: String) -> Self {
+    pub fn begin(actor: Actor, action: String) -> Self {
         Self { actor, action, result: "unknown", reason: None }
     }
 
@@ -56,26 +58,28 @@ impl<'a> Attempt<'a> {
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for Attempt {
     fn drop(&mut self) {
-        let (user, address) = (self.actor.user, self.actor.address.map(tracing::field::display));
+        let (user, address) = (&self.actor.user, self.actor.address.map(tracing::field::display));
         let (action, result, reason) = (cut(&self.action), self.result, self.reason.as_deref());
-        tracing::info!(target: "audit", user, address, action, result, reason, "change");
+        let router = self.actor.router.as_deref();
+        tracing::info!(target: "audit", user, address, router, action, result, reason, "change");
     }
 }
 
 /// Logs a refusal, if it is one of credentials or of a permission.
-pub fn refused(actor: Actor<'_>, action: &str, refusal: &Refusal) {
+pub fn refused(actor: &Actor, action: &str, refusal: &Refusal) {
     let refusals = match refusal.code {
         Code::Unauthenticated => &UNAUTHENTICATED,
         Code::PermissionDenied => &DENIED,
         _ => return,
     };
     let Some(omitted) = refusals.count(unix_seconds()) else { return };
-    let (user, address) = (actor.user, actor.address.map(tracing::field::display));
+    let (user, address) = (&actor.user, actor.address.map(tracing::field::display));
     let (result, reason) = (refusal.code.as_str(), cut(&refusal.detail));
     let omitted = (omitted > 0).then_some(omitted);
-    tracing::info!(target: "audit", user, address, action, result, reason, omitted, "refused");
+    let router = actor.router.as_deref();
+    tracing::info!(target: "audit", user, address, router, action, result, reason, omitted, "refused");
 }
 
 /// The number of refusals in this process, by code.

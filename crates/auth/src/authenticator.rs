@@ -12,19 +12,20 @@ use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest;
-use ringfort_types::request::Principal;
 use ringfort_types::{Code, Monotonic, Refusal};
 use tokio::sync::Notify;
 
-use crate::accounts::{Accounts, EXTERNAL, ROOT};
+use crate::accounts::{Accounts, ROOT};
 use crate::caller::{Caller, CredentialKind};
 use crate::change::is_name;
 use crate::credentials::{Credentials, unauthenticated};
+use crate::forwarded::FORWARDED_ANONYMOUS;
 use crate::password::{Password, PasswordHash, Passwords};
 use crate::peer::Peer;
-use crate::provider::{Provider, Subject};
+use crate::provider::Provider;
+use crate::snapshot::{Snapshot, has_expired};
 use crate::throttle;
-use crate::token::{self, unix_seconds};
+use crate::token;
 
 /// The most verified tokens that are remembered.
 const TOKENS_MAX: usize = 1024;
@@ -43,6 +44,12 @@ pub struct Trust {
 impl Trust {
     /// Without a limit.
     pub const ALWAYS: Self = Self { until: Monotonic(u64::MAX), otherwise: "" };
+
+    /// Not now, for a reason. Unlike with [`Self::never`], requests do not wait for a change.
+    #[must_use]
+    pub const fn ended(otherwise: &'static str) -> Self {
+        Self { until: Monotonic(1), otherwise }
+    }
 
     /// Not at all, for a reason.
     #[must_use]
@@ -117,12 +124,6 @@ struct State {
     tokens: HashMap<Box<[u8]>, Caller>,
 }
 
-/// The accounts at one time.
-struct Snapshot {
-    accounts: Arc<Accounts>,
-    generation: u64,
-}
-
 impl Authenticator {
     /// An authenticator with empty accounts: authentication is off.
     #[must_use]
@@ -183,7 +184,13 @@ impl Authenticator {
     pub fn is_current(&self, now: Monotonic, connection: &Connection, caller: &Caller) -> bool {
         self.distrust(now).is_none()
             && self.is_unchanged(caller)
-            && (caller.kind != CredentialKind::Certificate || connection.certified_user().is_ok())
+            && match caller.via {
+                Some(_) => connection.peer.router().is_some(),
+                None => {
+                    caller.kind != CredentialKind::Certificate
+                        || connection.certified_user().is_ok()
+                }
+            }
     }
 
     /// Finds the caller of a request. `header` is its `Authorization`, which takes precedence over a certificate.
@@ -205,7 +212,9 @@ impl Authenticator {
             let found =
                 tokio::time::timeout(deadline.since(clock()), self.find(connection, header));
             let caller = Rc::new(found.await.map_err(|_| too_late(header))??);
-            let kept = header.filter(|_| caller.kind != CredentialKind::None).map(Box::from);
+            let is_kept = caller.kind != CredentialKind::None
+                || header == Some(FORWARDED_ANONYMOUS.as_bytes());
+            let kept = header.filter(|_| is_kept).map(Box::from);
             connection.latest.replace(Some(Latest { header: kept, caller: Rc::clone(&caller) }));
             // The accounts may have changed while a password was checked.
             if self.distrust(clock()).is_none() && caller.generation == self.generation() {
@@ -237,6 +246,9 @@ impl Authenticator {
         let snapshot = Snapshot { generation: self.generation(), accounts: self.accounts() };
         if !snapshot.accounts.is_enabled {
             return Ok(snapshot.caller("", CredentialKind::None, Some(vec![ROOT.to_owned()])));
+        }
+        if let Some(router) = connection.peer.router() {
+            return snapshot.of_router(&router, header);
         }
         match header.map(Credentials::parse).transpose()? {
             None => snapshot.certified(&connection.certified_user()?),
@@ -303,44 +315,6 @@ impl Authenticator {
     }
 }
 
-impl Snapshot {
-    /// A caller with these roles, or else with those of the user.
-    fn caller(&self, name: &str, kind: CredentialKind, roles: Option<Vec<String>>) -> Caller {
-        let user = self.accounts.users.get(name);
-        let has_claimed_roles = roles.is_some();
-        let mut roles = roles.or_else(|| Some(user?.roles.clone())).unwrap_or_default();
-        roles.sort();
-        roles.dedup();
-        Caller {
-            principal: Principal((!name.is_empty()).then(|| name.into())),
-            kind,
-            rights: Arc::new(self.accounts.rights(&roles)),
-            roles: roles.into(),
-            generation: self.generation,
-            serial: user.map_or(0, |user| user.serial),
-            key: None,
-            has_claimed_roles,
-            expires: None,
-        }
-    }
-
-    fn certified(&self, name: &str) -> Result<Caller, Refusal> {
-        if name.starts_with(EXTERNAL) || !self.accounts.users.contains_key(name) {
-            let detail =
-                format!("the certificate names {name:?}, which is not a user of this cluster");
-            return Err(unauthenticated(detail));
-        }
-        Ok(self.caller(name, CredentialKind::Certificate, None))
-    }
-
-    fn external(&self, Subject { name, roles, expires }: Subject) -> Result<Caller, Refusal> {
-        if self.accounts.revoked.contains(&name) {
-            return Err(unauthenticated(format!("the user {name} was removed")));
-        }
-        Ok(Caller { expires: Some(expires), ..self.caller(&name, CredentialKind::Jwt, roles) })
-    }
-}
-
 /// The refusal of credentials that were not checked before the deadline.
 fn too_late(header: Option<&[u8]>) -> Refusal {
     match header.map(Credentials::parse) {
@@ -350,8 +324,4 @@ fn too_late(header: Option<&[u8]>) -> Refusal {
         ),
         _ => throttle::too_many(),
     }
-}
-
-fn has_expired(caller: &Caller) -> bool {
-    caller.expires.is_some_and(|expires| expires <= unix_seconds())
 }

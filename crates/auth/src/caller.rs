@@ -1,5 +1,6 @@
 //! The authenticated sender of a request.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringfort_types::request::Principal;
@@ -52,6 +53,8 @@ pub struct Caller {
     pub roles: Arc<[String]>,
     /// What they allow.
     pub rights: Arc<Rights>,
+    /// The router that has sent the request.
+    pub via: Option<Via>,
     /// The state of accounts and provider that all this follows from.
     pub(crate) generation: u64,
     /// The number of the user's password.
@@ -62,6 +65,15 @@ pub struct Caller {
     pub(crate) has_claimed_roles: bool,
     /// When the credentials expire, in Unix seconds.
     pub(crate) expires: Option<u64>,
+}
+
+/// What is known about a request from a router.
+#[derive(Clone, Debug)]
+pub struct Via {
+    /// The address of the router's client.
+    pub address: Option<IpAddr>,
+    /// The router knows which keys the caller may read now.
+    pub knows_reads: bool,
 }
 
 impl Caller {
@@ -93,6 +105,15 @@ impl Accounts {
         if !self.is_enabled {
             return Ok(());
         }
+        self.check_credentials(caller)?;
+        let user = self.users.get(caller.principal.as_str());
+        let of_user = user.map(|user| &user.roles[..]).unwrap_or_default();
+        let rights = self.rights(if caller.has_claimed_roles { &caller.roles } else { of_user });
+        Caller { rights: rights.into(), ..caller.clone() }.check(Verb::Auth, b"")
+    }
+
+    /// Checks that credentials which were verified with other accounts are valid with these.
+    pub(crate) fn check_credentials(&self, caller: &Caller) -> Result<(), Refusal> {
         let name = caller.principal.as_str();
         let user = self.users.get(name);
         let is_valid = match caller.kind {
@@ -108,8 +129,6 @@ impl Accounts {
                 "the credentials of the request are missing or no longer valid",
             ));
         }
-        let of_user = user.map(|user| &user.roles[..]).unwrap_or_default();
-        let rights = self.rights(if caller.has_claimed_roles { &caller.roles } else { of_user });
-        Caller { rights: rights.into(), ..caller.clone() }.check(Verb::Auth, b"")
+        Ok(())
     }
 }

@@ -6,6 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringfort_types::{Code, Refusal};
 
+use crate::forwarded;
+
 /// The longest header. JWTs with many groups have several KiB.
 const BYTES_MAX: usize = 16 << 10;
 
@@ -28,6 +30,9 @@ impl<'a> Credentials<'a> {
                 basic(encoded.trim())
                     .ok_or_else(|| unauthenticated("Basic credentials are NAME:PASSWORD in Base64"))
             }
+            _ if header.starts_with(forwarded::SCHEME.as_bytes()) => Err(unauthenticated(
+                "only a router may forward a user, with a valid certificate of the peer CA",
+            )),
             _ => Err(unauthenticated("the Authorization header is neither Basic nor Bearer")),
         }
     }

@@ -14,6 +14,7 @@
 //! - Rights always follow from the present accounts. A token of the cluster carries none.
 //! - Only accepted tokens are remembered, and only until the accounts or the provider's keys change. The result for a password is
 //!   remembered until the user gets a new one.
+//! - Only a router may forward a caller, and the proof is checked against the present accounts.
 //! - Without a trusted copy of the accounts, no request is accepted.
 //! - The accounts contain no password and no private key. No error and no `Debug` output contains a secret.
 
@@ -23,18 +24,21 @@ mod authenticator;
 mod caller;
 mod change;
 mod credentials;
+mod forwarded;
 mod jwks;
 mod password;
 mod peer;
 mod provider;
 mod rights;
+mod snapshot;
 mod throttle;
 mod token;
 
 pub use accounts::{Accounts, PublicKey, ROOT, Role, User};
 pub use authenticator::{Authenticator, Connection, Trust};
-pub use caller::{Caller, CredentialKind};
+pub use caller::{Caller, CredentialKind, Via};
 pub use change::{Change, Receipt};
+pub use forwarded::{FORWARDED_ANONYMOUS, forwarded_scope};
 pub use jwks::JwksSource;
 pub use password::{Password, PasswordHash};
 pub use peer::{Peer, PeerCertificate};

@@ -8,7 +8,7 @@ use ringfort_types::ShardId;
 use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterSettingsChange};
 use serde::{Deserialize, Serialize};
 
-use crate::call::Call;
+use crate::call::{Answer, Call};
 use crate::client::{Client, is_success};
 use crate::cluster::Cluster;
 use crate::endpoint::Endpoint;
@@ -129,6 +129,15 @@ impl Client {
         change: &ClusterChange,
         dry_run: bool,
     ) -> Result<ChangeOutcome, Error> {
+        let call = call_of(change, dry_run);
+        self.change_outcome(&call, &self.execute(&call, is_success).await?)
+    }
+
+    pub(crate) fn change_outcome(
+        &self,
+        call: &Call,
+        answer: &Answer,
+    ) -> Result<ChangeOutcome, Error> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Changed {
@@ -136,16 +145,14 @@ impl Client {
             under_replicated: Vec<u32>,
         }
 
-        let call = call_of(change, dry_run);
-        let answer = self.execute(&call, is_success).await?;
-        let changed: Changed = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
+        let changed: Changed = self.decode(call, answer, |answer| wire::json(&answer.body))?;
         let under_replicated = changed.under_replicated.into_iter().map(ShardId).collect();
         Ok(ChangeOutcome { detail: changed.detail, under_replicated })
     }
 }
 
 /// Repeating a change has no further effect, so it is safe to retry.
-fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
+pub(crate) fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
     let path = |node: &ringfort_types::NodeId| {
         format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_str().as_bytes()))
     };

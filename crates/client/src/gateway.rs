@@ -7,12 +7,14 @@ use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ringfort_route::RetrySafety;
 use ringfort_types::request::{
-    Batch, BatchResults, Get, Got, List, OperationResult, Page, Trace, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Get, Got, List, OperationResult, Page,
+    Trace, Write,
 };
 use ringfort_types::{Key, Refusal, SessionId, ShardId};
 
 use crate::call::Call;
-use crate::client::Client;
+use crate::changes;
+use crate::client::{Client, is_success};
 use crate::pages::Pages;
 use crate::requests::Requester;
 use crate::routing::Health;
@@ -114,6 +116,21 @@ impl Gateway {
     /// Opens a session for the caller's own use.
     pub async fn open_session(&self, envelope: Envelope<'_>) -> Result<SessionId, Refusal> {
         Ok(self.client.requester_for(envelope).open_session().await?)
+    }
+
+    /// Changes the cluster, as [`Client::change_cluster`] does.
+    pub async fn change_cluster(
+        &self,
+        envelope: Envelope<'_>,
+        change: &ClusterChange,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        let (requester, mut call) =
+            (self.client.requester_for(envelope), changes::call_of(change, dry_run));
+        call.headers
+            .extend(requester.call(call.method.clone(), String::new(), call.safety).headers);
+        let answer = self.client.execute_for(requester.bounds, None, &call, is_success).await?;
+        Ok(self.client.change_outcome(&call, &answer)?)
     }
 
     /// Sends any request to a healthy node, and returns the response whatever its status. GET and HEAD fail over to other nodes; other

@@ -2,9 +2,13 @@
 //!
 //! The caller is found when the head of a request has arrived, and is confirmed when the request is complete. So a client gains nothing
 //! by holding back a body until after a revocation.
+//!
+//! A router's accounts may be a moment old. So it leaves permissions on keys to the node, and refreshes its accounts before it decides
+//! anything else or refuses credentials.
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
@@ -12,7 +16,7 @@ use ringfort_types::request::{
     Batch, BatchResults, Context, Get, Got, List, Operation, OperationResult, Page, Principal,
     Write,
 };
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_types::{Code, Monotonic, Outcome, Refusal};
 
 use crate::Backend;
 
@@ -53,19 +57,11 @@ impl<'a> Access<'a> {
             return Ok(());
         }
         let (connection, header) = (self.connection, self.authorization);
+        let refreshes = backend.upstream().is_some() && permission != Permission::Keys;
         let caller = match backend.authenticator().known(now, connection, header) {
-            Some(caller) => caller,
-            None => {
-                let clock = || backend.now();
-                // Rare and large: its state is not a part of every request's future.
-                Box::pin(backend.authenticator().authenticate(
-                    clock,
-                    deadline(),
-                    connection,
-                    header,
-                ))
-                .await?
-            }
+            Some(caller) if !refreshes => caller,
+            // Rare and large: its state is not a part of every request's future.
+            _ => Box::pin(self.authenticate(backend, refreshes, deadline())).await?,
         };
         self.admitted.replace(Some((Rc::clone(&caller), permission)));
         match permission {
@@ -74,7 +70,63 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Repeats [`Self::admit`] if anything has changed since. Returns the caller's name.
+    async fn authenticate<B: Backend>(
+        &self,
+        backend: &B,
+        refreshes: bool,
+        deadline: Monotonic,
+    ) -> Result<Rc<Caller>, Refusal> {
+        let (authenticator, clock) = (backend.authenticator(), || backend.now());
+        let find =
+            || authenticator.authenticate(clock, deadline, self.connection, self.authorization);
+        let Some(upstream) = backend.upstream() else { return find().await };
+        if refreshes || authenticator.distrust(clock()).is_some() {
+            upstream.refresh_accounts(deadline).await;
+            return find().await;
+        }
+        let used = authenticator.accounts();
+        let found = find().await;
+        if found.as_ref().is_err_and(|refusal| refusal.code == Code::Unauthenticated) {
+            upstream.refresh_accounts(deadline).await;
+            if !Arc::ptr_eq(&used, &authenticator.accounts()) {
+                return find().await;
+            }
+        }
+        found
+    }
+
+    /// Has a node execute the request of a router, and once more if the node's accounts were newer.
+    async fn forward<B: Backend, T>(
+        &self,
+        backend: &B,
+        context: &Context,
+        call: impl AsyncFn(&Context) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let mut renewed = None;
+        loop {
+            let result = call(renewed.as_ref().unwrap_or(context)).await;
+            let is_outdated = result.as_ref().is_err_and(|refusal| {
+                matches!(refusal.code, Code::Unauthenticated | Code::Conflict)
+                    && refusal.outcome != Some(Outcome::Unknown)
+            });
+            let Some(upstream) = backend.upstream().filter(|_| is_outdated && renewed.is_none())
+            else {
+                return result;
+            };
+            upstream.refresh_accounts(context.deadline).await;
+            let outcome = result.err().and_then(|refusal| refusal.outcome);
+            let principal = self.confirm(backend, context.deadline).await;
+            let principal = principal.map_err(|refusal| Refusal { outcome, ..refusal })?;
+            renewed = Some(Context { principal, ..context.clone() });
+        }
+    }
+
+    /// Whether the connection is that of a trusted router.
+    pub(crate) fn is_router(&self) -> bool {
+        self.connection.peer.router().is_some()
+    }
+
+    /// Repeats [`Self::admit`] if anything has changed since. Returns the principal for the backend.
     pub(crate) async fn confirm<B: Backend>(
         &self,
         backend: &B,
@@ -85,7 +137,11 @@ impl<'a> Access<'a> {
         if !backend.authenticator().is_current(now, self.connection, &caller) {
             self.admit(backend, permission, now, || deadline).await?;
         }
-        Ok(self.caller()?.principal.clone())
+        let caller = self.caller()?;
+        Ok(match backend.upstream() {
+            Some(_) => caller.forwarded(self.connection.peer.address),
+            None => caller.principal.clone(),
+        })
     }
 
     pub(crate) fn caller(&self) -> Result<Rc<Caller>, Refusal> {
@@ -103,6 +159,10 @@ impl<'a> Access<'a> {
         context: &Context,
         get: Get,
     ) -> Result<Got, Refusal> {
+        if backend.upstream().is_some() {
+            let call = async |context: &Context| backend.get(context, get.clone()).await;
+            return Box::pin(self.forward(backend, context, call)).await;
+        }
         self.caller()?.check(Verb::Read, get.key.as_bytes())?;
         backend.get(context, get).await
     }
@@ -113,6 +173,10 @@ impl<'a> Access<'a> {
         context: &Context,
         write: Write,
     ) -> Result<OperationResult, Refusal> {
+        if backend.upstream().is_some() {
+            let call = async |context: &Context| backend.write(context, write.clone()).await;
+            return Box::pin(self.forward(backend, context, call)).await;
+        }
         self.check(&write.operation)?;
         backend.write(context, write).await
     }
@@ -124,6 +188,10 @@ impl<'a> Access<'a> {
         context: &Context,
         batch: Batch,
     ) -> Result<BatchResults, Refusal> {
+        if backend.upstream().is_some() {
+            let call = async |context: &Context| backend.batch(context, batch.clone()).await;
+            return Box::pin(self.forward(backend, context, call)).await;
+        }
         for (position, operation) in batch.operations.iter().enumerate() {
             self.check(operation)
                 .map_err(|refusal| Refusal { failed_op: Some(position), ..refusal })?;
@@ -143,12 +211,23 @@ impl<'a> Access<'a> {
         context: &Context,
         list: List,
     ) -> Result<Page, Refusal> {
+        if backend.upstream().is_some() {
+            let call = async |context: &Context| backend.list(context, list.clone()).await;
+            return Box::pin(self.forward(backend, context, call)).await.map_err(retryable);
+        }
         let caller = self.caller()?;
         let Err(denied) = caller.check(Verb::Read, &list.prefix) else {
             return backend.list(context, list).await;
         };
         let mut readable = caller.rights.readable_within(&list.prefix).peekable();
         readable.peek().ok_or(denied)?;
+        // The router would not notice that keys are missing from its stream.
+        if caller.via.as_ref().is_some_and(|via| !via.knows_reads) {
+            return Err(Refusal::new(
+                Code::Conflict,
+                "the user's roles have just changed: try again",
+            ));
+        }
         let (mut page, mut rest) = (Page::default(), list.clone());
         for prefix in readable.filter(|prefix| may_have_keys(&list, prefix)) {
             if page.more || rest.limit == 0 || rest.bytes_max == 0 {
@@ -167,9 +246,20 @@ impl<'a> Access<'a> {
     }
 
     /// Begins a change in the audit log.
-    pub(crate) fn audit<'c>(&self, context: &'c Context, action: String) -> Attempt<'c> {
-        let (user, address) = (context.principal.as_str(), self.connection.peer.address);
-        Attempt::begin(Actor { user, address }, action)
+    pub(crate) fn audit(&self, action: String) -> Attempt {
+        Attempt::begin(self.actor(), action)
+    }
+
+    fn actor(&self) -> Actor {
+        let (caller, peer) = (self.caller().ok(), &self.connection.peer);
+        Actor {
+            address: caller
+                .as_ref()
+                .and_then(|caller| caller.via.as_ref()?.address)
+                .or(peer.address),
+            user: caller.map(|caller| caller.principal.as_str().to_owned()).unwrap_or_default(),
+            router: peer.router(),
+        }
     }
 
     /// Writes a refusal to the audit log, if it belongs there.
@@ -182,10 +272,21 @@ impl<'a> Access<'a> {
         if !matches!(refusal.code, Code::Unauthenticated | Code::PermissionDenied) {
             return;
         }
-        let proved = self.caller().ok().map(|caller| caller.principal.as_str().to_owned());
-        let user = proved.or_else(|| backend.authenticator().claimed_user(self.authorization?));
-        let (user, address) = (&user.unwrap_or_default(), self.connection.peer.address);
-        audit::refused(Actor { user, address }, &action(), refusal);
+        let mut actor = self.actor();
+        if actor.user.is_empty()
+            && let Some(header) = self.authorization
+        {
+            actor.user = backend.authenticator().claimed_user(header).unwrap_or_default();
+        }
+        audit::refused(&actor, &action(), refusal);
+    }
+}
+
+/// A router and a node that still disagree about a role will agree in a moment.
+fn retryable(refusal: Refusal) -> Refusal {
+    match refusal.code {
+        Code::Conflict => Refusal { code: Code::Unavailable, ..refusal },
+        _ => refusal,
     }
 }
 

@@ -10,6 +10,8 @@ use ringfort_types::request::{
 };
 use ringfort_types::{ClusterId, Key, Monotonic, Outcome, Refusal, SessionId};
 
+use crate::upstream::Upstream;
+
 /// The kinds of requests, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OperationKind {
@@ -81,6 +83,11 @@ pub trait Backend: 'static {
 
     /// Limits that the door enforces before it buffers.
     fn limits(&self) -> Limits;
+
+    /// The nodes behind this backend, if it is a router.
+    fn upstream(&self) -> Option<&dyn Upstream> {
+        None
+    }
 
     /// Reads one key.
     fn get(&self, context: &Context, get: Get) -> impl Future<Output = Result<Got, Refusal>>;

@@ -4,9 +4,11 @@
 mod access;
 mod backend;
 mod http;
+mod upstream;
 
 pub use access::Permission;
 pub use backend::{Backend, MetricsFormat, Observation, OperationKind};
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpDoor, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
 };
+pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};

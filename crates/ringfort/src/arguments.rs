@@ -1,7 +1,7 @@
 //! The command line, as clap reads it.
 
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
@@ -45,11 +45,22 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
+/// Reads the command line of this process.
+pub(crate) fn parse() -> Result<Command, clap::Error> {
+    let program = std::env::args_os().next().unwrap_or_default();
+    if Path::new(&program).ends_with("ringfort-router") {
+        return RouterArguments::try_parse().map(Command::Router);
+    }
+    Arguments::try_parse().map(|arguments| arguments.command)
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run one node
     #[command(after_help = SERVER_EXAMPLES)]
     Server(ServerArguments),
+    /// Run a router: one address for a whole cluster
+    Router(RouterArguments),
     /// Run a whole local cluster, for development
     #[command(after_help = DEV_EXAMPLES)]
     Dev(DevArguments),
@@ -65,7 +76,7 @@ pub(crate) enum Command {
     /// Administer authentication, users and roles
     #[command(subcommand, after_help = auth::EXAMPLES)]
     Auth(AuthCommand),
-    /// Create, show and revoke the certificates of nodes and users
+    /// Create, show and revoke the certificates of nodes, routers and users
     #[command(subcommand, after_help = certs::EXAMPLES)]
     Certs(CertsCommand),
     /// Check a configuration file and show the resulting settings
@@ -99,7 +110,7 @@ and the certificates again and reopens the log file.
 
 Examples:
   ringfort server --config /etc/ringfort.toml
-  ringfort server --set node.data_dir=./data --set listen.client=127.0.0.1:7500
+  ringfort server --set node.data_dir=./data --set listen.client=127.0.0.1:8400
   ringfort server --config /etc/ringfort.toml --replace b";
 
 /// Settings, wherever they come from.
@@ -125,8 +136,30 @@ pub(crate) struct ServerArguments {
     pub(crate) stop_with_stdin: bool,
 }
 
+const ROUTER_EXAMPLES: &str = "\
+Settings and signals work as for `ringfort server`. The default is to listen on 127.0.0.1:7500.
+
+Examples:
+  ringfort router --set router.nodes=http://127.0.0.1:7400,http://127.0.0.1:7410
+  ringfort-router --config /etc/ringfort-router.toml";
+
+/// A stateless gateway with the API of a node: one address for a whole cluster.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "ringfort-router", version, after_help = ROUTER_EXAMPLES)]
+pub(crate) struct RouterArguments {
+    /// The configuration file
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) settings: SettingArguments,
+    /// Stop when standard input ends
+    #[arg(long, hide = true)]
+    pub(crate) stop_with_stdin: bool,
+}
+
 const DEV_EXAMPLES: &str = "\
-Node i has its client port at BASE+10*i and its peer port at BASE+10*i+1. Prints `ready` on a line
+Node i has its client port at BASE+10*i and its peer port at BASE+10*i+1. A router is at BASE+100,
+unless that port is in use or another `ringfort dev` needs it for a node. Prints `ready` on a line
 of its own when every endpoint serves. Ctrl-C stops everything.
 
 Examples:
@@ -148,6 +181,9 @@ pub(crate) struct DevArguments {
     /// The storage engine: memory, or lsm for more data than fits into memory
     #[arg(long, default_value = "memory", value_name = "ENGINE")]
     pub(crate) engine: String,
+    /// Start no router
+    #[arg(long)]
+    pub(crate) no_router: bool,
     #[command(flatten)]
     pub(crate) settings: SettingArguments,
 }
@@ -185,6 +221,9 @@ pub(crate) struct CheckArguments {
     /// The configuration file
     #[arg(value_parser = paths::parser())]
     pub(crate) file: PathBuf,
+    /// Check it for a router [default: if a setting of the section `router` is given]
+    #[arg(long)]
+    pub(crate) router: bool,
     #[command(flatten)]
     pub(crate) settings: SettingArguments,
     /// How the result is printed

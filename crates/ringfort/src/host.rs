@@ -1,28 +1,54 @@
-//! The one place that knows the server crate: settings go in, a running node comes out.
+//! The one place that knows the crates of server and router: settings go in, a running node or router comes out.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use ringfort_router::{NodeTlsFiles, Router, RouterOptions};
 use ringfort_server::{
     AuthOptions, ClientTlsOptions, DataDirError, PeerTlsFiles, Server, ServerOptions, StartError,
     memory_limit, node_id_of,
 };
 pub(crate) use ringfort_server::{Certificates, LOG_LINES_LOST, ResetError, reset_root};
-use ringfort_tls::ListenerFiles;
+use ringfort_tls::{FileSetting, ListenerFiles};
+use ringfort_types::request::Limits;
 
+use crate::config::role::Role;
 use crate::config::settings::{Security, Settings};
 use crate::exit::Exit;
 
-/// A running node.
-pub(crate) type Node = Server;
+/// A running node or router.
+pub(crate) enum Running {
+    Node(Server),
+    Router(Router),
+}
 
-/// Starts a node; returns once it serves.
+impl Running {
+    /// Answers the requests in flight, and stops. Blocks.
+    pub(crate) fn stop(self) {
+        match self {
+            Self::Node(node) => node.stop(),
+            Self::Router(router) => router.stop(),
+        }
+    }
+}
+
+/// Starts a node or a router; returns once it serves.
 ///
 /// # Errors
 /// What keeps it from serving, and what to do about it.
-pub(crate) fn start(settings: &Settings, certificates: &Certificates) -> Result<Node, NotStarted> {
-    Server::start(&options(settings), certificates).map_err(|error| NotStarted::of(&error))
+pub(crate) fn start(
+    settings: &Settings,
+    certificates: &Certificates,
+) -> Result<Running, NotStarted> {
+    match settings.role {
+        Role::Node => Server::start(&options(settings), certificates)
+            .map(Running::Node)
+            .map_err(|error| NotStarted::of(&error)),
+        Role::Router => Router::start(&router_options(settings), certificates)
+            .map(Running::Router)
+            .map_err(NotStarted::of_router),
+    }
 }
 
 /// With less memory than this, memory that is freed and not yet returned to the system is a large part of the node's reserve.
@@ -43,6 +69,16 @@ pub(crate) struct NotStarted {
 }
 
 impl NotStarted {
+    fn of_router(error: ringfort_router::StartError) -> Self {
+        use ringfort_router::StartError::{Listen, Nodes, System};
+        let what = explain(&error);
+        match error {
+            Listen(error) => Self::of(&error.into()),
+            Nodes(_) => Self { exit: Exit::Usage, setting: Some("router.nodes"), what },
+            System(_) => Self { exit: Exit::NotDone, setting: None, what },
+        }
+    }
+
     fn of(error: &StartError) -> Self {
         let known = match error {
             StartError::DataDir(DataDirError::Unusable { path, source }) => {
@@ -120,9 +156,52 @@ fn options(settings: &Settings) -> ServerOptions {
     }
 }
 
+fn router_options(settings: &Settings) -> RouterOptions {
+    let (common, limits) = (options(settings), &settings.limits);
+    RouterOptions {
+        listen: common.for_clients(),
+        auth: common.auth,
+        nodes: settings.router.nodes.clone(),
+        node_tls: node_tls(settings),
+        limits: Limits {
+            value_bytes_max: limits.max_value_bytes,
+            request_bytes_max: limits.max_request_bytes,
+        },
+        connections: limits.connections,
+        inflight_requests: limits.inflight_requests,
+        inflight_bytes: limits.inflight_bytes,
+        workers: settings.server.workers,
+        stop_delay: settings.router.stop_delay,
+        stop_timeout: settings.server.stop_timeout,
+    }
+}
+
+/// The files of TLS from a router to nodes.
+fn node_tls(settings: &Settings) -> Option<NodeTlsFiles> {
+    let security = &settings.security;
+    let file = |setting, path: &Option<PathBuf>| Some(FileSetting::new(setting, path.as_ref()?));
+    let peer_ca = file("security.peer_ca", &security.peer_ca);
+    let client_ca = file("security.client_ca", &security.client_ca);
+    // Trusting these two gives them no further power: either can already sign a certificate that acts as `root`.
+    let (ca, other_ca) = match (file("router.nodes_ca", &settings.router.nodes_ca), peer_ca.clone())
+    {
+        (Some(chosen), _) => (chosen, None),
+        (None, Some(peer_ca)) => (peer_ca, client_ca),
+        (None, None) => (client_ca?, None),
+    };
+    let cert = file("security.peer_cert", &security.peer_cert);
+    let key = file("security.peer_key", &security.peer_key);
+    let own = peer_ca.and_then(|ca| Some([ca, cert?, key?]));
+    Some(NodeTlsFiles { ca, other_ca, own, crl: file("security.peer_crl", &security.peer_crl) })
+}
+
 /// Why a node could not start with its peer certificates, and the setting to blame. Whether they name the node is known if its id is
 /// set, or if it has run before.
 pub(crate) fn unfit_peer_certificates(settings: &Settings) -> Option<(&'static str, String)> {
+    if settings.role == Role::Router {
+        let error = node_tls(settings)?.check().err()?;
+        return Some((error.setting, explain(&error)));
+    }
     let files = peer_tls(settings.security.clone())?;
     let node_id = settings.node.id.clone().or_else(|| node_id_of(&settings.node.data_dir));
     let error = files.check(node_id.as_ref()).err()?;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   server        configuration ──► logging ──► a running node ──► signals
+//!   router        the same for a router; also what runs under the name `ringfort-router`
 //!   dev           a child process per node, watched
 //!   kv, cluster   over the HTTP client
 //!   auth          users and roles, also over the HTTP client
@@ -27,11 +28,11 @@ mod starting;
 mod usage;
 
 fn main() -> std::process::ExitCode {
-    let arguments = match <arguments::Arguments as clap::Parser>::try_parse() {
-        Ok(arguments) => arguments,
+    let command = match arguments::parse() {
+        Ok(command) => command,
         Err(error) => usage::explained(error).exit(),
     };
-    match commands::run(arguments.command) {
+    match commands::run(command) {
         Ok(exit) => exit.into(),
         Err(failure) => {
             failure.report();

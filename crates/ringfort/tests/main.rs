@@ -11,6 +11,7 @@ mod dev;
 mod guide;
 mod kv;
 mod offline;
+mod router;
 mod secured;
 mod server;
 mod several;

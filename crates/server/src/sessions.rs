@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use ringfort_node::Member;
+use ringfort_serving::{clock, random};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::request::{Context, Identity};
 use ringfort_types::{Code, FeatureLevel, Refusal, SessionId};
 
 use crate::account_changes::{is_recent, watch};
 use crate::host::Host;
-use crate::{clock, random};
 
 /// How long a request waits for the feature level, which a new cluster raises in its first seconds.
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -24,6 +24,7 @@ mod lifecycle;
 mod listing;
 mod memory;
 mod metrics;
+mod router;
 mod starting;
 mod stopping;
 mod tls;

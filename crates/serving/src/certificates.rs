@@ -68,7 +68,11 @@ impl Certificates {
 
     /// The expiry of each file in use.
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.sets().iter().flat_map(|set| set.expiries()).collect()
+        let mut all: Vec<_> = self.sets().iter().flat_map(|set| set.expiries()).collect();
+        // A file can have several uses.
+        all.sort_by_key(|expiry| expiry.setting);
+        all.dedup_by_key(|expiry| expiry.setting);
+        all
     }
 
     /// What the operator should know: files that expire soon, and changes that were refused.

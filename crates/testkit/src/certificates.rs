@@ -100,6 +100,14 @@ impl Authority {
         self.sign(vec![SanType::URI(format!("user:{name}").try_into()?)], |_| {})
     }
 
+    /// Signs a certificate with the URI `router:NAME`.
+    ///
+    /// # Errors
+    /// See [`Self::sign`].
+    pub fn sign_router(&self, name: &str) -> Result<CertificateFiles> {
+        self.sign(vec![SanType::URI(format!("router:{name}").try_into()?)], |_| {})
+    }
+
     /// A list that revokes these certificates, as PEM.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 //! - [`Server`]: a `ringfort server` with its own process group and data directory. [`binary`] builds the executable if
 //!   necessary.
 //! - [`Cluster`]: several servers that form a cluster.
+//! - [`Router`]: a `ringfort router` in front of servers.
 //! - [`certificates`]: an authority that signs certificates of nodes and clients. [`tls`] connects with them.
 //! - [`shim`]: a preloaded library that discards unsynced data, so that `kill -9` has the effect of a power loss.
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
@@ -26,6 +27,7 @@ pub mod load;
 mod ports;
 mod process;
 mod random;
+mod router;
 mod server;
 pub mod shim;
 pub mod strace;
@@ -39,6 +41,7 @@ pub use cluster::{Cluster, Leaders, node_id};
 pub use ports::{free_port_range, free_ports};
 pub use process::{Process, Signal};
 pub use random::{Random, seed_from_environment};
+pub use router::Router;
 pub use server::{Server, ServerOptions};
 pub use shim::{Shim, ShimOptions, ShimStats};
 pub use tmpfs::Tmpfs;

@@ -21,6 +21,7 @@ const PORT_ATTEMPTS: usize = 5;
 /// The options of a server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
+    pub(crate) is_router: bool,
     binary: Option<PathBuf>,
     data_dir: Option<PathBuf>,
     peer_port: Option<u16>,
@@ -187,16 +188,18 @@ impl Server {
         line.push(self.binary.clone().into());
         let mut words = line.into_iter();
         let mut command = Command::new(words.next().context("no command")?);
-        command.args(words).arg("server");
+        let is_router = self.options.is_router;
+        command.args(words).arg(if is_router { "router" } else { "server" });
         let data_dir = self.data_dir.to_str().context("the path is not UTF-8")?;
         let own = [
             ("node.data_dir", data_dir.to_owned()),
             ("listen.client", format!("127.0.0.1:{}", self.ports[0])),
             ("listen.peer", format!("127.0.0.1:{}", self.peer_port())),
         ];
+        let own = own.into_iter().filter(|(key, _)| !is_router || *key == "listen.client");
         let given = self.options.settings.iter();
         let given = given.map(|(key, value)| (key.as_str(), value.clone()));
-        for (key, value) in own.into_iter().chain(given) {
+        for (key, value) in own.chain(given) {
             command.arg("--set").arg(format!("{key}={value}"));
         }
         // The environment of the test run must not reach the server.

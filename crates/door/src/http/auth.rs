@@ -40,7 +40,7 @@ pub(crate) async fn serve<B: Backend>(
     let caller = call.access.caller()?;
     let document = match change {
         Some(change) => {
-            let attempt = call.access.audit(&context, change.to_string());
+            let attempt = call.access.audit(change.to_string());
             let receipt = attempt.end(backend.change_accounts(&context, &caller, change).await)?;
             auth_json::receipt(&receipt, *method == Method::DELETE)
         }

@@ -111,7 +111,7 @@ pub(crate) async fn init<B: Backend>(
     head.refuse_conditions()?;
     json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
     let context = call.hand_over(backend, head).await?;
-    let attempt = call.access.audit(&context, "form the cluster".to_owned());
+    let attempt = call.access.audit("form the cluster".to_owned());
     let cluster_id = attempt.end(backend.init_cluster(&context).await)?;
     Ok(Reply::json(render(&Formed { cluster_id: cluster_id.to_string() })))
 }
@@ -127,7 +127,7 @@ async fn execute<B: Backend>(
     if dry_run {
         return backend.change_cluster(context, change, true).await;
     }
-    let attempt = call.access.audit(context, action_of(&change));
+    let attempt = call.access.audit(action_of(&change));
     attempt.end(backend.change_cluster(context, change, false).await)
 }
 

@@ -63,12 +63,21 @@ pub(crate) async fn read<B: Backend>(
 
 /// A document with an entity tag of its content, or 304 if the client has it.
 fn tagged(document: Vec<u8>, head: &Head<'_>) -> Reply {
-    let tag = tag_of(&document);
+    tagged_as(document, head, Reply::json)
+}
+
+/// The same for a document of any type.
+pub(crate) fn tagged_as<D: AsRef<[u8]>>(
+    document: D,
+    head: &Head<'_>,
+    whole: fn(D) -> Reply,
+) -> Reply {
+    let tag = tag_of(document.as_ref());
     let is_known = head.if_none_match().is_some_and(|tags| tags.matches(tag));
     let reply = if is_known {
         Reply { status: StatusCode::NOT_MODIFIED, ..Reply::new(Content::None, Body::Empty) }
     } else {
-        Reply::json(document)
+        whole(document)
     };
     Reply { etag: Some(tag), ..reply }
 }

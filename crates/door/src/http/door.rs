@@ -57,7 +57,9 @@ impl<B: Backend> HttpDoor<B> {
         host::check(call.parts, &self.options.hosts)?;
         call.refuse_cut_target()?;
         let path = call.parts.uri.path();
-        let route = Route::find(path)?;
+        let route = Route::find(path).or_else(|unknown| {
+            Route::find_internal(path).filter(|_| call.access.is_router()).ok_or(unknown)
+        })?;
         if self.options.surface == Surface::Health && !route.is_health() {
             return Err(route::unknown(path));
         }
@@ -151,7 +153,10 @@ pub(crate) async fn serve<B: Backend>(
         link.input_left.set(true);
     }
     // A certificate belongs to its connection. The client may have a newer one.
-    if reply.code == Some(Code::Unauthenticated) && link.client.peer.certificate.is_some() {
+    if reply.code == Some(Code::Unauthenticated)
+        && link.client.peer.certificate.is_some()
+        && !call.access.is_router()
+    {
         link.ends.set(true);
     }
     let is_only_answer = door.options.is_for_one_answer();

@@ -64,6 +64,7 @@ mod pieces;
 mod problem;
 mod protocols;
 mod query;
+mod relay;
 mod reply;
 mod request_id;
 mod rest;

@@ -2,7 +2,7 @@
 
 use http::header::{
     ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderName, LOCATION,
-    RETRY_AFTER, VARY, WWW_AUTHENTICATE,
+    RETRY_AFTER, VARY, VIA, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version as HttpVersion};
 use ringfort_types::{Code, Outcome, Refusal, Version};
@@ -76,6 +76,8 @@ pub(crate) struct Reply {
     pub(crate) replayed: bool,
     /// The body has credentials, which nothing on the way may store.
     pub(crate) is_secret: bool,
+    /// A router passes it on. That tells a client to stay with the router, instead of dialling the nodes of the map.
+    pub(crate) is_relayed: bool,
     /// The methods of the route, for 405.
     pub(crate) allow: Option<&'static str>,
     /// Where progress can be watched, for 202.
@@ -98,6 +100,7 @@ impl Reply {
             staleness_ms: None,
             replayed: false,
             is_secret: false,
+            is_relayed: false,
             allow: None,
             location: None,
             code: None,
@@ -158,6 +161,9 @@ impl Reply {
         }
         if let Some(staleness_ms) = self.staleness_ms {
             headers.insert(STALENESS_MS, HeaderValue::from(staleness_ms));
+        }
+        if self.is_relayed {
+            headers.insert(VIA, HeaderValue::from_static("1.1 ringfort-router"));
         }
         if self.replayed {
             headers.insert(REPLAYED, HeaderValue::from_static("true"));

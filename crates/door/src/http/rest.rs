@@ -13,7 +13,7 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::upload::Arriving;
-use super::{HttpDoor, accept, auth, batch, change, cluster, list, session};
+use super::{HttpDoor, accept, auth, batch, change, cluster, list, relay, session};
 use crate::Backend;
 
 /// The API's own description.
@@ -37,6 +37,9 @@ impl<B: Backend> HttpDoor<B> {
         let head = Head::parse(&call.parts.headers)?;
         head.refuse_identity()?;
         let query = Query::parse(call.parts.uri.query(), parameters)?;
+        if let Some(upstream) = backend.upstream().filter(|_| route.is_relayed()) {
+            return relay::serve(backend, upstream, call, route, &head, body).await;
+        }
         match route {
             Route::Node(raw) | Route::Drain(raw) => {
                 let node = (raw, matches!(route, Route::Drain(_)));
@@ -58,6 +61,11 @@ impl<B: Backend> HttpDoor<B> {
                 let format = accept::metrics_format(&call.parts.headers);
                 let text = backend.metrics(format).await;
                 Reply::new(Content::Metrics(format), Body::Full(text.into()))
+            }
+            Route::AccountsForRouters => {
+                let record = backend.authenticator().accounts().to_bytes();
+                let whole = |record| Reply::new(Content::Octets, Body::Full(record));
+                Reply { is_secret: true, ..cluster::tagged_as(record, &head, whole) }
             }
             Route::OpenApi => Reply::new(Content::Json, Body::Full(OPENAPI.into())),
             Route::Version => Reply::json(version(&self.options.build)),

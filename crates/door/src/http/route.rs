@@ -8,6 +8,7 @@ use ringfort_types::{Code, Refusal};
 
 use crate::OperationKind;
 use crate::access::Permission;
+use crate::upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS};
 
 /// A route that exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +51,10 @@ pub(crate) enum Route<'a> {
     OpenApi,
     /// `/version`.
     Version,
+    /// [`ACCOUNTS_FOR_ROUTERS`].
+    AccountsForRouters,
+    /// [`CLUSTER_FOR_ROUTERS`].
+    ClusterForRouters,
 }
 
 /// A route under `/v1/auth`. Names are as they stand in the path.
@@ -150,6 +155,9 @@ const METRICS: RouteInfo = get("/metrics", Permission::Verb(Verb::Metrics), PLAI
 const OPEN_API: RouteInfo = get("/openapi.json", Permission::Identity, PLAIN);
 const VERSION: RouteInfo = get("/version", Permission::Public, PLAIN);
 
+/// Not a part of the API.
+const INTERNAL: RouteInfo = get("/internal/{name}", Permission::Identity, PLAIN);
+
 const ENABLE: RouteInfo = post("/v1/auth/enable", FOR_AUTH);
 const DISABLE: RouteInfo = post("/v1/auth/disable", FOR_AUTH);
 const TOKEN: RouteInfo = post("/v1/auth/token", Permission::Identity);
@@ -194,7 +202,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
     RouteInfo { path, permission, allow: "POST", methods: &[("POST", &[])] }
 }
 
-/// Every route that a client listener serves.
+/// Every route of the API.
 pub const ROUTES: [&RouteInfo; 28] = [
     &KEY,
     &LIST,
@@ -258,6 +266,20 @@ impl<'a> Route<'a> {
         })
     }
 
+    /// A route that exists only for routers.
+    pub(crate) fn find_internal(path: &str) -> Option<Self> {
+        match path {
+            ACCOUNTS_FOR_ROUTERS => Some(Self::AccountsForRouters),
+            CLUSTER_FOR_ROUTERS => Some(Self::ClusterForRouters),
+            _ => None,
+        }
+    }
+
+    /// Whether a router has a node answer it.
+    pub(crate) fn is_relayed(self) -> bool {
+        matches!(self, Self::Auth(_)) || self.info().path.starts_with("/v1/cluster")
+    }
+
     fn find_node(path: &'a str) -> Option<Self> {
         let rest = path.strip_prefix("/v1/cluster/nodes/")?;
         match rest.split_once('/') {
@@ -306,6 +328,7 @@ impl<'a> Route<'a> {
             Self::Metrics => &METRICS,
             Self::OpenApi => &OPEN_API,
             Self::Version => &VERSION,
+            Self::AccountsForRouters | Self::ClusterForRouters => &INTERNAL,
         }
     }
 }
@@ -360,40 +383,4 @@ pub(crate) fn unknown(path: &str) -> Refusal {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_name_routes() {
-        for (path, route) in [
-            ("/v1/kv/a", Some(Route::Key("a"))),
-            ("/v1/kv/", Some(Route::Key(""))),
-            ("/v1/kv//a/../b/", Some(Route::Key("/a/../b/"))),
-            ("/v1/kv", Some(Route::List)),
-            ("/v1/cluster/nodes/a", Some(Route::Node("a"))),
-            ("/v1/cluster/nodes/a/drain", Some(Route::Drain("a"))),
-            ("/v1/cluster/settings", Some(Route::Settings)),
-            ("/v1/cluster/init", Some(Route::Init)),
-            ("/v1/cluster/nodes/", None),
-            ("/v1/cluster/nodes//drain", None),
-            ("/v1/cluster/nodes/a/drain/", None),
-            ("/v1/cluster/", None),
-            ("/V1/kv/a", None),
-            ("/", None),
-            ("*", None),
-            ("", None),
-        ] {
-            assert_eq!(Route::find(path).ok(), route, "{path}");
-        }
-    }
-
-    #[test]
-    fn reserved_paths_say_so() {
-        for path in ["/v1/ns/a", "/v1/txn", "/v1/watch/x", "/v1/backup"] {
-            let refusal = Route::find(path).unwrap_err();
-            assert_eq!(refusal.code, Code::RouteNotFound);
-            assert!(refusal.detail.contains("reserved"), "{refusal}");
-        }
-        assert!(!Route::find("/v1/watchers").unwrap_err().detail.contains("reserved"));
-    }
-}
+mod tests;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use ringfort_types::NodeId;
 
 use super::node_id;
@@ -16,6 +16,7 @@ The certificate of a node serves both other nodes and clients.
 Examples:
   ringfort certs init a b c --dir certs
   ringfort certs issue a --host db1.example.org --host 192.0.2.1
+  ringfort certs issue --router r1 --host db.example.org
   ringfort certs issue --user ada --days 90
   ringfort server --set node.id=a --set security.peer_ca=certs/ca.pem \\
     --set security.peer_cert=certs/a.pem --set security.peer_key=certs/a.key \\
@@ -24,10 +25,10 @@ Examples:
 /// Certificates of a private authority.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
-    /// Create an authority, and a certificate and key for each of these nodes and users. What exists already is kept, so this can run
+    /// Create an authority, and a certificate and key for each of these nodes, routers and users. What exists already is kept, so this can run
     /// before each start
     Init(IssueArguments),
-    /// Replace the certificates and keys of these nodes and users, or create them
+    /// Replace the certificates and keys of these nodes, routers and users, or create them
     Issue(IssueArguments),
     /// Show the names, issuer and validity of certificates
     Show(ShowArguments),
@@ -37,7 +38,7 @@ pub(crate) enum CertsCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct AuthorityArguments {
-    /// Where the files are: ca.pem, ca.crl, NODE.pem, NODE.key, users/NAME.pem and users/NAME.key
+    /// Where the files are: ca.pem, ca.crl, NODE.pem, NODE.key, and NAME.pem and NAME.key in users/ and routers/
     #[arg(long, value_name = "DIR", default_value = "certs", value_parser = paths::parser())]
     pub(crate) dir: PathBuf,
     /// The key of the authority, which no node needs [default: ca.key in the directory]
@@ -46,14 +47,18 @@ pub(crate) struct AuthorityArguments {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("servers").args(["nodes", "routers"]).multiple(true))]
 pub(crate) struct IssueArguments {
     /// The ids of the nodes
     #[arg(value_name = "NODE", value_parser = node_id)]
     pub(crate) nodes: Vec<NodeId>,
-    /// A DNS name or IP address at which clients reach these nodes, besides the id and loopback; repeatable [default: those of the
+    /// A DNS name or IP address at which clients reach these nodes and routers, besides the id and loopback; repeatable [default: those of the
     /// certificate that is replaced]
-    #[arg(long = "host", value_name = "HOST", value_delimiter = ',', requires = "nodes")]
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',', requires = "servers")]
     pub(crate) hosts: Vec<String>,
+    /// A router; repeatable. Its certificate can act as any user
+    #[arg(long = "router", value_name = "NAME", value_parser = node_id)]
+    pub(crate) routers: Vec<NodeId>,
     /// A user who logs in with a certificate; repeatable
     #[arg(long = "user", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) users: Vec<String>,

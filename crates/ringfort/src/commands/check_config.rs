@@ -5,13 +5,14 @@ use serde_json::json;
 
 use crate::arguments::CheckArguments;
 use crate::config::origin::Origin;
-use crate::config::{Effective, Problems, Sources, table};
+use crate::config::{Effective, Problems, Role, Sources, table};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
 pub(crate) fn run(arguments: CheckArguments) -> Result<Exit, Failure> {
     let sources = Sources::with_environment(Some(arguments.file), arguments.settings.set);
-    match (Effective::load(&sources), arguments.output) {
+    let role = if arguments.router { Role::Router } else { Role::Node };
+    match (Effective::load_either(&Sources { role, ..sources }), arguments.output) {
         (Err(problems), Format::Table) => {
             output::say(&problems.to_string());
             Ok(Exit::Usage)
@@ -37,13 +38,17 @@ pub(crate) fn run(arguments: CheckArguments) -> Result<Exit, Failure> {
 /// What is valid, and may turn out to be unwise on this machine.
 fn warnings(effective: &Effective) -> Vec<String> {
     let settings = &effective.settings;
-    data_dir_warnings(&settings.node.data_dir, settings.storage.segment_bytes)
+    match settings.role {
+        Role::Node => data_dir_warnings(&settings.node.data_dir, settings.storage.segment_bytes),
+        Role::Router => effective.without_effect(),
+    }
 }
 
 /// The configuration as TOML, every value with where it comes from as a comment.
 fn text(effective: &Effective) -> String {
     let mut lines = Vec::new();
-    for section in table::sections() {
+    let role = effective.settings.role;
+    for section in table::sections().into_iter().filter(|name| role.has_section_of(name)) {
         if !lines.is_empty() {
             lines.push(String::new());
         }

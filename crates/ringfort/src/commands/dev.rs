@@ -1,4 +1,4 @@
-//! `ringfort dev`: a whole local cluster of separate node processes, for as long as this process lives.
+//! `ringfort dev`: a whole local cluster of separate node processes and a router, for as long as this process lives.
 //!
 //! ```text
 //!   ports free? ──► children ──► /readyz of each ──► "ready" ──► watch ──Ctrl-C, SIGTERM, SIGHUP──► stop all ──► exit 0
@@ -7,18 +7,17 @@
 //! ```
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ringfort_client::{Client, Endpoint};
 use ringfort_types::join_names;
-use rustix::process::Signal as Sent;
 use tempfile::TempDir;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
+use super::dev_router;
 use super::node_process::{self, Ended, NodeOptions};
 use crate::arguments::DevArguments;
 use crate::config::layers::Assignment;
@@ -54,7 +53,7 @@ pub(crate) fn run(arguments: &DevArguments) -> Result<Exit, Failure> {
         check_port(node.client_port)?;
         check_port(node.peer_port)?;
     }
-    let exit = super::runtime()?.block_on(run_nodes(&nodes, data.restart()));
+    let exit = super::runtime()?.block_on(run_nodes(&nodes, !arguments.no_router, data.restart()));
     data.remove()?;
     exit
 }
@@ -167,11 +166,14 @@ fn cluster_size(data_dir: &Path) -> Option<usize> {
 /// Fails if a port is in use: another program there would answer the readiness check.
 fn check_port(port: u16) -> Result<(), Failure> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    TcpListener::bind(address).map(drop).map_err(|error| {
-        Failure::not_done(format_args!(
-            "{address} cannot be listened on: {error}; choose another --base-port"
-        ))
-    })
+    let bind = || TcpListener::bind(address).map(drop);
+    bind().or_else(|in_use| dev_router::claim(port).map_or(Err(in_use), |()| bind())).map_err(
+        |error| {
+            Failure::not_done(format_args!(
+                "{address} cannot be listened on: {error}; choose another --base-port"
+            ))
+        },
+    )
 }
 
 /// What asks this process to end.
@@ -196,16 +198,32 @@ impl StopSignals {
     }
 }
 
-async fn run_nodes(nodes: &[NodeOptions], restart: &str) -> Result<Exit, Failure> {
+async fn run_nodes(
+    nodes: &[NodeOptions],
+    has_router: bool,
+    restart: &str,
+) -> Result<Exit, Failure> {
     let signals = StopSignals::take();
     let mut signals = signals
         .map_err(|error| Failure::not_done(format_args!("signals cannot be watched: {error}")))?;
     let (stop, stopped) = watch::channel(false);
-    let mut running = JoinSet::new();
+    let (stop_router, router_stopped) = watch::channel(false);
+    let (mut running, mut router) = (JoinSet::new(), JoinSet::new());
+    let start_router = async {
+        if has_router {
+            let (starting, started) = oneshot::channel();
+            router.spawn(dev_router::run(nodes.to_vec(), starting, router_stopped));
+            // The sender is only ever dropped.
+            let _ = started.await;
+        }
+    };
     let ended = tokio::select! {
         () = signals.recv() => Ok(Exit::Done),
-        ended = start_and_watch(nodes, &mut running, &stopped, restart) => ended,
+        ended = start_and_watch(nodes, &mut running, &stopped, start_router, restart) => ended,
     };
+    // The router first: its requests in flight need the nodes.
+    stop_router.send_replace(true);
+    router.join_all().await;
     stop.send_replace(true);
     let mut clean = true;
     while let Some(ended) = running.join_next().await {
@@ -222,6 +240,7 @@ async fn start_and_watch(
     nodes: &[NodeOptions],
     running: &mut JoinSet<Ended>,
     stopped: &watch::Receiver<bool>,
+    start_router: impl Future<Output = ()>,
     restart: &str,
 ) -> Result<Exit, Failure> {
     for node in nodes {
@@ -229,13 +248,14 @@ async fn start_and_watch(
         say(&format!("node {id}: http://127.0.0.1:{port}, data in {data_dir}"));
         running.spawn(node_process::watch(id.clone(), node.spawn()?, stopped.clone()));
     }
-    watch_nodes(nodes, running, restart).await
+    watch_nodes(nodes, running, start_router, restart).await
 }
 
 /// Waits until all are ready, says so, and goes on until none is left.
 async fn watch_nodes(
     nodes: &[NodeOptions],
     running: &mut JoinSet<Ended>,
+    start_router: impl Future<Output = ()>,
     restart: &str,
 ) -> Result<Exit, Failure> {
     tokio::select! {
@@ -246,6 +266,7 @@ async fn watch_nodes(
             return Ok(exit);
         }
     }
+    start_router.await;
     crate::output::print_answer(&"ready");
     let mut left: Vec<&str> = nodes.iter().map(|node| node.id.as_str()).collect();
     while let Some(ended) = running.join_next().await {
@@ -288,21 +309,12 @@ async fn await_ready(nodes: &[NodeOptions]) -> Result<(), Failure> {
 }
 
 fn report(ended: &Ended) {
-    say(&format!("Node {} {}.", ended.id, fate(ended)));
-}
-
-/// How a node ended, as the end of a sentence about it.
-fn fate(ended: &Ended) -> String {
-    match &ended.status {
-        Ok(status) if status.signal() == Some(Sent::KILL.as_raw()) => "was killed".into(),
-        Ok(status) => format!("has ended ({status})"),
-        Err(error) => format!("has ended ({error})"),
-    }
+    say(&format!("Node {} {}.", ended.id, ended.fate()));
 }
 
 /// What it means that a node has ended by itself: for the others of so many, and for the user.
 fn loss(ended: &Ended, left: &[&str], nodes: usize) -> String {
-    let (id, fate) = (&ended.id, fate(ended));
+    let (id, fate) = (&ended.id, ended.fate());
     if left.is_empty() {
         return format!("Node {id} {fate}.");
     }
@@ -330,74 +342,4 @@ fn stopped_well(ended: &Ended) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::arguments::SettingArguments;
-
-    /// What each node of a cluster is started with, one after the other.
-    fn started(nodes: u16, set: &[&str]) -> Vec<Vec<String>> {
-        let settings = SettingArguments { set: set.iter().map(ToString::to_string).collect() };
-        let (base_port, engine) = (8400, "memory".to_owned());
-        let arguments = DevArguments { nodes, base_port, data_dir: None, engine, settings };
-        super::nodes(&arguments, Path::new("/d")).iter().map(NodeOptions::settings).collect()
-    }
-
-    #[test]
-    fn the_loss_of_a_node_is_said_with_what_it_means() {
-        let ended = |id: &str, status| {
-            let status = Ok(std::process::ExitStatus::from_raw(status));
-            Ended { id: id.into(), status, asked: false }
-        };
-        let killed = ended("n1", 9);
-        for (left, nodes, expected) in [
-            (&["n0", "n2"][..], 3, "Node n1 was killed; n0 and n2 keep serving."),
-            (
-                &["n0"],
-                3,
-                "Node n1 was killed; n0 keeps running, but too few for some keys: those are unavailable.",
-            ),
-            (&["n0", "n2", "n3", "n4"], 5, "Node n1 was killed; n0, n2, n3 and n4 keep serving."),
-            (&[], 1, "Node n1 was killed."),
-        ] {
-            assert_eq!(loss(&killed, left, nodes), expected);
-        }
-        assert_eq!(loss(&ended("n0", 3 << 8), &[], 1), "Node n0 has ended (exit status: 3).");
-    }
-
-    #[test]
-    fn every_node_is_told_of_all_and_may_be_told_otherwise() {
-        let all = started(3, &["cluster.shards=8", "cluster.replication_factor=1"]);
-        assert_eq!(
-            all[1],
-            [
-                "node.id=n1",
-                "listen.client=127.0.0.1:8410",
-                "listen.peer=127.0.0.1:8411",
-                "cluster.seeds=127.0.0.1:8401,127.0.0.1:8411,127.0.0.1:8421",
-                "cluster.bootstrap_expect=3",
-                "storage.engine=memory",
-                "cluster.replication_factor=3",
-                "logging.level=warn",
-                "cluster.shards=8",
-                "cluster.replication_factor=1",
-            ]
-        );
-        assert_eq!(all.len(), 3);
-        let named = |name: &str, nodes| {
-            let first = started(nodes, &[]).swap_remove(0);
-            first.into_iter().find(|setting| setting.starts_with(name)).unwrap()
-        };
-        for (nodes, factor) in [(1, 1), (2, 2), (10, 3)] {
-            assert_eq!(
-                named("cluster.replication_factor", nodes),
-                format!("cluster.replication_factor={factor}")
-            );
-            assert_eq!(
-                named("cluster.bootstrap_expect", nodes),
-                format!("cluster.bootstrap_expect={nodes}")
-            );
-            let seeds = named("cluster.seeds", nodes).split(',').count();
-            assert_eq!(seeds, usize::from(nodes));
-        }
-    }
-}
+mod tests;

@@ -8,6 +8,7 @@ mod cluster;
 mod completions;
 mod confirm;
 mod dev;
+mod dev_router;
 mod health;
 mod kv;
 mod node_process;
@@ -22,6 +23,7 @@ use crate::exit::{Exit, Failure};
 pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Server(arguments) => server::run(&arguments),
+        Command::Router(arguments) => server::run_router(&arguments),
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Kv(command) => block_on(kv::run(command))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,

@@ -2,6 +2,7 @@
 //!
 //! The child holds the other end of a pipe as its standard input: however this process ends, the child notices and stops.
 
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::exit::Failure;
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
 
 /// What a local node is started with.
+#[derive(Clone)]
 pub(super) struct NodeOptions {
     pub(super) id: String,
     pub(super) client_port: u16,
@@ -37,6 +39,29 @@ pub(super) struct Ended {
     pub(super) status: std::io::Result<ExitStatus>,
     /// It had been asked to.
     pub(super) asked: bool,
+}
+
+impl Ended {
+    /// How the process ended, as the end of a sentence about it.
+    pub(super) fn fate(&self) -> String {
+        match &self.status {
+            Ok(status) if status.signal() == Some(Signal::KILL.as_raw()) => "was killed".into(),
+            Ok(status) => format!("has ended ({status})"),
+            Err(error) => format!("has ended ({error})"),
+        }
+    }
+}
+
+/// The command of a child: `server` or `router`.
+pub(super) fn command(executable: &Path, name: &str, settings: &[String]) -> Command {
+    let mut command = Command::new(executable);
+    command.args([name, "--stop-with-stdin"]);
+    for setting in settings {
+        command.arg("--set").arg(setting);
+    }
+    // Its own group: Ctrl-C on the terminal comes to us alone, and we stop it once.
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).kill_on_drop(true);
+    command
 }
 
 /// Where the peer listener of a local node is.
@@ -67,16 +92,10 @@ impl NodeOptions {
     }
 
     fn command(&self, executable: &Path) -> Command {
-        let mut command = Command::new(executable);
-        command.args(["server", "--stop-with-stdin"]);
-        for setting in self.settings() {
-            command.arg("--set").arg(setting);
-        }
+        let mut command = command(executable, "server", &self.settings());
         let mut data_dir = std::ffi::OsString::from("node.data_dir=");
         data_dir.push(&self.data_dir);
         command.arg("--set").arg(data_dir);
-        // Its own group: Ctrl-C on the terminal comes to us alone, and we stop it once.
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).kill_on_drop(true);
         command
     }
 

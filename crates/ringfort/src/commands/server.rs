@@ -1,4 +1,4 @@
-//! `ringfort server`: one node, from its configuration to its last flush.
+//! `ringfort server` and `ringfort router`: one node or router, from its configuration to its end.
 //!
 //! ```text
 //!   configuration ──► log ──► start ──► serving ──SIGTERM, SIGINT, end of the parent──► stop ──► exit 0
@@ -15,8 +15,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::arguments::ServerArguments;
-use crate::config::{Effective, Problems, Sources};
+use crate::arguments::{RouterArguments, ServerArguments};
+use crate::config::{Effective, Problems, Role, Sources};
 use crate::exit::{Exit, Failure};
 use crate::host::{self, Certificates};
 use crate::logging::{self, Logging, Output};
@@ -28,7 +28,18 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<Exit, Failure> {
     let mut flags = arguments.settings.set.clone();
     flags.extend(arguments.replace.as_ref().map(|node| format!("cluster.replace={node}")));
     let sources = Sources::with_environment(arguments.config.clone(), flags);
-    let effective = match Effective::load(&sources) {
+    run_from(&sources, arguments.stop_with_stdin)
+}
+
+pub(crate) fn run_router(arguments: &RouterArguments) -> Result<Exit, Failure> {
+    scheduling::run_in_batches();
+    let sources =
+        Sources::with_environment(arguments.config.clone(), arguments.settings.set.clone());
+    run_from(&Sources { role: Role::Router, ..sources }, arguments.stop_with_stdin)
+}
+
+fn run_from(sources: &Sources, stop_with_stdin: bool) -> Result<Exit, Failure> {
+    let effective = match Effective::load(sources) {
         Ok(effective) => effective,
         Err(problems) => {
             output::say(&problems.to_string());
@@ -45,7 +56,10 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<Exit, Failure> {
             return Ok(Exit::Usage);
         }
     };
-    let ended = serve(arguments, &sources, &effective, &log);
+    for warning in effective.without_effect() {
+        tracing::warn!("{warning}");
+    }
+    let ended = serve(stop_with_stdin, sources, &effective, &log);
     log.flush();
     ended
 }
@@ -63,19 +77,19 @@ fn start_log(effective: &Effective) -> Result<Logging, Problems> {
 enum Event {
     Stop(&'static str),
     Reload,
-    Started(Result<host::Node, host::NotStarted>),
+    Started(Result<host::Running, host::NotStarted>),
     Stopped,
 }
 
 fn serve(
-    arguments: &ServerArguments,
+    stop_with_stdin: bool,
     sources: &Sources,
     effective: &Effective,
     log: &Logging,
 ) -> Result<Exit, Failure> {
     let (sender, events) = mpsc::channel();
     watch_signals(sender.clone())?;
-    if arguments.stop_with_stdin {
+    if stop_with_stdin {
         watch_parent(sender.clone())?;
     }
     let certificates = Certificates::default();
@@ -136,7 +150,7 @@ fn start_node(
 
 /// Stops the node beside the signals, so that a second one can end it at once.
 fn stop_node(
-    node: host::Node,
+    node: host::Running,
     sender: Sender<Event>,
     events: &Receiver<Event>,
 ) -> Result<Exit, Failure> {

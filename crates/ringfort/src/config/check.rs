@@ -1,17 +1,18 @@
 //! What settings must agree on, and what is valid but not available yet.
 //!
 //! A rule speaks only where every setting it looks at was read well: a wrong address is reported once, as wrong, and not
-//! again as an address without TLS.
+//! again as an address without TLS. It applies to a node or a router only if that uses all of those settings.
 
 use std::fs::File;
 use std::io::Read;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use ringfort_types::limits;
 
 use super::effective::Effective;
 use super::origin::Problems;
+use super::role::Role;
 use super::rule::Rule;
 use super::security;
 use super::settings::Settings;
@@ -33,7 +34,8 @@ fn apply(
     problems: &mut Problems,
 ) {
     let mut found = Vec::new();
-    for rule in rules {
+    let is_used = |key: &&str| effective.settings.role.uses(key);
+    for rule in rules.filter(|rule| is_used(&rule.key) && rule.with.iter().all(is_used)) {
         let unread =
             problems.concern(rule.key) || rule.with.iter().any(|key| problems.concern(key));
         if !unread && let Some(what) = (rule.what)(&effective.settings) {
@@ -75,8 +77,12 @@ static RULES: &[Rule] = &[
     Rule {
         key: "listen.client",
         with: &["listen.advertise_client"],
-        what: |s| unnamed(s.listen.client, s.listen.advertise_client.as_deref(), "client"),
+        what: |s| {
+            unnamed(s.listen.client, s.listen.advertise_client.as_deref(), "client")
+                .filter(|_| s.role == Role::Node)
+        },
     },
+    Rule { key: "router.nodes", with: &["listen.client"], what: own_address },
     Rule {
         key: "listen.peer",
         with: &["listen.advertise_peer"],
@@ -209,6 +215,17 @@ static RULES: &[Rule] = &[
         },
     },
 ];
+
+/// A router that would send requests to itself.
+fn own_address(settings: &Settings) -> Option<String> {
+    let own = settings.listen.client;
+    let mut same_port = settings.router.nodes.iter().filter(|node| node.port() == own.port());
+    let node = same_port.find(|node| {
+        let address = node.host().replace("localhost", "127.0.0.1").parse::<IpAddr>();
+        address.is_ok_and(|ip| ip == own.ip() || ip.is_loopback() && own.ip().is_unspecified())
+    })?;
+    Some(format!("{node} is this router itself: list the client addresses of nodes"))
+}
 
 fn spans_segments(settings: &Settings) -> bool {
     settings.limits.max_request_bytes as u64 > settings.storage.segment_bytes / 4

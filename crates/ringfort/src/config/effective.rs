@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::check;
 use super::layers::{Assignment, Sources};
 use super::origin::{Origin, Problems};
+use super::role::Role;
 use super::settings::Settings;
 use super::table::{self, SETTINGS};
 
@@ -27,6 +28,20 @@ impl Effective {
         problems.or(effective)
     }
 
+    /// Reads all layers, for a router if any of them has a setting of `[router]`. The file may be a pipe, and is read once.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub(crate) fn load_either(sources: &Sources) -> Result<Self, Problems> {
+        let mut problems = Problems::default();
+        let assignments = sources.assignments(&mut problems);
+        let is_router = assignments.iter().any(|one| !Role::Node.has_section_of(&one.key));
+        let role = if is_router { Role::Router } else { sources.role };
+        let (effective, mut problems) = Self::of(role, assignments, problems);
+        check::check_files(&effective, &mut problems);
+        problems.or(effective)
+    }
+
     /// Reads all layers for a node that runs. It has its certificates, and reads them again by itself.
     ///
     /// # Errors
@@ -39,7 +54,11 @@ impl Effective {
     fn read(sources: &Sources) -> (Self, Problems) {
         let mut problems = Problems::default();
         let assignments = sources.assignments(&mut problems);
-        let mut effective = Self { settings: Settings::default(), origins: BTreeMap::new() };
+        Self::of(sources.role, assignments, problems)
+    }
+
+    fn of(role: Role, assignments: Vec<Assignment>, mut problems: Problems) -> (Self, Problems) {
+        let mut effective = Self { settings: Settings::of(role), origins: BTreeMap::new() };
         for assignment in assignments {
             effective.assign(assignment, &mut problems);
         }
@@ -56,6 +75,14 @@ impl Effective {
             };
             return problems.add(origin, key, what);
         };
+        let role = self.settings.role;
+        if !role.has_section_of(&key) {
+            // A router may share the environment of a node, as it does in the image.
+            if role == Role::Node || !matches!(origin, Origin::Environment { .. }) {
+                problems.add(origin, key, role.foreign());
+            }
+            return;
+        }
         match (setting.set)(&mut self.settings, &value) {
             Ok(()) => {
                 self.origins.insert(setting.key, origin);
@@ -69,9 +96,15 @@ impl Effective {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
+    /// A warning for each given setting that only a node uses.
+    pub(crate) fn without_effect(&self) -> Vec<String> {
+        let unused = self.origins.iter().filter(|(key, _)| !self.settings.role.uses(key));
+        unused.map(|(key, origin)| format!("{key} ({origin}) has no effect on a router")).collect()
+    }
+
     /// Every setting with its value and origin, by section.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (&'static str, serde_json::Value, Origin)> {
-        SETTINGS.iter().map(|setting| {
+        SETTINGS.iter().filter(|setting| self.settings.role.uses(setting.key)).map(|setting| {
             let value = (setting.show)(&self.settings);
             (setting.key, value, self.origin(setting.key))
         })

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use super::origin::{Origin, Problem, Problems};
+use super::role::Role;
 use super::value::Value;
 use super::{table, text};
 
@@ -17,6 +18,7 @@ const PREFIX: &str = "RINGFORT_";
 /// Where settings are looked for. Kept, so that SIGHUP can look again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sources {
+    pub(crate) role: Role,
     pub(crate) file: Option<PathBuf>,
     /// Variables, of which those with the prefix count.
     pub(crate) environment: Vec<(OsString, OsString)>,
@@ -25,9 +27,9 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// These, with the environment of this process.
+    /// These, with the environment of this process, for a node.
     pub(crate) fn with_environment(file: Option<PathBuf>, flags: Vec<String>) -> Self {
-        Self { file, environment: std::env::vars_os().collect(), flags }
+        Self { role: Role::Node, file, environment: std::env::vars_os().collect(), flags }
     }
 
     /// What all layers assign, the weakest first.
@@ -48,7 +50,9 @@ impl Sources {
         }
         // Where another layer says where the data is, as in containers, no other store is begun.
         let has_data = assignments.iter().any(|assignment| assignment.key == "node.data_dir");
-        if let Some(file) = self.file.as_ref().filter(|_| sets_nothing && !has_data) {
+        if let Some(file) =
+            self.file.as_ref().filter(|_| self.role == Role::Node && sets_nothing && !has_data)
+        {
             let what = "contains no settings, and a node would start with a new, empty store: is this the right file, and is it complete? \
                         To run with the defaults, omit the file";
             let origin = Origin::File { path: file.clone(), line: 0 };

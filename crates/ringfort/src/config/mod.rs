@@ -1,4 +1,4 @@
-//! The configuration of a node: reads its layers, and checks the result.
+//! The configuration of a node or a router: reads its layers, and checks the result.
 //!
 //! # Model
 //! Four layers, the later one wins, value by value:
@@ -12,15 +12,16 @@
 //!
 //! # Invariants
 //! - Nothing is ignored: an unknown key, a value of another type or out of range, and a setting that is valid but not
-//!   available yet are all problems.
+//!   available yet are all problems. The exceptions are settings of a node that a router gets: see [`role`] and [`effective`].
 //! - All problems are reported at once; a wrong value is a problem even where a later layer overrides it.
 //! - A value that no layer gives has a default, which is defined once: in the options of `ringfort_server`, or in [`settings`]
-//!   for logging and security.
+//!   for logging, security and routers.
 
 pub(crate) mod check;
 pub(crate) mod effective;
 pub(crate) mod layers;
 pub(crate) mod origin;
+pub(crate) mod role;
 mod rule;
 mod security;
 pub(crate) mod settings;
@@ -35,3 +36,4 @@ mod tests;
 pub(crate) use effective::Effective;
 pub(crate) use layers::Sources;
 pub(crate) use origin::Problems;
+pub(crate) use role::Role;

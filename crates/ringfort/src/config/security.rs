@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ringfort_auth::JwksSource;
+use ringfort_client::Endpoint;
 use ringfort_server::AUTH_MARKER;
 use ringfort_types::text_file;
 
@@ -23,6 +24,11 @@ pub(super) static RULES: &[Rule] = &[
             "node.data_dir",
         ],
         what: exposed,
+    },
+    Rule {
+        key: "listen.client",
+        with: &["security.insecure", "security.client_cert", "security.peer_cert", "router.nodes"],
+        what: exposed_router,
     },
     Rule {
         key: "security.client_cert",
@@ -89,18 +95,30 @@ pub(super) static FILE_RULES: &[Rule] = &[
 ];
 
 fn exposed(settings: &Settings) -> Option<String> {
-    const TLS: &str = "TLS (set security.client_cert and client_key)";
     const AUTH: &str = "authentication (set security.root_password_file, or first run `ringfort auth enable` on loopback)";
+    let has_auth = settings.auth.root_password_file.is_some()
+        || settings.node.data_dir.join(AUTH_MARKER).exists();
+    unprotected(settings, has_auth, AUTH)
+}
+
+/// Whether the cluster has authentication on is checked while the router runs.
+fn exposed_router(settings: &Settings) -> Option<String> {
+    const AUTH: &str = "authentication (set security.peer_ca, peer_cert and peer_key, and use https:// in router.nodes)";
+    let has_auth =
+        settings.security.peer_cert.is_some() && settings.router.nodes.iter().all(Endpoint::is_tls);
+    unprotected(settings, has_auth, AUTH)
+}
+
+fn unprotected(settings: &Settings, has_auth: bool, auth: &str) -> Option<String> {
+    const TLS: &str = "TLS (set security.client_cert and client_key)";
     if !settings.must_protect_clients() {
         return None;
     }
-    let has_auth = settings.auth.root_password_file.is_some()
-        || settings.node.data_dir.join(AUTH_MARKER).exists();
     let missing = match (settings.security.client_cert.is_some(), has_auth) {
         (true, true) => return None,
         (false, true) => TLS.to_owned(),
-        (true, false) => AUTH.to_owned(),
-        (false, false) => format!("{TLS} and {AUTH}"),
+        (true, false) => auth.to_owned(),
+        (false, false) => format!("{TLS} and {auth}"),
     };
     Some(format!(
         "{} can be reached from outside this machine, and lacks {missing}; security.insecure = true allows it",

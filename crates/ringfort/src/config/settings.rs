@@ -1,17 +1,21 @@
 //! The settings of a node. Those that its server takes are the options of `ringfort_server`, which has their units and defaults.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use ringfort_client::Endpoint;
 use ringfort_server::{
     AuthOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions,
     ProcessOptions, RaftOptions, Reads, StorageOptions,
 };
 
+use super::role::Role;
 use crate::logging::{Filter, Format, Output};
 
-/// The settings of a node, by section.
+/// The settings of a node or a router, by section.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
+    pub(crate) role: Role,
     pub(crate) node: NodeOptions,
     pub(crate) listen: ListenOptions,
     pub(crate) cluster: ClusterOptions,
@@ -23,14 +27,26 @@ pub(crate) struct Settings {
     /// The part of `[security]` about credentials.
     pub(crate) auth: AuthOptions,
     pub(crate) logging: Logging,
+    pub(crate) router: Router,
 }
 
 impl Settings {
+    /// The defaults.
+    pub(crate) fn of(role: Role) -> Self {
+        let mut settings = Self { role, ..Self::default() };
+        if role == Role::Router {
+            settings.listen.client.set_port(ROUTER_PORT);
+        }
+        settings
+    }
+
     /// Whether the listener for clients needs TLS and authentication.
     pub(crate) fn must_protect_clients(&self) -> bool {
         !self.listen.client.ip().is_loopback() && !self.security.insecure
     }
 }
+
+const ROUTER_PORT: u16 = 7500;
 
 /// The algorithms that JWTs may be signed with. Those with a shared secret are left out on purpose.
 pub(crate) const JWT_ALGORITHMS: [&str; 9] =
@@ -80,4 +96,20 @@ pub(crate) struct Logging {
     /// `stderr`, `journald`, or a path of a file, from where the process is started if it is relative: `ringfort.log`. A name
     /// without a dot is written as `./log`. Opened anew at SIGHUP.
     pub(crate) output: Output,
+}
+
+/// What only a router has.
+#[derive(Clone, Debug)]
+pub(crate) struct Router {
+    pub(crate) nodes: Vec<Endpoint>,
+    /// The CAs of the certificates that nodes show to clients. `None`: `peer_ca` and `client_ca`, or else those of the system.
+    pub(crate) nodes_ca: Option<PathBuf>,
+    /// How long a stop goes on accepting connections.
+    pub(crate) stop_delay: Duration,
+}
+
+impl Default for Router {
+    fn default() -> Self {
+        Self { nodes: vec![Endpoint::default()], nodes_ca: None, stop_delay: Duration::ZERO }
+    }
 }

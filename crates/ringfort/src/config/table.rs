@@ -362,6 +362,23 @@ pub(crate) static SETTINGS: &[Setting] = &[
         set: set!(logging.output, |value| value.read(Output::parse)?),
         show: |s| json!(s.logging.output.to_string()),
     },
+    Setting {
+        key: "router.nodes",
+        set: set!(router.nodes, |value| urls::nodes(value)?),
+        show: |s| s.router.nodes.iter().map(ToString::to_string).collect(),
+    },
+    Setting {
+        key: "router.nodes_ca",
+        set: set!(router.nodes_ca, |value| Some(value.path()?)),
+        show: |s| path(s.router.nodes_ca.as_ref()),
+    },
+    Setting {
+        key: "router.stop_delay",
+        set: set!(router.stop_delay, |value| {
+            value.duration(Duration::ZERO..=Duration::from_secs(600))?
+        }),
+        show: |s| json!(format_duration(s.router.stop_delay)),
+    },
 ];
 
 fn path(path: Option<&PathBuf>) -> serde_json::Value {

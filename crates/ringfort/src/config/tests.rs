@@ -14,6 +14,7 @@ fn load(file: &str, variables: &[(&str, &str)], flags: &[&str]) -> Result<Effect
     let path = dir.path().join("r.toml");
     std::fs::write(&path, file).unwrap();
     let sources = Sources {
+        role: super::Role::Node,
         file: (!file.is_empty()).then_some(path),
         environment: variables.iter().map(|(k, v)| (k.into(), v.into())).collect(),
         flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
@@ -541,6 +542,7 @@ fn a_variable_with_the_suffix_names_a_file_with_the_value() {
 fn a_variable_that_is_no_text_is_named() {
     use std::os::unix::ffi::OsStringExt;
     let sources = Sources {
+        role: super::Role::Node,
         environment: vec![("RINGFORT_NODE__ID".into(), OsString::from_vec(vec![0xff]))],
         ..Sources::default()
     };

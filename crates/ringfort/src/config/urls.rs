@@ -1,14 +1,31 @@
-//! Settings that are URLs: the origins of browsers, and the keys of an identity provider.
+//! Settings that are URLs: the origins of browsers, the nodes of a router, and the keys of an identity provider.
 //!
 //! An error never repeats a URL with a user or a query, because those may contain a secret.
 
 use std::net::{IpAddr, Ipv6Addr};
+
+use ringfort_client::Endpoint;
 
 use super::value::{Value, Wrong, is_host};
 
 /// Reads origins, and writes each as browsers send it (RFC 6454, section 6.2): in lower case, without a default port or a slash.
 pub(super) fn origins(value: &Value) -> Result<Vec<String>, Wrong> {
     value.strings()?.iter().map(|text| origin(text)).collect()
+}
+
+/// Reads the nodes of a router. The map has addresses without a scheme, so all nodes need the same one.
+pub(super) fn nodes(value: &Value) -> Result<Vec<Endpoint>, Wrong> {
+    let node = |text: &String| match text.contains(['@', '?']) {
+        true => Err("must not contain a user, a password or a query".to_owned()),
+        false => text.parse::<Endpoint>().map_err(|error| error.to_string()),
+    };
+    let nodes = value.strings()?.iter().map(node).collect::<Result<Vec<_>, _>>()?;
+    let first =
+        nodes.first().ok_or("must contain at least one node, such as \"http://127.0.0.1:7400\"")?;
+    if nodes.iter().any(|node| node.is_tls() != first.is_tls()) {
+        return Err("must not mix http:// and https://".into());
+    }
+    Ok(nodes)
 }
 
 /// Reads the URL of a key set. Keys that travel in plain text could be replaced on the way.

@@ -4,6 +4,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{Process, Signal, free_port_range, wait_until};
 use rustix::process::{Pid, kill_process};
 
@@ -24,8 +25,11 @@ impl Dev {
     }
 
     pub(crate) fn start_nodes(nodes: u16, arguments: &[&str]) -> Self {
+        Self::start_at(base_port(), nodes, arguments)
+    }
+
+    fn start_at(port: u16, nodes: u16, arguments: &[&str]) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let port = base_port(nodes);
         let count = nodes.to_string();
         let arguments = &[&["--nodes", &count], arguments].concat();
         let process = spawn(home.path(), port, arguments);
@@ -69,9 +73,9 @@ fn spawn(home: &Path, port: u16, arguments: &[&str]) -> Process {
     Process::start(command, &home.join("dev.log")).unwrap()
 }
 
-/// A port that is free together with all others of so many nodes, and that no other test gets.
-fn base_port(nodes: u16) -> u16 {
-    free_port_range(10 * nodes).unwrap()
+/// A port that is free together with those of all nodes and the router, and that no other test gets.
+fn base_port() -> u16 {
+    free_port_range(101).unwrap()
 }
 
 #[test]
@@ -84,7 +88,9 @@ fn it_serves_until_it_is_told_to_stop_and_leaves_nothing() {
     let status = dev.process.wait(PATIENCE).unwrap();
     assert_eq!(status.code(), Some(0), "{}", dev.process.log_text());
     assert_eq!(dev.leftovers(), Vec::<PathBuf>::new());
-    assert!(TcpStream::connect(("127.0.0.1", dev.port)).is_err());
+    for port in [dev.port, dev.port + 100] {
+        assert!(TcpStream::connect(("127.0.0.1", port)).is_err());
+    }
 }
 
 #[test]
@@ -101,7 +107,7 @@ fn a_data_directory_of_the_users_stays_and_any_engine_reads_it() {
     let dev = Dev::start(&arguments);
     assert_eq!(dev.kv(&["get", "k"]).exits(0).text(), "v");
     // Three nodes would wait without end for the cluster that one of them has.
-    let port = base_port(3).to_string();
+    let port = base_port().to_string();
     let ran = run(&[&["dev", "--nodes", "3", "--base-port", &port], &arguments[..2]].concat());
     let said = "holds a cluster of 1 node: use --nodes 1,";
     assert!(ran.stderr.contains(said), "{ran:?}");
@@ -137,7 +143,7 @@ fn what_cannot_work_is_said_at_once() {
         let ran = run(&["dev", "--base-port", &port]).exits(3);
         assert!(ran.stderr.contains("choose another --base-port"), "{ran:?}");
     }
-    let port = base_port(1).to_string();
+    let port = base_port().to_string();
     let ran = run(&["dev", "--base-port", &port, "--engine", "none"]).exits(2);
     assert!(ran.stderr.contains("storage.engine: must be"), "{ran:?}");
     let ran = run(&["dev", "--base-port", &port, "--data-dir", "/dev/null/x"]).exits(3);
@@ -157,4 +163,33 @@ fn what_cannot_work_is_said_at_once() {
     command.env("RINGFORT_NODE__DATA_DIR", "./data");
     let ran = finish(command, b"").exits(2);
     assert!(ran.stderr.contains("RINGFORT_NODE__DATA_DIR: node.data_dir: each"), "{ran:?}");
+}
+
+#[test]
+fn the_router_gives_way_to_the_nodes_of_another_cluster() {
+    let base = free_port_range(301).unwrap();
+    let status =
+        |offset| HttpClient::new(base + offset).get("/v1/kv/k").ok().map(|answer| answer.status);
+    let mut first = Dev::start_at(base + 100, 1, &["--set", "cluster.shards=2"]);
+    first.kv(&["put", "k", "v"]).exits(0);
+    assert_eq!(status(200), Some(200));
+    let below = Dev::start_at(base, 1, &[]);
+    assert!(below.process.log_text().contains("no router: "));
+    let _above = Dev::start_at(base + 200, 1, &["--no-router"]);
+    first.await_line(&format!(
+        "The router stops: another `ringfort dev` needs port {} for a node.",
+        base + 200
+    ));
+    assert_eq!([0, 100, 200, 300].map(status), [Some(404), Some(200), Some(404), None]);
+}
+
+#[test]
+fn with_authentication_it_does_not_wait_for_the_router() {
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "secret of root").unwrap();
+    let dev = Dev::start(&[
+        "--set",
+        &format!("security.root_password_file={}", password.path().display()),
+    ]);
+    assert!(dev.process.log_text().contains("it has no certificate; use the nodes"));
 }

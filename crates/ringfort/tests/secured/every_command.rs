@@ -18,6 +18,7 @@ enum Needs {
 /// The commands that take no credentials.
 const OFFLINE: &[&str] = &[
     "server",
+    "router",
     "dev",
     "check-config",
     "completions",

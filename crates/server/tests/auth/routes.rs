@@ -33,7 +33,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
 }
 
 /// A request that takes nothing from later ones, and its status if it is allowed.
-fn sample(path: &str, method: &str) -> (String, Value, u16) {
+pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
     let target = path.replace("{key}", "a").replace("{name}", "spare").replace("{id}", "999");
     let (body, status) = match (path, method) {
         ("/v1/cluster/route", _) => return (target + "?key=a", Value::Null, 200),
@@ -51,7 +51,7 @@ fn sample(path: &str, method: &str) -> (String, Value, u16) {
     (target, body, status)
 }
 
-fn expect_routes(client: &mut HttpClient, has: &[&str]) -> Result<()> {
+pub(super) fn expect_routes(client: &mut HttpClient, has: &[&str]) -> Result<()> {
     for route in ROUTES {
         for (method, _) in route.methods {
             let (target, body, allowed) = sample(route.path, method);

@@ -14,6 +14,7 @@ pub(super) const AUTHORITY: &str = "ca.pem";
 pub(super) const REVOCATION_LIST: &str = "ca.crl";
 /// Users have a directory of their own, because a user and a node may have the same name.
 pub(super) const USERS: &str = "users";
+pub(super) const ROUTERS: &str = "routers";
 
 /// Writes a file whole or not at all.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {

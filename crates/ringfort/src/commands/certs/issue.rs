@@ -1,7 +1,8 @@
 //! `ringfort certs init` and `issue`.
 //!
 //! A node's certificate has DNS names and addresses, and allows server and client authentication. A user's has only the URI `user:NAME`
-//! and allows only client authentication, so it is never accepted as that of a node.
+//! and allows only client authentication, so it is never accepted as that of a node. A router's is like a node's, with the URI
+//! `router:NAME`.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use time::Duration;
 
 use super::authority::{self, Authority};
 use super::certificate::Certificate;
-use super::files::{AUTHORITY, USERS, failed, not_created, write};
+use super::files::{AUTHORITY, ROUTERS, USERS, failed, not_created, write};
 use crate::arguments::IssueArguments;
 use crate::exit::Failure;
 use crate::output;
@@ -35,7 +36,7 @@ pub(super) fn init(arguments: &IssueArguments) -> Result<(), Failure> {
         let path = holder.path(dir, "pem");
         if !path.exists() || !holder.path(dir, "key").exists() {
             holder.issue(&Authority::open(&arguments.authority)?, arguments)?;
-        } else if matches!(holder, Holder::Node(_)) && !arguments.hosts.is_empty() {
+        } else if !matches!(holder, Holder::User(_)) && !arguments.hosts.is_empty() {
             output::say(&format!(
                 "{} is kept with its names; certs issue changes them",
                 path.display()
@@ -48,7 +49,9 @@ pub(super) fn init(arguments: &IssueArguments) -> Result<(), Failure> {
 pub(super) fn issue(arguments: &IssueArguments) -> Result<(), Failure> {
     let holders = holders(arguments)?;
     if holders.is_empty() {
-        return Err(Failure::usage("name a node, or a user with --user"));
+        return Err(Failure::usage(
+            "name a node, or a user with --user, or a router with --router",
+        ));
     }
     let authority = Authority::open(&arguments.authority)?;
     holders.iter().try_for_each(|holder| holder.issue(&authority, arguments))
@@ -56,6 +59,7 @@ pub(super) fn issue(arguments: &IssueArguments) -> Result<(), Failure> {
 
 enum Holder {
     Node(String),
+    Router(String),
     /// The name is percent-encoded, which also makes it safe as the name of a file.
     User(String),
 }
@@ -74,13 +78,15 @@ fn holders(arguments: &IssueArguments) -> Result<Vec<Holder>, Failure> {
     }
     let nodes = arguments.nodes.iter().map(|node| Holder::Node(node.to_string()));
     let users = arguments.users.iter().map(|user| utf8_percent_encode(user, ENCODED).to_string());
-    Ok(nodes.chain(users.map(Holder::User)).collect())
+    let routers = arguments.routers.iter().map(|router| Holder::Router(router.to_string()));
+    Ok(nodes.chain(routers).chain(users.map(Holder::User)).collect())
 }
 
 impl Holder {
     fn path(&self, dir: &Path, extension: &str) -> PathBuf {
         match self {
             Self::Node(id) => dir.join(format!("{id}.{extension}")),
+            Self::Router(name) => dir.join(ROUTERS).join(format!("{name}.{extension}")),
             Self::User(name) => dir.join(USERS).join(format!("{name}.{extension}")),
         }
     }
@@ -116,6 +122,10 @@ impl Holder {
     fn params(&self, hosts: &[String], valid: Duration) -> Result<CertificateParams, rcgen::Error> {
         let (name, names, usages) = match self {
             Self::Node(id) => (id, node_names(id, hosts)?, vec![ServerAuth, ClientAuth]),
+            Self::Router(name) => {
+                let own = SanType::URI(format!("router:{name}").try_into()?);
+                (name, with_hosts(own, name, hosts)?, vec![ServerAuth, ClientAuth])
+            }
             Self::User(name) => {
                 (name, vec![SanType::URI(format!("user:{name}").try_into()?)], vec![ClientAuth])
             }
@@ -127,10 +137,16 @@ impl Holder {
 }
 
 fn node_names(id: &str, hosts: &[String]) -> Result<Vec<SanType>, rcgen::Error> {
-    let mut names = vec![match is_dns_name(id) {
+    let own = match is_dns_name(id) {
         true => SanType::DnsName(id.try_into()?),
         false => SanType::URI(format!("ringfort://node/{id}").try_into()?),
-    }];
+    };
+    with_hosts(own, id, hosts)
+}
+
+/// The name of a server, and those at which clients reach it.
+fn with_hosts(own: SanType, id: &str, hosts: &[String]) -> Result<Vec<SanType>, rcgen::Error> {
+    let mut names = vec![own];
     let hosts = [id].into_iter().chain(hosts.iter().map(String::as_str)).chain(LOOPBACK);
     for host in hosts.filter(|host| is_host(host)) {
         let name = match host.parse() {

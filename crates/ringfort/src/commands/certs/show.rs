@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::certificate::Certificate;
-use super::files::{USERS, failed};
+use super::files::{ROUTERS, USERS, failed};
 use super::revoke::List;
 use crate::arguments::ShowArguments;
 use crate::exit::Failure;
@@ -105,9 +105,9 @@ fn state(certificate: &Certificate, lists: &[List], now: i64) -> &'static str {
 }
 
 fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let users = dir.join(USERS);
-    let users = users.is_dir().then(|| users.read_dir()).transpose()?;
-    let entries = dir.read_dir()?.chain(users.into_iter().flatten());
+    let inner = [ROUTERS, USERS].into_iter().map(|name| dir.join(name)).filter(|dir| dir.is_dir());
+    let inner = inner.map(|dir| dir.read_dir()).collect::<io::Result<Vec<_>>>()?;
+    let entries = dir.read_dir()?.chain(inner.into_iter().flatten());
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     files.retain(|path| path.extension().is_some_and(|extension| extension == "pem"));
     files.sort();

@@ -1,0 +1,73 @@
+//! The routes of cluster and users on a router. A node checks their bodies and answers them.
+
+use bytes::Bytes;
+use http::header::{
+    CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, LOCATION, ORIGIN,
+};
+use http::request::Parts;
+use http::{HeaderName, Method, Request, Response, StatusCode, Uri};
+use ringfort_types::{Refusal, Version};
+
+use super::body::Body;
+use super::call::Call;
+use super::head::Head;
+use super::reply::{Content, Reply};
+use super::route::{AuthRoute, Route};
+use super::upload::{Arriving, Limit};
+use crate::Backend;
+use crate::upstream::{Upstream, refusal_of};
+
+/// The largest body that any of these routes takes.
+const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
+
+/// The only headers of a client that a node gets. None of them concerns framing or identity.
+const PASSED_ON: [HeaderName; 5] =
+    [CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, ORIGIN];
+
+/// Answers a request with the answer of a node.
+pub(crate) async fn serve<B: Backend>(
+    backend: &B,
+    upstream: &dyn Upstream,
+    call: &Call<'_>,
+    route: Route<'_>,
+    head: &Head<'_>,
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    let upload = body.read(backend, LIMIT, call.deadline(head)).await?;
+    let context = call.hand_over(backend, head).await?;
+    let response = upstream.relay(&context, request(call.parts, upload.bytes.clone())).await?;
+    Ok(Reply { is_secret: route == Route::Auth(AuthRoute::Token), ..reply(response)? })
+}
+
+fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {
+    let mut request = Request::new(body);
+    // The answer to HEAD needs the length of the document.
+    *request.method_mut() =
+        if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
+    *request.uri_mut() = parts.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    for name in PASSED_ON {
+        for value in parts.headers.get_all(&name) {
+            request.headers_mut().append(&name, value.clone());
+        }
+    }
+    request
+}
+
+fn reply(response: Response<Bytes>) -> Result<Reply, Refusal> {
+    let content = match response.status() {
+        StatusCode::NOT_MODIFIED => Content::None,
+        status if status.is_success() => Content::Json,
+        _ => return Err(refusal_of(&response)),
+    };
+    let (mut head, body) = response.into_parts();
+    let tag =
+        head.headers.get(ETAG).and_then(|tag| tag.to_str().ok()?.trim_matches('"').parse().ok());
+    let body = if content == Content::None { Body::Empty } else { Body::Full(body) };
+    Ok(Reply {
+        status: head.status,
+        etag: tag.map(Version),
+        location: head.headers.remove(LOCATION),
+        is_relayed: true,
+        ..Reply::new(content, body)
+    })
+}

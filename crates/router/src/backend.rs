@@ -1,0 +1,203 @@
+//! The door's backend: passes requests to the nodes, in the name of their caller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request, Response};
+use ringfort_auth::{
+    Authenticator, Caller, Change, FORWARDED_ANONYMOUS, Receipt, Token, forwarded_scope,
+};
+use ringfort_client::{Envelope, Gateway};
+use ringfort_door::{
+    Backend, CLUSTER_FOR_ROUTERS, LocalFuture, MetricsFormat, Observation, Upstream,
+};
+use ringfort_serving::clock;
+use ringfort_serving::inflight::BytesInFlight;
+use ringfort_serving::metrics::encoding;
+use ringfort_types::request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
+    List, OperationResult, Page, ReadyCheck, Write,
+};
+use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, SessionId, ShardId};
+
+use crate::metrics::RouterMetrics;
+use crate::shared::{Shared, WorkerState};
+use crate::{readiness, view};
+
+/// The longest time that a request waits for newer accounts.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The longest time that is reserved for a node's own timeout to arrive. It knows more about the outcome than the router.
+const WAY_BACK_MAX: Duration = Duration::from_millis(100);
+
+/// The backend of one worker's connections.
+pub(crate) struct RouterBackend {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) number: usize,
+}
+
+impl RouterBackend {
+    fn worker(&self) -> &WorkerState {
+        &self.shared.workers[self.number]
+    }
+
+    fn gateway(&self) -> &Gateway {
+        &self.worker().gateway
+    }
+
+    /// Admits a request, and makes its call. The context's principal is the proof of its caller.
+    async fn forward<T>(
+        &self,
+        context: &Context,
+        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let proof = match &context.principal.0 {
+            None => HeaderValue::from_static(FORWARDED_ANONYMOUS),
+            Some(proof) => HeaderValue::from_str(proof).map_err(|error| {
+                Refusal::not_applied(
+                    Code::Internal,
+                    format!("the caller cannot be forwarded: {error}"),
+                )
+            })?,
+        };
+        let _place = self.worker().admission.enter(time_left(context.deadline)).await?;
+        let headers = [(AUTHORIZATION, proof)];
+        let envelope = Envelope::new(time_left(context.deadline))
+            .with_trace(&context.trace)
+            .with_headers(&headers)
+            .with_scope(forwarded_scope(&context.principal));
+        call(self.gateway(), envelope).await
+    }
+}
+
+impl Backend for RouterBackend {
+    type Admission = BytesInFlight;
+
+    fn now(&self) -> Monotonic {
+        clock::now()
+    }
+
+    fn limits(&self) -> Limits {
+        self.shared.options.limits
+    }
+
+    fn upstream(&self) -> Option<&dyn Upstream> {
+        Some(self)
+    }
+
+    async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
+        self.forward(context, async |nodes, envelope| nodes.get(envelope, &get).await).await
+    }
+
+    async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
+        self.forward(context, async |nodes, envelope| nodes.write(envelope, &write).await).await
+    }
+
+    async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
+        self.forward(context, async |nodes, envelope| nodes.batch(envelope, &batch).await).await
+    }
+
+    async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
+        self.forward(context, async |nodes, envelope| nodes.list(envelope, &list).await).await
+    }
+
+    async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
+        self.forward(context, async |nodes, envelope| nodes.open_session(envelope).await).await
+    }
+
+    async fn cluster(&self, context: &Context) -> Result<ClusterView, Refusal> {
+        // The door needs the whole view also for a user who may see only nodes and shards.
+        let path = if context.principal.0.is_some() { CLUSTER_FOR_ROUTERS } else { "/v1/cluster" };
+        self.forward(context, async |nodes, envelope| view::fetch(nodes, envelope, path).await)
+            .await
+    }
+
+    async fn change_cluster(
+        &self,
+        context: &Context,
+        change: ClusterChange,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.forward(context, async |nodes, envelope| {
+            nodes.change_cluster(envelope, &change, dry_run).await
+        })
+        .await
+    }
+
+    async fn init_cluster(&self, _: &Context) -> Result<ClusterId, Refusal> {
+        Err(only_relayed())
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.shared.accounts.authenticator
+    }
+
+    async fn change_accounts(
+        &self,
+        _: &Context,
+        _: &Caller,
+        _: Change,
+    ) -> Result<Receipt, Refusal> {
+        Err(only_relayed())
+    }
+
+    async fn issue_token(&self, _: &Context, _: &Caller) -> Result<Token, Refusal> {
+        Err(only_relayed())
+    }
+
+    async fn readiness(&self) -> Vec<ReadyCheck> {
+        readiness::checks(&self.shared)
+    }
+
+    async fn metrics(&self, format: MetricsFormat) -> String {
+        encoding::write(RouterMetrics::gather(&self.shared), format)
+    }
+
+    fn admit(&self, bytes: usize) -> Result<BytesInFlight, Refusal> {
+        self.worker().inflight.admit(bytes).inspect_err(|_| self.worker().admission.count_shed())
+    }
+
+    fn observe(&self, observation: Observation) {
+        self.worker().figures().requests.observe(observation);
+    }
+
+    /// Without a map, a shard that no view has: the door answers `unavailable`.
+    fn shard_of(&self, key: &Key) -> ShardId {
+        self.gateway().shard_of(key).unwrap_or(ShardId(u32::MAX))
+    }
+}
+
+impl Upstream for RouterBackend {
+    fn refresh_accounts(&self, deadline: Monotonic) -> LocalFuture<'_, ()> {
+        Box::pin(async move {
+            let refresh = self.shared.accounts.refresh(self.gateway(), clock::now());
+            // Otherwise the present copy decides, for as long as it is trusted.
+            let _ =
+                tokio::time::timeout(REFRESH_WAIT_MAX.min(time_left(deadline) / 2), refresh).await;
+        })
+    }
+
+    fn relay<'a>(
+        &'a self,
+        context: &'a Context,
+        mut request: Request<Bytes>,
+    ) -> LocalFuture<'a, Result<Response<Bytes>, Refusal>> {
+        Box::pin(self.forward(context, async move |nodes, envelope| {
+            let left = time_left(context.deadline);
+            let timeout_ms = (left - WAY_BACK_MAX.min(left / 10)).as_millis().max(1);
+            let timeout_ms = u64::try_from(timeout_ms).unwrap_or(u64::MAX);
+            request.headers_mut().insert("ringfort-timeout-ms", timeout_ms.into());
+            nodes.send(envelope, request).await
+        }))
+    }
+}
+
+fn time_left(deadline: Monotonic) -> Duration {
+    deadline.since(clock::now())
+}
+
+/// These requests exist only over HTTP, and the door gives them to [`Upstream::relay`].
+fn only_relayed() -> Refusal {
+    Refusal::not_applied(Code::Internal, "the request was not relayed to a node")
+}

@@ -1,0 +1,124 @@
+//! Starts and stops a router.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use ringfort_client::{Client, Security};
+use ringfort_serving::certificates::{CertificateWatch, Certificates};
+use ringfort_serving::connections::Stop;
+use ringfort_serving::listeners::{ClientListeners, ListenError};
+use ringfort_serving::{limits, panics};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+use crate::accounts::AccountsCopy;
+use crate::node_tls::{NodeTls, NodeTlsFiles};
+use crate::options::RouterOptions;
+use crate::shared::{Shared, WorkerState};
+use crate::worker::Worker;
+
+/// A running router.
+pub struct Router {
+    stop: watch::Sender<Option<Stop>>,
+    stop_delay: Duration,
+    threads: Vec<JoinHandle<()>>,
+    _certificate_watch: Option<CertificateWatch>,
+}
+
+/// Why a router could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// An address or a file of TLS cannot be used.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// No client can be made for `router.nodes`.
+    #[error(transparent)]
+    Nodes(#[from] ringfort_client::Error),
+    /// The operating system refused a thread, a socket or random bytes.
+    #[error("the operating system refused a resource: {0}")]
+    System(#[from] std::io::Error),
+}
+
+impl Router {
+    /// Starts a router, and returns once it listens. It does not wait for nodes. Not for use within an asynchronous runtime.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(options: &RouterOptions, certificates: &Certificates) -> Result<Self, StartError> {
+        limits::raise_open_files();
+        let listeners = ClientListeners::bind(options.listen.clone(), None, certificates)?;
+        let tls = options.node_tls.clone().map(|files| follow(files, certificates)).transpose()?;
+        let has_tls = tls.is_some() || options.listen.tls.is_some();
+        let certificate_watch = has_tls.then(|| certificates.watch()).transpose()?;
+        let prepared = (0..options.worker_count()).map(|_| prepare(options, tls.as_ref()));
+        let (runtimes, workers): (Vec<_>, Vec<_>) = prepared.collect::<Result<_, _>>()?;
+        // Connections to nodes get as many descriptors as a listener.
+        let acceptors = workers.len() * (listeners.count() + 1);
+        let slots = limits::connection_slots(options.connections, acceptors);
+        // An error below drops the sender, and the workers end.
+        let (stop, stopping) = watch::channel(None);
+        let shared = Arc::new(Shared {
+            options: options.clone(),
+            accounts: AccountsCopy::new(options)?,
+            certificates: certificates.clone(),
+            workers,
+            stop: stopping,
+        });
+        let mut threads = Vec::new();
+        for (number, runtime) in runtimes.into_iter().enumerate() {
+            let worker = Worker { shared: Arc::clone(&shared), number, slots, tls: tls.clone() };
+            let sockets = listeners.for_thread(slots, &mut std::iter::empty())?;
+            let work = move || {
+                panics::guard(|| {
+                    tokio::task::LocalSet::new().block_on(&runtime, worker.run(sockets));
+                });
+                // Look-ups of names may still be running; their results are not needed.
+                runtime.shutdown_background();
+            };
+            threads.push(std::thread::Builder::new().name(format!("worker-{number}")).spawn(work)?);
+        }
+        tracing::info!(address = %listeners.address(), "serving clients");
+        Ok(Self {
+            stop,
+            stop_delay: options.stop_delay,
+            threads,
+            _certificate_watch: certificate_watch,
+        })
+    }
+
+    /// Fails `/readyz`, ends connections behind their answers, and then stops listening. Blocks until all requests are answered.
+    pub fn stop(self) {
+        self.stop.send_replace(Some(Stop::Leaving));
+        std::thread::sleep(self.stop_delay);
+        self.stop.send_replace(Some(Stop::Closing));
+        for thread in self.threads {
+            // A worker that panics ends the process.
+            drop(thread.join());
+        }
+        tracing::info!("stopped");
+    }
+}
+
+fn follow(
+    files: NodeTlsFiles,
+    certificates: &Certificates,
+) -> Result<watch::Receiver<Arc<NodeTls>>, ListenError> {
+    let files = Arc::new(files.load()?);
+    certificates.add(Some("peer"), Arc::clone(&files), |tls| &tls.expiries);
+    Ok(files.subscribe())
+}
+
+/// The runtime of a worker, and its state with a client on that runtime.
+fn prepare(
+    options: &RouterOptions,
+    tls: Option<&watch::Receiver<Arc<NodeTls>>>,
+) -> Result<(Runtime, WorkerState), StartError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut security = Security::default();
+    security.tls = tls.map(|files| files.borrow().tls.clone());
+    let entered = runtime.enter();
+    let gateway = Client::builder(&options.nodes).security(security).build_gateway()?;
+    drop(entered);
+    Ok((runtime, WorkerState::new(gateway, options)))
+}

@@ -1,0 +1,4 @@
+//! A router in front of real nodes. `auth` has the tests with users.
+
+mod failures;
+mod same;

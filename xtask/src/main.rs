@@ -41,6 +41,9 @@ cargo xtask COMMAND
                            docs/benchmarks.md; --quick: a short run that only prints
   security [--rounds N] [--seconds S]
                            measure what TLS, tokens and passwords cost a single node
+  router [--parts cost,overload] [--rounds N] [--seconds S] [--connections N]
+                           compare a router with haproxy, and offer it twice its sustainable rate
+                           over N connections for 4 x S seconds
   restart [--records N] [-o table|json]
                            only the restart part of `compare`
   failover [--kills N] [--rounds N] [--interval-ms N] [-o table|json]
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
         "compare-cluster" => lab::compare_cluster(&root, rest),
         "compare-builds" => lab::compare_builds(&root, rest),
         "engines" => lab::engines(&root, rest),
+        "router" => lab::router(&root, rest),
         "security" => lab::security(&root, rest),
         "restart" => lab::restart(&root, rest),
         "failover" => lab::failover(&root, rest),

@@ -230,6 +230,8 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
         "{\"ops\":[{\"op\":\"get\",\"key\":\"LONG\"}]}",
     ),
     ("/v1/batch", "POST", "/v1/batch", "", "{}"),
+    ("/v1/sessions", "POST", "/v1/sessions", "", ""),
+    ("/v1/sessions", "POST", "/v1/sessions", "Content-Type: application/json\r\n", "LONG"),
     ("/v1/cluster", "GET", "/v1/cluster", "", ""),
     ("/v1/cluster/nodes", "GET", "/v1/cluster/nodes", "", ""),
     ("/v1/cluster/shards", "GET", "/v1/cluster/shards", "", ""),
@@ -295,12 +297,14 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
 fn refusals(path: &str, method: &str) -> Vec<Code> {
     let mut codes = match path {
         "/livez" | "/readyz" | "/metrics" | "/openapi.json" | "/version" => return Vec::new(),
+        "/v1/sessions" => return vec![Code::Internal, Code::Unavailable, Code::Conflict],
         _ => vec![Code::Internal, Code::Unavailable, Code::Timeout, Code::InvalidArgument],
     };
     if !path.contains("cluster") {
         codes.push(Code::Overloaded);
         if !matches!(method, "GET" | "HEAD") {
             codes.extend([Code::PreconditionFailed, Code::IdempotencyMismatch, Code::StorageFull]);
+            codes.push(Code::SessionExpired);
         }
     }
     if path.contains("cluster") && !path.ends_with("init") && !matches!(method, "GET" | "HEAD") {

@@ -11,6 +11,7 @@
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
 //!   `ringfort-client`, so a bug there cannot hide one in the server.
 //! - [`load`]: concurrent clients that record a history for `ringfort-check`.
+//! - [`LossyProxy`]: delivers all requests and loses some answers.
 //! - [`strace`]: reads traces and checks that no answer leaves before the sync that covers it.
 //! - [`transcript`]: runs the commands of a document and compares their output.
 //!
@@ -24,6 +25,7 @@ pub mod certificates;
 mod cluster;
 pub mod http;
 pub mod load;
+mod lossy_proxy;
 mod ports;
 mod process;
 mod random;
@@ -38,6 +40,7 @@ mod wait;
 
 pub use btrfs::Btrfs;
 pub use cluster::{Cluster, Leaders, node_id};
+pub use lossy_proxy::LossyProxy;
 pub use ports::{free_port_range, free_ports};
 pub use process::{Process, Signal};
 pub use random::{Random, seed_from_environment};

@@ -34,6 +34,7 @@ mod tests {
     fn an_id_belongs_to_one_user_of_one_cluster() {
         let ann = Principal(Some("ann".into()));
         let id = SessionId::issue(0x0123_4567_89ab_cdef, ClusterId(7), &ann);
+        assert_eq!(id.0, 0x0123_4567_89ab_1d1c, "all versions must compute the same id");
         assert!(id.is_issued(ClusterId(7), &ann));
         assert!(!id.is_issued(ClusterId(8), &ann));
         assert!(!id.is_issued(ClusterId(7), &Principal::default()));

@@ -10,4 +10,5 @@ mod determinism;
 mod idempotency;
 mod machine;
 mod replica;
+mod sessions;
 mod support;

@@ -9,4 +9,5 @@ mod routed;
 mod router;
 mod router_trust;
 pub(crate) mod routes;
+mod sessions;
 mod support;

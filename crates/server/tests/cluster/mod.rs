@@ -11,4 +11,5 @@ mod misuse;
 mod moves;
 mod quorum;
 mod reads;
+pub(crate) mod sessions;
 mod tls;

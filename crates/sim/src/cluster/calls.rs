@@ -201,12 +201,8 @@ pub(super) fn name_of(bytes: &[u8]) -> String {
     if value_bytes(&name) == bytes { name } else { format!("damaged: {name}") }
 }
 
-/// The request for a call. Calls without an answer so far have numbers of their own.
-pub(super) fn request_body(call: &Call, number: u64) -> RequestBody {
-    let identity = match call.keyed {
-        true => Identity::IdempotencyKey(Bytes::from(format!("n{number}"))),
-        false => Identity::None,
-    };
+/// The request for a call.
+pub(super) fn request_body(call: &Call, identity: Identity) -> RequestBody {
     if let Some(listing) = &call.list {
         return RequestBody::List { list: list_of(listing) };
     }

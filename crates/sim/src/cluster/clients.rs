@@ -3,9 +3,9 @@
 //!
 //! - A request that was refused with `not_applied`, or that reached no node, is retried at another node as the same
 //!   operation.
-//! - A request of unknown outcome is retried only with an idempotency key. Each attempt is an event of its own in the
-//!   history.
-//! - Some writes with such a key are repeated long after their answer, at any node: the answer is remembered for ten
+//! - A request of unknown outcome is retried only with an idempotency key or a session. Each attempt is an event of its
+//!   own in the history.
+//! - Some writes with such an identity are repeated long after their answer, at any node: the answer is remembered for ten
 //!   minutes.
 //! - The history contains only what a client can know. A connection that broke after the request was sent and a missing
 //!   answer are `unknown`.
@@ -26,6 +26,7 @@ use super::mutants::Mutant;
 use super::node::{ClientRequest, Reply};
 use super::queue::Event;
 use super::report::{Count, Violation};
+use super::session::Session;
 use crate::Random;
 
 /// How long a client waits for an answer after the request's timeout.
@@ -97,6 +98,7 @@ struct Client {
     unreachable: BTreeSet<usize>,
     /// Answered writes to repeat, by the time when they are due, with their numbers.
     to_repeat: BTreeMap<u64, (u64, Call)>,
+    session: Session,
 }
 
 /// All clients and their history.
@@ -123,6 +125,7 @@ impl Clients {
             known: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             to_repeat: BTreeMap::new(),
+            session: Session::default(),
         };
         Self {
             list: (0..mix.clients + PROBES).map(client).collect(),
@@ -293,7 +296,8 @@ impl Run {
         let clients = &mut self.clients;
         clients.last_request += 1;
         let request = clients.last_request;
-        let Client { random, pending, unreachable, .. } = &mut clients.list[client];
+        let Client { random, pending, unreachable, to_repeat, session, .. } =
+            &mut clients.list[client];
         let Some(pending) = pending else { return };
         pending.request = request;
         pending.invoked = self.now;
@@ -303,7 +307,10 @@ impl Run {
             true => random.between(self.mix.timeout / 10, self.mix.timeout),
             false => random.between(20 * MILLI, 100 * MILLI),
         };
-        let body = calls::request_body(&pending.call, pending.number);
+        let will_repeat = |call| to_repeat.values().any(|(number, _)| *number == call);
+        let identity =
+            pending.call.keyed.then(|| session.identity(client, pending.number, will_repeat));
+        let body = calls::request_body(&pending.call, identity.unwrap_or_default());
         let inbound = ClientRequest {
             client,
             request,

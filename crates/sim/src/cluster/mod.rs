@@ -68,6 +68,7 @@ mod queue;
 mod report;
 #[cfg(test)]
 mod scenarios;
+mod session;
 mod threads;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -203,7 +203,7 @@ impl Cluster {
     }
 
     /// The processes of the running members.
-    pub(super) fn processes(&self) -> impl Iterator<Item = &Guarded> {
+    pub(in crate::lab) fn processes(&self) -> impl Iterator<Item = &Guarded> {
         self.members.iter().filter_map(|member| member.process.as_ref())
     }
 

@@ -16,7 +16,7 @@ mod idle;
 mod members;
 mod speed;
 mod syncs;
-mod verdict;
+pub(super) mod verdict;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -4,22 +4,22 @@ use serde_json::{Value, json};
 
 /// A target.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Limit {
+pub(in crate::lab) enum Limit {
     AtLeast(f64),
     AtMost(f64),
 }
 
 /// A result with its target.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Verdict {
-    pub(super) what: String,
-    pub(super) figure: f64,
-    pub(super) unit: &'static str,
-    pub(super) limit: Limit,
+pub(in crate::lab) struct Verdict {
+    pub(in crate::lab) what: String,
+    pub(in crate::lab) figure: f64,
+    pub(in crate::lab) unit: &'static str,
+    pub(in crate::lab) limit: Limit,
 }
 
 impl Verdict {
-    pub(super) fn new(
+    pub(in crate::lab) fn new(
         what: impl Into<String>,
         figure: f64,
         unit: &'static str,
@@ -29,14 +29,14 @@ impl Verdict {
     }
 
     /// Whether the result meets the target. Unknown results do not.
-    pub(super) fn is_met(&self) -> bool {
+    pub(in crate::lab) fn is_met(&self) -> bool {
         match self.limit {
             Limit::AtLeast(limit) => self.figure >= limit,
             Limit::AtMost(limit) => self.figure <= limit,
         }
     }
 
-    pub(super) fn line(&self) -> String {
+    pub(in crate::lab) fn line(&self) -> String {
         let (side, limit) = match self.limit {
             Limit::AtLeast(limit) => ("at least", limit),
             Limit::AtMost(limit) => ("at most", limit),
@@ -46,7 +46,7 @@ impl Verdict {
         format!("  {what:<52} {figure:>9.2} {unit:<7} {side} {limit:<6} {verdict}\n")
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(in crate::lab) fn json(&self) -> Value {
         let (at_least, at_most) = match self.limit {
             Limit::AtLeast(limit) => (Some(limit), None),
             Limit::AtMost(limit) => (None, Some(limit)),
@@ -63,12 +63,12 @@ impl Verdict {
 }
 
 /// Formats results as lines.
-pub(super) fn lines(verdicts: &[Verdict]) -> String {
+pub(in crate::lab) fn lines(verdicts: &[Verdict]) -> String {
     verdicts.iter().map(Verdict::line).collect()
 }
 
 /// Formats results as JSON.
-pub(super) fn json(verdicts: &[Verdict]) -> Value {
+pub(in crate::lab) fn json(verdicts: &[Verdict]) -> Value {
     verdicts.iter().map(Verdict::json).collect()
 }
 

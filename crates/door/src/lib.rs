@@ -4,6 +4,7 @@
 mod access;
 mod backend;
 mod http;
+mod rules;
 mod upstream;
 
 pub use access::Permission;

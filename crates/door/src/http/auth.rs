@@ -10,9 +10,10 @@ use super::cluster::render;
 use super::head::Head;
 use super::reply::Reply;
 use super::route::AuthRoute;
-use super::upload::{Arriving, Limit};
+use super::upload::Arriving;
 use super::{auth_json, json_body, percent, query};
 use crate::Backend;
+use crate::rules::admission::Limit;
 
 const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
 

@@ -1,7 +1,7 @@
 //! `POST /v1/batch`: many operations in one request.
 
-use ringfort_types::request::{Batch, BatchResults, Done, Operation, OperationResult};
-use ringfort_types::{Code, Refusal};
+use ringfort_types::Refusal;
+use ringfort_types::request::{Batch, BatchResults, Done, OperationResult};
 
 use super::call::Call;
 use super::head::Head;
@@ -9,9 +9,11 @@ use super::json::{self, BytesWriter};
 use super::pieces::{self, Document, Step};
 use super::query::Query;
 use super::reply::{Content, Reply};
-use super::upload::{Arriving, Limit};
-use super::{batch_request, held, json_body, problem};
+use super::upload::Arriving;
+use super::{batch_request, json_body, problem};
 use crate::Backend;
+use crate::rules::admission::Limit;
+use crate::rules::batch::{admit_values, execute};
 
 /// Answers a batch.
 pub(crate) async fn serve<B: Backend>(
@@ -33,19 +35,9 @@ pub(crate) async fn serve<B: Backend>(
     };
     let upload = json_body::read(backend, &head, body, limit, call.deadline(&head)).await?;
     let (operations, atomic) = batch_request::parse(&upload.bytes, limits.value_bytes_max)?;
-    let writes: Vec<bool> = operations.iter().map(Operation::is_write).collect();
     let context = call.hand_over(backend, &head).await?;
     let batch = Batch { operations, atomic, identity };
-    let mut results = call.access.batch(backend, &context, batch).await?;
-    if results.len() != writes.len() {
-        let detail = "the number of results is not that of the operations";
-        return Err(Refusal::unknown(Code::Internal, detail));
-    }
-    for (result, is_write) in results.iter_mut().zip(writes) {
-        if let (Err(refusal), true) = (result, is_write) {
-            refusal.outcome = Some(problem::outcome_of(refusal, true));
-        }
-    }
+    let mut results = execute(backend, &call.access, &context, batch).await?;
     let reservation = admit_values(backend, &mut results);
     Ok(Reply {
         replayed: results.iter().any(is_replayed),
@@ -54,23 +46,6 @@ pub(crate) async fn serve<B: Backend>(
             pieces::body(ResultsDocument::new(results, base64), reservation),
         )
     })
-}
-
-/// Reserves memory for the values that the batch read. If the limit is reached, each value is refused by itself: the writes are done.
-fn admit_values<B: Backend>(backend: &B, results: &mut BatchResults) -> Option<B::Admission> {
-    let value_bytes = |result: &Result<OperationResult, Refusal>| match result {
-        Ok(OperationResult { done: Done::Got(Some(found)), .. }) => found.value.len(),
-        _ => 0,
-    };
-    match held::admit(backend, results.iter().map(value_bytes).sum()) {
-        Ok(reservation) => reservation,
-        Err(refusal) => {
-            for result in results.iter_mut().filter(|result| value_bytes(result) > 0) {
-                *result = Err(refusal.clone());
-            }
-            None
-        }
-    }
 }
 
 fn is_replayed(result: &Result<OperationResult, Refusal>) -> bool {

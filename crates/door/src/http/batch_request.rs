@@ -10,14 +10,16 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use ringfort_types::limits::{BATCH_OPERATIONS_MAX, VERSION_MAX};
-use ringfort_types::request::{Condition, Operation};
-use ringfort_types::{Code, Key, Refusal, Version};
+use ringfort_types::limits::BATCH_OPERATIONS_MAX;
+use ringfort_types::request::Operation;
+use ringfort_types::{Code, Key, Refusal};
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 
 use super::member::{Member, present};
 use super::object::{Object, refuse_text};
 use super::{json_body, kv};
+use crate::rules::batch;
+use crate::rules::operation::{check_value, condition_of, refuse_key};
 
 /// Base64 of requests: with padding or without.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -32,35 +34,17 @@ pub(crate) fn parse(
 ) -> Result<(Vec<Operation>, bool), Refusal> {
     let Object(request): Object<Request<'_>> = json_body::parse(body, "the body is not a batch")?;
     let operations = request.ops.0;
-    if operations.is_empty() {
-        return Err(invalid("the batch has no operations".to_owned()));
-    }
+    batch::check_count(operations.len())?;
     let operations = operations.into_iter().enumerate().map(|(position, members)| {
         let operation = OperationRequest::of(members, position)?;
-        operation.check(body, value_bytes_max).map_err(|mut refusal| {
-            refusal.detail = format!("ops[{position}]: {}", refusal.detail).into();
-            refusal
-        })
+        operation.check(body, value_bytes_max).map_err(|refusal| batch::at(position, refusal))
     });
     let operations = operations.collect::<Result<Vec<_>, _>>()?;
     let atomic = request.atomic.map_or(Ok(false), |member| member.bool("atomic"))?;
     if atomic {
-        one_hash_tag(&operations)?;
+        batch::one_hash_tag(&operations)?;
     }
     Ok((operations, atomic))
-}
-
-fn one_hash_tag(operations: &[Operation]) -> Result<(), Refusal> {
-    let tag = operations.first().map(|operation| operation.key().hash_tag());
-    let other = operations.iter().position(|operation| Some(operation.key().hash_tag()) != tag);
-    let Some(position) = other else {
-        return Ok(());
-    };
-    let detail = format!(
-        "the key of ops[{position}] does not share the hash tag of ops[0]: the keys of an atomic batch share one {{tag}} \
-         or are one key"
-    );
-    Err(Refusal::not_applied(Code::CrossShard, detail))
 }
 
 fn invalid(detail: String) -> Refusal {
@@ -179,7 +163,7 @@ impl OperationRequest<'_> {
     fn check(self, body: &Bytes, value_bytes_max: usize) -> Result<Operation, Refusal> {
         let key = one_of("key", self.key, self.key_b64, body)?
             .ok_or_else(|| invalid("it names no key (key or key_b64)".to_owned()))?;
-        let key = Key::new(key).map_err(|error| kv::refuse_key(&error))?;
+        let key = Key::new(key).map_err(|error| refuse_key(&error))?;
         let value = one_of("value", self.value, self.value_b64, body)?;
         let misplaced = |member, given: bool| match given {
             true => Err(invalid(format!("{member} has no meaning for this operation"))),
@@ -189,11 +173,7 @@ impl OperationRequest<'_> {
             misplaced("value", value.is_some())?;
             misplaced("ttl", self.ttl.is_some())?;
         }
-        let condition = match self.if_version {
-            None => Condition::Always,
-            Some(version @ 0..=VERSION_MAX) => Condition::version(Version(version)),
-            Some(_) => return Err(invalid(format!("if_version is from 0 to {VERSION_MAX}"))),
-        };
+        let condition = condition_of(self.if_version)?;
         match self.op {
             Kind::Get => {
                 misplaced("if_version", self.if_version.is_some())?;
@@ -210,16 +190,6 @@ impl OperationRequest<'_> {
             }
         }
     }
-}
-
-fn check_value(value: &Bytes, bytes_max: usize) -> Result<(), Refusal> {
-    let bytes = value.len();
-    if bytes <= bytes_max {
-        return Ok(());
-    }
-    let detail =
-        format!("the value has {bytes} bytes; the limit is {bytes_max} (limits.max_value_bytes)");
-    Err(Refusal::not_applied(Code::TooLarge, detail))
 }
 
 /// The bytes of `name` or `name_b64`; both is an error.

@@ -1,16 +1,14 @@
 //! One request under way.
 
-use std::cell::Cell;
-
-use http::Method;
 use http::request::Parts;
 use ringfort_types::request::Context;
 use ringfort_types::{Code, Monotonic, Refusal};
 
 use super::head::Head;
-use super::problem;
+use crate::Backend;
 use crate::access::Access;
-use crate::{Backend, OperationKind};
+use crate::rules::deadline;
+use crate::rules::outcome::Progress;
 
 /// What is known of a request besides its body, and how far it got.
 pub(crate) struct Call<'a> {
@@ -24,34 +22,6 @@ pub(crate) struct Call<'a> {
     pub(crate) progress: &'a Progress,
     /// Its caller and permissions.
     pub(crate) access: Access<'a>,
-}
-
-/// How far a request got; outlives a handler that panics.
-pub(crate) struct Progress {
-    /// What the request is, once its route is known.
-    pub(crate) kind: Cell<OperationKind>,
-    /// The backend has it: from here on, only the backend knows whether a write happened.
-    pub(crate) handed_over: Cell<bool>,
-    /// The method is one that may change something.
-    pub(crate) may_write: bool,
-}
-
-impl Progress {
-    /// The beginning.
-    pub(crate) fn new(method: &Method) -> Self {
-        Self {
-            kind: Cell::new(OperationKind::Other),
-            handed_over: Cell::new(false),
-            may_write: !(method.is_safe()),
-        }
-    }
-
-    /// States what became of the write, if this is one and the refusal does not say.
-    pub(crate) fn complete(&self, refusal: &mut Refusal) {
-        if self.may_write {
-            refusal.outcome = Some(problem::outcome_of(refusal, self.handed_over.get()));
-        }
-    }
 }
 
 impl Call<'_> {
@@ -70,12 +40,9 @@ impl Call<'_> {
         self.arrived + head.timeout
     }
 
-    /// How old an answer is at most that was so old when it was read: it has come from other threads and nodes since, or waited
-    /// for what they gave.
+    /// The staleness of the answer. See [`deadline::aged`].
     pub(crate) fn aged(&self, now: Monotonic, staleness_ms: Option<u64>) -> Option<u64> {
-        let under_way = now.since(self.arrived).as_nanos().div_ceil(1_000_000);
-        let under_way = u64::try_from(under_way).unwrap_or(u64::MAX);
-        staleness_ms.map(|staleness_ms| staleness_ms.saturating_add(under_way))
+        deadline::aged(now.since(self.arrived), staleness_ms)
     }
 
     /// Confirms the caller. Returns the request's context for the backend, which has it from here on.

@@ -6,21 +6,23 @@ use std::borrow::Cow;
 
 use http::{HeaderValue, Method, StatusCode};
 use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView, Context,
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView,
 };
 use ringfort_types::{Code, NodeId, Outcome, Refusal};
 use serde::Serialize;
 
 use super::call::Call;
-use super::cluster::{SettingsDocument, parse_node, render};
+use super::cluster::{SettingsDocument, render};
 use super::head::Head;
 use super::member::{Member, present};
 use super::object::Object;
 use super::query::Query;
 use super::reply::Reply;
-use super::upload::{Arriving, Limit};
+use super::upload::Arriving;
 use super::{json_body, percent};
 use crate::Backend;
+use crate::rules::admission::Limit;
+use crate::rules::cluster::{execute, parse_node};
 
 /// The maximum size of a body. All settings take less than half of it.
 const BODY_BYTES_MAX: usize = 1024;
@@ -52,7 +54,7 @@ pub(crate) async fn node<B: Backend>(
         (false, _) => ClusterChange::Remove { node },
     };
     let context = call.hand_over(backend, head).await?;
-    let outcome = execute(backend, call, &context, change, dry_run).await?;
+    let outcome = execute(backend, &call.access, &context, change, dry_run).await?;
     let watch = (!dry_run).then_some(watch);
     let document = render(&ChangeDocument { watch: watch.as_deref(), ..(&outcome).into() });
     let Some(watch) = watch else {
@@ -84,7 +86,7 @@ pub(crate) async fn settings<B: Backend>(
         .await
         .map_err(|refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal })?;
     let request = ClusterChange::Set(change.clone());
-    let outcome = execute(backend, call, &context, request, dry_run).await?;
+    let outcome = execute(backend, &call.access, &context, request, dry_run).await?;
     if dry_run {
         return Ok(Reply::json(render(&ChangeDocument::from(&outcome))));
     }
@@ -114,38 +116,6 @@ pub(crate) async fn init<B: Backend>(
     let attempt = call.access.audit("form the cluster".to_owned());
     let cluster_id = attempt.end(backend.init_cluster(&context).await)?;
     Ok(Reply::json(render(&Formed { cluster_id: cluster_id.to_string() })))
-}
-
-/// Executes a change, and writes it to the audit log.
-async fn execute<B: Backend>(
-    backend: &B,
-    call: &Call<'_>,
-    context: &Context,
-    change: ClusterChange,
-    dry_run: bool,
-) -> Result<ChangeOutcome, Refusal> {
-    if dry_run {
-        return backend.change_cluster(context, change, true).await;
-    }
-    let attempt = call.access.audit(action_of(&change));
-    attempt.end(backend.change_cluster(context, change, false).await)
-}
-
-fn action_of(change: &ClusterChange) -> String {
-    match change {
-        ClusterChange::Drain { node } => format!("drain node {node}"),
-        ClusterChange::CancelDrain { node } => format!("cancel the drain of node {node}"),
-        ClusterChange::Remove { node } => format!("remove node {node}"),
-        ClusterChange::Set(new) => {
-            let values = [
-                new.replication_factor.map(|value| format!("replication_factor {value}")),
-                new.balancer_paused.map(|value| format!("balancer_paused {value}")),
-                new.move_bytes_per_second.map(|value| format!("move_bytes_per_second {value}")),
-                new.moves_max.map(|value| format!("moves_max {value}")),
-            ];
-            format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
-        }
-    }
 }
 
 #[derive(Serialize)]

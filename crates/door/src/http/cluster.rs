@@ -14,12 +14,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::body::Body;
 use super::call::Call;
 use super::head::Head;
-use super::kv::refuse_key;
 use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::{json, query};
 use crate::Backend;
+use crate::rules::cluster::{parse_node, shard_in};
+use crate::rules::operation::refuse_key;
 
 /// Answers a request that reads about the cluster.
 pub(crate) async fn read<B: Backend>(
@@ -86,10 +87,6 @@ pub(crate) fn tagged_as<D: AsRef<[u8]>>(
 /// XXH3, and never 0.
 fn tag_of(document: &[u8]) -> Version {
     Version(xxh3_64(document) % VERSION_MAX + 1)
-}
-
-pub(crate) fn parse_node(text: &str) -> Result<NodeId, Refusal> {
-    NodeId::parse(text).map_err(|error| Refusal::new(Code::InvalidArgument, error.to_string()))
 }
 
 fn key_of(query: &Query) -> Result<Key, Refusal> {
@@ -393,11 +390,7 @@ fn route_document<B: Backend>(
     key: &Key,
     base64: bool,
 ) -> Result<Vec<u8>, Refusal> {
-    let shard = backend.shard_of(key);
-    let Some(shard) = view.shards.iter().find(|known| known.shard == shard) else {
-        let detail = format!("this node's map of the cluster has no shard {shard}");
-        return Err(Refusal::new(Code::Unavailable, detail));
-    };
+    let shard = shard_in(view, backend.shard_of(key))?;
     let mut document = b"{\"epoch\":".to_vec();
     json::write_number(&mut document, view.epoch.0);
     document.push(b',');

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use ringfort_types::{Code, Refusal};
 
 use super::body::{Body, Outgoing};
-use super::call::{Call, Progress};
+use super::call::Call;
 use super::cors::Cors;
 use super::head::Head;
 use super::link::Link;
@@ -26,6 +26,8 @@ use super::route::{self, Route};
 use super::upload::Arriving;
 use super::{host, kv};
 use crate::access::Access;
+use crate::rules::admission;
+use crate::rules::outcome::Progress;
 use crate::{Backend, Observation};
 
 /// An HTTP door over a backend, on one worker's thread. See [`HttpDoor::serve_connection`].
@@ -64,10 +66,7 @@ impl<B: Backend> HttpDoor<B> {
             return Err(route::unknown(path));
         }
         if let Some(connections) = self.options.full.filter(|_| !route.is_health()) {
-            let detail = format!(
-                "this node has {connections} connections, as many as limits.connections allows: try again later, or use another node"
-            );
-            return Err(Refusal::new(Code::Unavailable, detail));
+            return Err(admission::refuse_connection(connections));
         }
         if let Cors::Preflight(_) = cors {
             return Ok(Reply {
@@ -126,7 +125,7 @@ pub(crate) async fn serve<B: Backend>(
     let arrived = door.backend.now();
     let (mut parts, incoming) = request.into_parts();
     let mut body = Arriving::new(incoming, parts.version);
-    let progress = Progress::new(&parts.method);
+    let progress = Progress::new(!parts.method.is_safe());
     let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
     let access =
         Access::new(&link.client, parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));

@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, ORIGIN,
     TRANSFER_ENCODING,
 };
 use http::{HeaderMap, HeaderValue};
-use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 use ringfort_types::request::{Condition, Identity, Trace};
-use ringfort_types::{Code, Refusal, SessionId, idempotency};
+use ringfort_types::{Code, Refusal, SessionId};
 
 use super::tags::{Field, Tags};
 use super::{query, tags};
+use crate::rules::deadline::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
+use crate::rules::identity;
 
 /// What the headers of a request ask for.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl<'a> Head<'a> {
     /// that know.
     pub(crate) fn parse(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let mut head = Self {
-            timeout: Duration::from_millis(TIMEOUT_MS_DEFAULT),
+            timeout: TIMEOUT_DEFAULT,
             has_origin: false,
             authorizations: 0,
             if_match: None,
@@ -111,7 +111,7 @@ impl<'a> Head<'a> {
     /// The timeout alone. Errors are reported once the caller is known.
     pub(crate) fn timeout_of(headers: &HeaderMap) -> Duration {
         let given = headers.get("ringfort-timeout-ms").and_then(|value| parse_timeout(value).ok());
-        given.unwrap_or(Duration::from_millis(TIMEOUT_MS_DEFAULT))
+        given.unwrap_or(TIMEOUT_DEFAULT)
     }
 
     /// Refuses several credentials: a proxy may have looked at other ones than this door.
@@ -160,18 +160,7 @@ impl<'a> Head<'a> {
                 return Err(invalid("a write takes Idempotency-Key or Ringfort-Session, not both"));
             }
         };
-        let written = value.as_bytes();
-        let key = idempotency::unquoted(written)
-            .map_err(|why| invalid(format!("the Idempotency-Key header {why}")))?;
-        // What is too long with its quotes goes without them; a key that begins with one needs them.
-        let is_short = written.len() <= IDEMPOTENCY_KEY_BYTES_MAX;
-        let sent = if is_short { written } else { &key };
-        let fits = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len());
-        if !fits || !sent.iter().all(u8::is_ascii_graphic) || !is_short && key[0] == b'"' {
-            let detail = "the Idempotency-Key header is 1 to 64 visible ASCII characters, which may stand in double quotes";
-            return Err(invalid(detail));
-        }
-        Ok(Identity::IdempotencyKey(Bytes::copy_from_slice(sent)))
+        identity::of_key(value.as_bytes(), "the Idempotency-Key header")
     }
 
     /// Refuses an identity where nothing is written under one.
@@ -242,8 +231,8 @@ fn parse_session(value: &HeaderValue) -> Result<Identity, Refusal> {
 }
 
 fn parse_timeout(value: &HeaderValue) -> Result<Duration, Refusal> {
-    match parse_number(value.as_bytes()) {
-        Some(ms @ 1..=TIMEOUT_MS_MAX) => Ok(Duration::from_millis(ms)),
+    match parse_number(value.as_bytes()).map(Duration::from_millis) {
+        Some(timeout) if !timeout.is_zero() && timeout <= TIMEOUT_MAX => Ok(timeout),
         _ => Err(invalid("the Ringfort-Timeout-Ms header is a whole number from 1 to 60000")),
     }
 }

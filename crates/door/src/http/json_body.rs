@@ -16,8 +16,9 @@ use serde::Deserialize;
 
 use super::head::Head;
 use super::object::Object;
-use super::upload::{Arriving, Limit, Upload};
+use super::upload::{Arriving, Upload};
 use crate::Backend;
+use crate::rules::admission::Limit;
 
 /// Reads the body of a request that takes JSON. The limit holds for the body as it is sent and as UTF-8.
 pub(crate) async fn read<B: Backend>(

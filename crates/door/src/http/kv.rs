@@ -6,20 +6,22 @@ use std::time::Duration;
 
 use http::header::ACCEPT;
 use http::{Method, StatusCode};
-use ringfort_types::limits::TTL_MS_MAX;
 use ringfort_types::request::{Done, Found, Get, Got, Operation, Write};
-use ringfort_types::{Code, Key, KeyError, Refusal, Version, parse_duration};
+use ringfort_types::{Code, Key, Refusal, Version, parse_duration};
 
 use super::body::Body;
 use super::call::Call;
 use super::head::Head;
-use super::held;
 use super::json::Digits;
 use super::percent;
 use super::query::Query;
 use super::reply::{Content, Reply};
-use super::upload::{Arriving, Limit};
+use super::upload::Arriving;
 use crate::Backend;
+use crate::rules::admission::Limit;
+use crate::rules::held;
+use crate::rules::operation::{check_ttl, refuse_key};
+use crate::rules::outcome::mixed_up;
 
 /// Answers a request for one key, with the key as it stands in the path.
 pub(crate) async fn serve<B: Backend>(
@@ -156,11 +158,6 @@ fn version_document(beginning: &[u8], version: Version) -> Vec<u8> {
     document
 }
 
-/// An answer to another question than was asked.
-pub(crate) fn mixed_up() -> Refusal {
-    Refusal::unknown(Code::Internal, "the answer does not belong to the operation")
-}
-
 fn key_of_path(raw: &str) -> Result<Key, Refusal> {
     let bytes = percent::decode(raw).map_err(|bad| {
         let detail = format!(
@@ -172,22 +169,9 @@ fn key_of_path(raw: &str) -> Result<Key, Refusal> {
     Key::new(bytes).map_err(|error| refuse_key(&error))
 }
 
-/// The refusal of bytes that cannot be a key.
-pub(crate) fn refuse_key(error: &KeyError) -> Refusal {
-    let code = match error {
-        KeyError::Empty => Code::InvalidArgument,
-        KeyError::TooLong(_) => Code::TooLarge,
-    };
-    Refusal::new(code, error.to_string())
-}
-
 /// Parses a time to live.
 pub(crate) fn parse_ttl(text: &str, part: &'static str) -> Result<Duration, Refusal> {
     let invalid = |detail: String| Refusal::new(Code::InvalidArgument, Cow::Owned(detail));
     let ttl = parse_duration(text).map_err(|error| invalid(format!("{part}: {error}")))?;
-    if (1..=u128::from(TTL_MS_MAX)).contains(&ttl.as_millis()) {
-        Ok(ttl)
-    } else {
-        Err(invalid(format!("{part} is from 1ms to 10000d")))
-    }
+    check_ttl(ttl, part)
 }

@@ -1,22 +1,19 @@
 //! `GET /v1/kv`: listings, page by page.
 
 use bytes::Bytes;
-use ringfort_types::limits::{
-    KEY_BYTES_MAX, LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX,
-};
+use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 use ringfort_types::request::{Item, List};
 use ringfort_types::{Code, Refusal};
 
 use super::call::Call;
 use super::head::Head;
-use super::held;
 use super::json::{self, BytesWriter};
 use super::pieces::{self, Document, Step};
-use super::query::Query;
+use super::query::{self, Query};
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
-use super::{cursor, query};
 use crate::Backend;
+use crate::rules::{cursor, held, listing};
 
 /// Answers a request for a listing.
 pub(crate) async fn serve<B: Backend>(
@@ -32,14 +29,8 @@ pub(crate) async fn serve<B: Backend>(
     body.expect_none(backend, call.deadline(&head)).await?;
     let context = call.hand_over(backend, &head).await?;
     let page = call.access.list(backend, &context, list.clone()).await?;
-    let next_cursor = match (page.more, page.items.last()) {
-        (false, _) => None,
-        (true, Some(last)) => Some(cursor::write(&list, base64, &last.key)),
-        (true, None) => {
-            let detail = "a page without items says that more follow";
-            return Err(Refusal::new(Code::Internal, detail));
-        }
-    };
+    let next_cursor =
+        listing::continues_after(&page)?.map(|last| cursor::write(&list, base64, last));
     let bytes = page.items.iter().map(|item| item.key.as_bytes().len() + item.value.len()).sum();
     let reservation = held::admit(backend, bytes)?;
     let document = PageDocument {
@@ -97,14 +88,7 @@ fn parse_limit(text: &str) -> Result<usize, Refusal> {
 /// The beginning or end of a range; empty means that there is none.
 fn bound(query: &Query, name: &'static str) -> Result<Bytes, Refusal> {
     let bytes = query.bytes(name).cloned().unwrap_or_default();
-    if bytes.len() > KEY_BYTES_MAX {
-        let detail = format!(
-            "the query parameter {name} has {} bytes; the limit of a key is {KEY_BYTES_MAX}",
-            bytes.len()
-        );
-        return Err(Refusal::new(Code::TooLarge, detail));
-    }
-    Ok(bytes)
+    listing::bound(bytes, format_args!("the query parameter {name}"))
 }
 
 /// `{"items":[…],"next_cursor":…}`.

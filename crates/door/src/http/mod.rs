@@ -14,14 +14,14 @@
 //! ```
 //!
 //! A handler is given a [`call::Call`] and gives a [`reply::Reply`] or a [`ringfort_types::Refusal`]; neither knows of
-//! hyper. What is said of the outcome of a refused write is completed in one place, [`call::Progress::complete`].
+//! hyper. What is said of the outcome of a refused write is completed in one place, [`crate::rules::outcome`].
 //!
 //! # Invariants
 //!
 //! - No body is read before the caller is known. The table of routes declares a permission for each, and `access` decides.
 //! - No byte of a body is buffered before its announced length was compared with the limit and the backend had room for it. Room
 //!   is then taken step by step, as the body arrives.
-//! - An answer with much of what was read is admitted as well, and counts until its client has taken it ([`held`]).
+//! - An answer with much of what was read is admitted as well, and counts until its client has taken it ([`crate::rules::held`]).
 //! - `not_applied` is said only before the backend was given the request, or by the backend.
 //! - Nothing outside hyper's parser reads a query parameter or a header of ours that it does not know: it refuses it.
 //! - No part of a request target is dropped: over HTTP/1 a raw `#` is refused. (Over HTTP/2 it cannot be seen; see `heads`.)
@@ -43,12 +43,10 @@ mod change;
 mod cluster;
 mod connection;
 mod cors;
-mod cursor;
 mod door;
 mod ending;
 mod head;
 mod heads;
-mod held;
 mod host;
 mod json;
 mod json_body;

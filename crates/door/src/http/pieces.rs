@@ -4,8 +4,8 @@
 use bytes::Bytes;
 
 use super::body::{Body, Pieces};
-use super::held;
 use super::json::BytesWriter;
+use crate::rules::held;
 
 /// A document up to this size is written at once and sent with its length.
 const WHOLE_BYTES_MAX: usize = 128 << 10;

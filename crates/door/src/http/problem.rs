@@ -1,6 +1,6 @@
 //! Refusals as `application/problem+json` (RFC 9457).
 
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_types::{Code, Refusal};
 
 use super::json;
 use crate::OperationKind;
@@ -36,18 +36,6 @@ pub(crate) fn title(code: Code) -> &'static str {
 pub(crate) fn retry_after_seconds(code: Code, kind: OperationKind, passes: bool) -> Option<u32> {
     let passes = passes || kind != OperationKind::Other;
     (code == Code::Overloaded || code == Code::Unavailable && passes).then_some(1)
-}
-
-/// The outcome of a refused write if the refusal has none. It is unknown if the write was handed to the backend and the failure says
-/// nothing about it.
-pub(crate) fn outcome_of(refusal: &Refusal, handed_over: bool) -> Outcome {
-    let in_doubt =
-        matches!(refusal.code, Code::Internal | Code::Unavailable | Code::Timeout | Code::Conflict);
-    match refusal.outcome {
-        Some(outcome) => outcome,
-        None if handed_over && in_doubt => Outcome::Unknown,
-        None => Outcome::NotApplied,
-    }
 }
 
 /// The document, with the end of its last line. `extra` is further members, each with a comma before it.

@@ -13,8 +13,9 @@ use super::call::Call;
 use super::head::Head;
 use super::reply::{Content, Reply};
 use super::route::{AuthRoute, Route};
-use super::upload::{Arriving, Limit};
+use super::upload::Arriving;
 use crate::Backend;
+use crate::rules::admission::Limit;
 use crate::upstream::{Upstream, refusal_of};
 
 /// The largest body that any of these routes takes.

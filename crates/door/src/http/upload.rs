@@ -15,9 +15,7 @@ use ringfort_types::{Code, Monotonic, Refusal};
 
 use super::ending::{ENDING_TIME_MAX, LINGER_BYTES_MAX};
 use crate::Backend;
-
-/// A body that is not here as a whole is admitted in steps that double, beginning with this many bytes.
-const FIRST_STEP_BYTES: usize = 64 << 10;
+use crate::rules::admission::{Limit, Reservation};
 
 /// Once so much of a body of known length is here, its buffer gets its whole length.
 const WHOLE_FROM_BYTES: usize = 256 << 10;
@@ -25,62 +23,12 @@ const WHOLE_FROM_BYTES: usize = 256 << 10;
 /// A refused body up to this length is read and dropped if it is here already, so that the connection can go on.
 const SKIP_BYTES_MAX: u64 = 64 << 10;
 
-/// The largest body of a route, and how a message speaks of it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limit {
-    /// `value` or `body`.
-    pub(crate) part: &'static str,
-    /// In bytes.
-    pub(crate) bytes_max: usize,
-    /// The setting that changes it.
-    pub(crate) setting: &'static str,
-}
-
-impl Limit {
-    /// The refusal of a body that is longer, with its length where that is known.
-    pub(crate) fn refuse(self, bytes: Option<u64>) -> Refusal {
-        let Self { part, bytes_max, setting } = self;
-        let detail = match bytes {
-            Some(bytes) => {
-                format!("the {part} has {bytes} bytes; the limit is {bytes_max} ({setting})")
-            }
-            None => format!("the {part} is longer than the limit of {bytes_max} bytes ({setting})"),
-        };
-        Refusal::not_applied(Code::TooLarge, detail)
-    }
-}
-
 /// A complete body, and the reservation for it.
 pub(crate) struct Upload<A> {
     /// The body.
     pub(crate) bytes: Bytes,
     /// Held until the request is answered.
     pub(crate) reservation: Reservation<A>,
-}
-
-/// Memory that is reserved for a body.
-pub(crate) struct Reservation<A> {
-    admission: Option<A>,
-    bytes: usize,
-}
-
-impl<A> Reservation<A> {
-    fn none() -> Self {
-        Self { admission: None, bytes: 0 }
-    }
-
-    /// Reserves so many bytes in all. The earlier reservation is given back first: a request must not be refused because of its
-    /// own.
-    pub(crate) fn grow_to<B: Backend<Admission = A>>(
-        &mut self,
-        bytes: usize,
-        backend: &B,
-    ) -> Result<(), Refusal> {
-        self.admission = None;
-        self.admission = Some(backend.admit(bytes)?);
-        self.bytes = bytes;
-        Ok(())
-    }
 }
 
 /// The body of one request, as it arrives.
@@ -143,7 +91,7 @@ impl Arriving {
         let bytes = match first {
             None => Bytes::new(),
             Some(Ok(first)) if !self.is_open() && first.len() <= bytes_max => {
-                if first.len() > reservation.bytes {
+                if first.len() > reservation.bytes() {
                     reservation.grow_to(first.len(), backend)?;
                 }
                 first
@@ -175,12 +123,11 @@ impl Arriving {
             if length > limit.bytes_max {
                 return Err(limit.refuse(None));
             }
-            if length > reservation.bytes {
-                let doubled = length.max(2 * reservation.bytes).max(FIRST_STEP_BYTES);
-                reservation.grow_to(doubled.min(bytes_max), backend)?;
+            if length > reservation.bytes() {
+                reservation.grow_for(length, bytes_max, backend)?;
                 // Memory that is not written yet costs next to nothing, and growing step by step copies a large body as often.
-                let is_sure = reservation.bytes >= WHOLE_FROM_BYTES && is_announced;
-                let capacity = if is_sure { bytes_max } else { reservation.bytes };
+                let is_sure = reservation.bytes() >= WHOLE_FROM_BYTES && is_announced;
+                let capacity = if is_sure { bytes_max } else { reservation.bytes() };
                 all.reserve(capacity - all.len());
             }
             all.extend_from_slice(&piece);

@@ -2,7 +2,7 @@
 //! Otherwise a client that does not read could fill the memory with copies.
 //!
 //! Small ones are not counted, which keeps the usual read fast. They are bounded by number: a connection has at most
-//! [`STREAMS_MAX`](super::protocols::STREAMS_MAX) answers under way, 4 MiB of small ones.
+//! 256 answers under way, 4 MiB of small ones.
 
 use bytes::Bytes;
 use ringfort_types::Refusal;

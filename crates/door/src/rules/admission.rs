@@ -1,0 +1,82 @@
+//! Admission of requests: the limit of a body's size, and the memory that it takes while it arrives.
+
+use ringfort_types::{Code, Refusal};
+
+use crate::Backend;
+
+/// A body that is not here as a whole is admitted in steps that double, beginning with this many bytes.
+const FIRST_STEP_BYTES: usize = 64 << 10;
+
+/// The largest body of a route, and how a message speaks of it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limit {
+    /// `value` or `body`.
+    pub(crate) part: &'static str,
+    /// In bytes.
+    pub(crate) bytes_max: usize,
+    /// The setting that changes it.
+    pub(crate) setting: &'static str,
+}
+
+impl Limit {
+    /// The refusal of a body that is longer, with its length where that is known.
+    pub(crate) fn refuse(self, bytes: Option<u64>) -> Refusal {
+        let Self { part, bytes_max, setting } = self;
+        let detail = match bytes {
+            Some(bytes) => {
+                format!("the {part} has {bytes} bytes; the limit is {bytes_max} ({setting})")
+            }
+            None => format!("the {part} is longer than the limit of {bytes_max} bytes ({setting})"),
+        };
+        Refusal::not_applied(Code::TooLarge, detail)
+    }
+}
+
+/// Memory that is reserved for a body.
+pub(crate) struct Reservation<A> {
+    admission: Option<A>,
+    bytes: usize,
+}
+
+impl<A> Reservation<A> {
+    pub(crate) fn none() -> Self {
+        Self { admission: None, bytes: 0 }
+    }
+
+    /// The number of bytes that are reserved.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes the next step for a body of at most `bytes_max` bytes, of which `arrived` are here.
+    pub(crate) fn grow_for<B: Backend<Admission = A>>(
+        &mut self,
+        arrived: usize,
+        bytes_max: usize,
+        backend: &B,
+    ) -> Result<(), Refusal> {
+        let doubled = arrived.max(2 * self.bytes).max(FIRST_STEP_BYTES);
+        self.grow_to(doubled.min(bytes_max), backend)
+    }
+
+    /// Reserves so many bytes in all. The earlier reservation is given back first: a request must not be refused because of its
+    /// own.
+    pub(crate) fn grow_to<B: Backend<Admission = A>>(
+        &mut self,
+        bytes: usize,
+        backend: &B,
+    ) -> Result<(), Refusal> {
+        self.admission = None;
+        self.admission = Some(backend.admit(bytes)?);
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+/// The refusal of a request on a connection beyond the limit.
+pub(crate) fn refuse_connection(connections: usize) -> Refusal {
+    let detail = format!(
+        "this node has {connections} connections, as many as limits.connections allows: try again later, or use another node"
+    );
+    Refusal::new(Code::Unavailable, detail)
+}

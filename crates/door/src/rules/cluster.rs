@@ -1,0 +1,52 @@
+//! Requests about the cluster: the nodes and shards that they name, and the audit of changes.
+
+use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterView, Context, ShardView};
+use ringfort_types::{Code, NodeId, Refusal, ShardId};
+
+use crate::Backend;
+use crate::access::Access;
+
+/// Parses the id of a node.
+pub(crate) fn parse_node(text: &str) -> Result<NodeId, Refusal> {
+    NodeId::parse(text).map_err(|error| Refusal::new(Code::InvalidArgument, error.to_string()))
+}
+
+/// Finds a shard in a view.
+pub(crate) fn shard_in(view: &ClusterView, shard: ShardId) -> Result<&ShardView, Refusal> {
+    view.shards.iter().find(|known| known.shard == shard).ok_or_else(|| {
+        let detail = format!("this node's map of the cluster has no shard {shard}");
+        Refusal::new(Code::Unavailable, detail)
+    })
+}
+
+/// Executes a change, and writes it to the audit log.
+pub(crate) async fn execute<B: Backend>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    change: ClusterChange,
+    dry_run: bool,
+) -> Result<ChangeOutcome, Refusal> {
+    if dry_run {
+        return backend.change_cluster(context, change, true).await;
+    }
+    let attempt = access.audit(action_of(&change));
+    attempt.end(backend.change_cluster(context, change, false).await)
+}
+
+fn action_of(change: &ClusterChange) -> String {
+    match change {
+        ClusterChange::Drain { node } => format!("drain node {node}"),
+        ClusterChange::CancelDrain { node } => format!("cancel the drain of node {node}"),
+        ClusterChange::Remove { node } => format!("remove node {node}"),
+        ClusterChange::Set(new) => {
+            let values = [
+                new.replication_factor.map(|value| format!("replication_factor {value}")),
+                new.balancer_paused.map(|value| format!("balancer_paused {value}")),
+                new.move_bytes_per_second.map(|value| format!("move_bytes_per_second {value}")),
+                new.moves_max.map(|value| format!("moves_max {value}")),
+            ];
+            format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
+        }
+    }
+}

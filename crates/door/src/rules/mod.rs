@@ -1,0 +1,14 @@
+//! The rules for requests that hold in every protocol. A protocol module parses its syntax and calls these.
+//!
+//! Permissions are in [`crate::access`].
+
+pub(crate) mod admission;
+pub(crate) mod batch;
+pub(crate) mod cluster;
+pub(crate) mod cursor;
+pub(crate) mod deadline;
+pub(crate) mod held;
+pub(crate) mod identity;
+pub(crate) mod listing;
+pub(crate) mod operation;
+pub(crate) mod outcome;

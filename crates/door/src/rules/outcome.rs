@@ -1,0 +1,48 @@
+//! The outcome of a refused write. `not_applied` is said only before the backend was given the request, or by the backend.
+
+use std::cell::Cell;
+
+use ringfort_types::{Code, Outcome, Refusal};
+
+use crate::OperationKind;
+
+/// How far a request got; outlives a handler that panics.
+pub(crate) struct Progress {
+    /// What the request is, once its route is known.
+    pub(crate) kind: Cell<OperationKind>,
+    /// The backend has it: from here on, only the backend knows whether a write happened.
+    pub(crate) handed_over: Cell<bool>,
+    /// The method is one that may change something.
+    pub(crate) may_write: bool,
+}
+
+impl Progress {
+    /// The beginning.
+    pub(crate) fn new(may_write: bool) -> Self {
+        Self { kind: Cell::new(OperationKind::Other), handed_over: Cell::new(false), may_write }
+    }
+
+    /// States what became of the write, if this is one and the refusal does not say.
+    pub(crate) fn complete(&self, refusal: &mut Refusal) {
+        if self.may_write {
+            refusal.outcome = Some(outcome_of(refusal, self.handed_over.get()));
+        }
+    }
+}
+
+/// The outcome of a refused write if the refusal has none. It is unknown if the write was handed to the backend and the failure says
+/// nothing about it.
+pub(crate) fn outcome_of(refusal: &Refusal, handed_over: bool) -> Outcome {
+    let in_doubt =
+        matches!(refusal.code, Code::Internal | Code::Unavailable | Code::Timeout | Code::Conflict);
+    match refusal.outcome {
+        Some(outcome) => outcome,
+        None if handed_over && in_doubt => Outcome::Unknown,
+        None => Outcome::NotApplied,
+    }
+}
+
+/// An answer to another question than was asked.
+pub(crate) fn mixed_up() -> Refusal {
+    Refusal::unknown(Code::Internal, "the answer does not belong to the operation")
+}

@@ -1,4 +1,4 @@
-//! `cargo xtask proto`: generates the Rust code of the protobuf schemas in `crates/proto/proto`.
+//! `cargo xtask proto`: generates the Rust code of the protobuf schemas in `crates/proto/proto` (between nodes) and `proto` (gRPC).
 //!
 //! The generated code is committed, so that builds need no schema compiler. A test checks that it matches the schemas.
 
@@ -6,11 +6,18 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail};
-use prost_build::Module;
+use prost_build::{Config, Module};
+use protox::prost_reflect::prost::Message;
+use protox::prost_reflect::prost_types::FileDescriptorProto;
 
-const SCHEMAS: &str = "crates/proto/proto";
-const GENERATED: &str = "crates/proto/src/generated";
+const PEER_SCHEMAS: &str = "crates/proto/proto";
+const PEER_GENERATED: &str = "crates/proto/src/generated";
+const PUBLIC_SCHEMAS: &str = "proto";
+const PUBLIC_GENERATED: &str = "crates/door/src/grpc/generated";
 const HEADER: &str = "// Written by `cargo xtask proto`: change the schema, not this file.\n\n";
+
+/// The content of files, by their path in the workspace.
+type Files = Vec<(String, Vec<u8>)>;
 
 /// Writes the generated code. With `--check`, only compares it with the existing files.
 pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
@@ -21,23 +28,25 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode>
     };
     let mut same = true;
     for (name, code) in generate(root)? {
-        let path = root.join(GENERATED).join(&name);
+        let path = root.join(&name);
         if !check {
             std::fs::write(&path, code).with_context(|| format!("cannot write {name}"))?;
-        } else if std::fs::read_to_string(&path).unwrap_or_default() != code {
-            eprintln!("{GENERATED}/{name} does not match its schema: run `cargo xtask proto`");
+        } else if std::fs::read(&path).unwrap_or_default() != code {
+            eprintln!("{name} does not match its schema: run `cargo xtask proto`");
             same = false;
         }
     }
     Ok(if same { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Generates the code of each file, by file name.
-fn generate(root: &Path) -> anyhow::Result<Vec<(String, String)>> {
-    let schemas = root.join(SCHEMAS);
+fn generate(root: &Path) -> anyhow::Result<Files> {
+    Ok([generate_peer(root)?, generate_public(root)?].concat())
+}
+
+fn generate_peer(root: &Path) -> anyhow::Result<Files> {
+    let schemas = root.join(PEER_SCHEMAS);
     let compiled = protox::compile(["cluster.proto", "peer.proto"], [&schemas])?;
-    let mut config = prost_build::Config::new();
-    config.bytes(["."]);
+    let mut config = Config::new();
     for large_and_rare in [
         ".ringfort.peer.v1.Consensus.body.snapshot",
         ".ringfort.peer.v1.Request.what.list",
@@ -47,14 +56,42 @@ fn generate(root: &Path) -> anyhow::Result<Vec<(String, String)>> {
         // Boxed, so that the other variants are not as large.
         config.boxed(large_and_rare);
     }
-    let requests = compiled.file.into_iter().map(|file| {
+    code_of(config, compiled.file, PEER_GENERATED)
+}
+
+/// The messages of the gRPC services, and their descriptors for reflection.
+fn generate_public(root: &Path) -> anyhow::Result<Files> {
+    let schemas = ["ringfort/v1/kv.proto", "ringfort/v1/cluster.proto"];
+    let mut compiled = protox::compile(schemas, [root.join(PUBLIC_SCHEMAS)])?;
+    let mut config = Config::new();
+    config.extern_path(".google.rpc", "::tonic_types::pb");
+    let mut files = code_of(config, compiled.file.clone(), PUBLIC_GENERATED)?;
+    // Tools show the comments of our own schemas. Those of the imports only take space.
+    for import in compiled.file.iter_mut().filter(|file| !schemas.contains(&file.name())) {
+        import.source_code_info = None;
+    }
+    files.push((format!("{PUBLIC_GENERATED}/descriptors.binpb"), compiled.encode_to_vec()));
+    Ok(files)
+}
+
+/// One Rust file in `directory` for each package.
+fn code_of(
+    mut config: Config,
+    schemas: Vec<FileDescriptorProto>,
+    directory: &str,
+) -> anyhow::Result<Files> {
+    config.bytes(["."]);
+    let requests = schemas.into_iter().map(|file| {
         let module = Module::from_protobuf_package_name(file.package());
         (module, file)
     });
     let modules = config.generate(requests.collect())?;
     let mut files: Vec<_> = modules
         .into_iter()
-        .map(|(module, code)| (module.to_file_name_or("none"), format!("{HEADER}{code}")))
+        .map(|(module, code)| {
+            let name = module.to_file_name_or("none");
+            (format!("{directory}/{name}"), format!("{HEADER}{code}").into_bytes())
+        })
         .collect();
     files.sort();
     Ok(files)
@@ -68,11 +105,20 @@ mod tests {
     fn the_committed_code_is_what_the_schemas_give() {
         let root = crate::workspace_root();
         let files = generate(&root).unwrap();
-        let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
-        assert_eq!(names, ["ringfort.cluster.v1.rs", "ringfort.peer.v1.rs"]);
+        let names: Vec<&str> =
+            files.iter().filter_map(|(path, _)| path.rsplit('/').next()).collect();
+        assert_eq!(
+            names,
+            [
+                "ringfort.cluster.v1.rs",
+                "ringfort.peer.v1.rs",
+                "ringfort.v1.rs",
+                "descriptors.binpb"
+            ]
+        );
         for (name, code) in &files {
-            let committed = std::fs::read_to_string(root.join(GENERATED).join(name)).unwrap();
-            assert!(committed == *code, "{GENERATED}/{name}: run `cargo xtask proto`");
+            let committed = std::fs::read(root.join(name)).unwrap();
+            assert!(committed == *code, "{name}: run `cargo xtask proto`");
         }
     }
 }

@@ -245,6 +245,23 @@ impl<'a> Access<'a> {
         Ok(page)
     }
 
+    /// Reads a page of a stream whose previous page was read for `earlier`. Fails if the caller has lost the right to any key that may
+    /// still come, also while the page was read: otherwise the stream would look complete without those keys.
+    pub(crate) async fn continue_list<B: Backend>(
+        &self,
+        backend: &B,
+        context: &Context,
+        list: &List,
+        earlier: &Caller,
+    ) -> Result<Page, Refusal> {
+        let reader = self.caller()?;
+        still_reads(&reader, earlier, list)?;
+        let page = self.list(backend, context, list.clone()).await?;
+        self.confirm(backend, context.deadline).await?;
+        still_reads(&*self.caller()?, &reader, list)?;
+        Ok(page)
+    }
+
     /// Begins a change in the audit log.
     pub(crate) fn audit(&self, action: String) -> Attempt {
         Attempt::begin(self.actor(), action)
@@ -288,6 +305,17 @@ fn retryable(refusal: Refusal) -> Refusal {
         Code::Conflict => Refusal { code: Code::Unavailable, ..refusal },
         _ => refusal,
     }
+}
+
+/// Checks that a caller may read all of the rest of a listing that it could read earlier.
+fn still_reads(caller: &Caller, earlier: &Caller, list: &List) -> Result<(), Refusal> {
+    if earlier.rights.allows(Verb::Read, &list.prefix) {
+        return caller.check(Verb::Read, &list.prefix);
+    }
+    let readable = earlier.rights.readable_within(&list.prefix);
+    readable
+        .filter(|prefix| may_have_keys(list, prefix))
+        .try_for_each(|prefix| caller.check(Verb::Read, prefix))
 }
 
 /// Whether keys with a prefix can be within the bounds of a listing.

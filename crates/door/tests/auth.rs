@@ -18,7 +18,7 @@ fn basic(credentials: impl AsRef<[u8]>) -> String {
 }
 
 /// A request of `root` to a route under `/v1/auth`. `openapi.json` has to describe its answer.
-async fn manage(house: &House, method: &str, rest: &str, body: &str) -> Answer {
+pub(crate) async fn manage(house: &House, method: &str, rest: &str, body: &str) -> Answer {
     let answer =
         house.ask(method, &format!("/v1/auth/{rest}"), &basic("root:r"), body.as_bytes()).await;
     let route = match rest.split_once('/') {

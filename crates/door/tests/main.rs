@@ -12,6 +12,7 @@ mod cluster;
 mod documents;
 mod fake;
 mod frames;
+mod grpc;
 mod http2;
 mod kv;
 mod leaving;

@@ -16,6 +16,12 @@ pub(crate) trait Pieces {
     fn next_piece(&mut self) -> Option<Bytes>;
 }
 
+/// A body over HTTP/2 that may wait for its next frame, and may end with trailers.
+pub(crate) trait Frames {
+    /// The next frame; `None` at the end.
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Piece>>>;
+}
+
 /// The body of an answer.
 pub(crate) enum Body {
     /// Nothing.
@@ -24,6 +30,8 @@ pub(crate) enum Body {
     Full(Bytes),
     /// Piece by piece.
     Pieces(Box<dyn Pieces>),
+    /// Frame by frame.
+    Frames(Box<dyn Frames>),
 }
 
 impl Body {
@@ -32,7 +40,7 @@ impl Body {
         match self {
             Self::Empty => Some(0),
             Self::Full(bytes) => Some(bytes.len() as u64),
-            Self::Pieces(_) => None,
+            Self::Pieces(_) | Self::Frames(_) => None,
         }
     }
 }
@@ -56,13 +64,14 @@ impl http_body::Body for Outgoing {
 
     fn poll_frame(
         self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Piece>, Infallible>>> {
         let Self { body, untaken } = self.get_mut();
         let bytes = match body {
             Body::Empty => None,
             Body::Full(bytes) => Some(std::mem::take(bytes)),
             Body::Pieces(pieces) => pieces.next_piece(),
+            Body::Frames(frames) => return frames.poll_frame(cx).map(|frame| frame.map(Ok)),
         };
         if !matches!(body, Body::Pieces(_)) || bytes.is_none() {
             *body = Body::Empty;
@@ -75,7 +84,7 @@ impl http_body::Body for Outgoing {
         match &self.body {
             Body::Empty => true,
             Body::Full(bytes) => bytes.is_empty(),
-            Body::Pieces(_) => false,
+            Body::Pieces(_) | Body::Frames(_) => false,
         }
     }
 
@@ -88,6 +97,13 @@ impl http_body::Body for Outgoing {
 pub(crate) struct Piece {
     bytes: Bytes,
     untaken: Option<Rc<Untaken>>,
+}
+
+impl Piece {
+    /// A piece that counts as an answer of its own for the watch over slow clients: a pause between two is not the client's fault.
+    pub(crate) fn watched(bytes: Bytes, link: Rc<Link>) -> Self {
+        Self { bytes, untaken: Some(Rc::new(Untaken::new(link))) }
+    }
 }
 
 impl Buf for Piece {

@@ -28,14 +28,15 @@ use super::{host, kv};
 use crate::access::Access;
 use crate::rules::admission;
 use crate::rules::outcome::Progress;
-use crate::{Backend, Observation};
+use crate::{Backend, Observation, grpc};
 
-/// An HTTP door over a backend, on one worker's thread. See [`HttpDoor::serve_connection`].
+/// A door for HTTP and gRPC over a backend, on one worker's thread. See [`HttpDoor::serve_connection`].
 pub struct HttpDoor<B> {
     pub(crate) backend: Rc<B>,
     pub(crate) options: HttpOptions,
     pub(crate) protocols: Protocols,
     pub(crate) request_ids: RequestIds,
+    pub(crate) readiness: grpc::Readiness,
 }
 
 impl<B: Backend> HttpDoor<B> {
@@ -46,6 +47,7 @@ impl<B: Backend> HttpDoor<B> {
             backend,
             protocols: Protocols::new(&options),
             request_ids: RequestIds::new(options.request_id_seed),
+            readiness: grpc::Readiness::default(),
             options,
         }
     }
@@ -103,14 +105,25 @@ impl<B: Backend> HttpDoor<B> {
     /// Logs a refusal, and returns its answer.
     fn refuse(&self, call: &Call<'_>, request_id: &HeaderValue, mut refusal: Refusal) -> Reply {
         call.progress.complete(&mut refusal);
+        self.log_refusal(call.parts, &call.access, request_id, &refusal);
+        Reply::refusal(&refusal, b"")
+    }
+
+    /// Writes a refusal to the log, and to the audit log if it belongs there.
+    pub(crate) fn log_refusal(
+        &self,
+        parts: &Parts,
+        access: &Access<'_>,
+        request_id: &HeaderValue,
+        refusal: &Refusal,
+    ) {
         if refusal.code == Code::Internal {
             tracing::error!(?request_id, %refusal, "internal error");
         } else {
             tracing::debug!(?request_id, %refusal, "refused");
         }
-        let action = || format!("{} {:.200}", call.parts.method, call.parts.uri.path());
-        call.access.audit_refusal(&*self.backend, &refusal, action);
-        Reply::refusal(&refusal, b"")
+        let action = || format!("{} {:.200}", parts.method, parts.uri.path());
+        access.audit_refusal(&*self.backend, refusal, action);
     }
 }
 
@@ -121,9 +134,12 @@ pub(crate) async fn serve<B: Backend>(
     link: Rc<Link>,
     request: Request<Incoming>,
 ) -> Result<Response<Outgoing>, Infallible> {
+    let (mut parts, incoming) = request.into_parts();
+    if grpc::is_call(&parts) {
+        return Ok(Box::pin(grpc::serve(door, link, parts, incoming)).await);
+    }
     let _open = link.open_request();
     let arrived = door.backend.now();
-    let (mut parts, incoming) = request.into_parts();
     let mut body = Arriving::new(incoming, parts.version);
     let progress = Progress::new(!parts.method.is_safe());
     let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
@@ -135,10 +151,8 @@ pub(crate) async fn serve<B: Backend>(
     let reply = match caught(pin!(door.answer(&call, &cors, &mut body))).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(refusal)) => door.refuse(&call, &request_id, refusal),
-        Err(Panicked(message)) => {
-            tracing::error!(?request_id, message, "a request's handler panicked");
-            let detail = "internal error; the log of the node has details under the request id";
-            let mut refusal = Refusal::new(Code::Internal, detail);
+        Err(panicked) => {
+            let mut refusal = panicked.report(&request_id);
             progress.complete(&mut refusal);
             Reply::refusal(&refusal, b"")
         }
@@ -198,10 +212,20 @@ fn method_not_allowed(call: &Call<'_>, info: &route::RouteInfo) -> Reply {
 }
 
 /// A handler's panic, as text.
-struct Panicked(String);
+pub(crate) struct Panicked(String);
+
+impl Panicked {
+    /// Logs the panic, and returns what the client is told.
+    pub(crate) fn report(self, request_id: &HeaderValue) -> Refusal {
+        let Self(message) = self;
+        tracing::error!(?request_id, message, "a request's handler panicked");
+        let detail = "internal error; the log of the node has details under the request id";
+        Refusal::new(Code::Internal, detail)
+    }
+}
 
 /// Runs a handler such that its panic ends nothing but the handler.
-async fn caught<F: Future>(mut handler: Pin<&mut F>) -> Result<F::Output, Panicked> {
+pub(crate) async fn caught<F: Future>(mut handler: Pin<&mut F>) -> Result<F::Output, Panicked> {
     poll_fn(|cx| {
         // The handler is never polled again after a panic, and what it shares with others (cells of numbers and flags) is
         // never left half changed.

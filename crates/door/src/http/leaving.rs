@@ -30,7 +30,7 @@ const ROUNDS_MAX: u32 = 4;
 /// is over although hyper still waits for the client.
 pub(crate) async fn leave(link: &Link, now: Monotonic) {
     // From here on answers say that they are the last.
-    link.closing.set(Some(link.written.get()));
+    link.begin_closing();
     // Until then the runtime may not have heard of what has arrived.
     tokio::task::yield_now().await;
     let was_busy = now.since(link.active_at.get()) < ON_ITS_WAY;

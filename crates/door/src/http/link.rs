@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use ringfort_auth::{Connection, Peer};
 use ringfort_types::Monotonic;
+use tokio::sync::Notify;
 
 use super::heads::Heads;
 
@@ -19,6 +20,8 @@ pub(crate) struct Link {
     pub(crate) requests: Cell<u64>,
     /// Requests that have no answer yet.
     pub(crate) open_requests: Cell<u32>,
+    /// Those among them that are streaming gRPC calls.
+    open_streams: Cell<u32>,
     /// Bytes were read since the last head was complete (over HTTP/1: of the next head).
     pub(crate) head_begun: Cell<bool>,
     /// Bytes written; over HTTP/2 those of bodies alone, since pings and windows are written whatever the client takes.
@@ -42,6 +45,8 @@ pub(crate) struct Link {
     pub(crate) active_at: Cell<Monotonic>,
     /// The connection is to close (see `leaving`); `written` when that began.
     pub(crate) closing: Cell<Option<u64>>,
+    /// Tells streams when that begins.
+    closing_began: Notify,
     /// It closes behind what is under way, without another request.
     pub(crate) ends: Cell<bool>,
     /// Its client did not agree to that in time.
@@ -53,7 +58,7 @@ pub(crate) struct Link {
 }
 
 /// Counts a request as open for as long as it lives.
-pub(crate) struct OpenRequest<'a>(&'a Link);
+pub(crate) struct OpenRequest<'a>(&'a Cell<u32>);
 
 impl Link {
     pub(crate) fn new(peer: Peer) -> Self {
@@ -122,7 +127,28 @@ impl Link {
         self.requests.set(self.requests.get() + 1);
         self.open_requests.set(self.open_requests.get() + 1);
         self.head_begun.set(false);
-        OpenRequest(self)
+        OpenRequest(&self.open_requests)
+    }
+
+    /// Notes that an open request is a stream. `None` if so many are open already.
+    pub(crate) fn open_stream(&self, streams_max: u32) -> Option<OpenRequest<'_>> {
+        (self.open_streams.get() < streams_max).then(|| {
+            self.open_streams.set(self.open_streams.get() + 1);
+            OpenRequest(&self.open_streams)
+        })
+    }
+
+    /// Notes that the connection is to close.
+    pub(crate) fn begin_closing(&self) {
+        self.closing.set(Some(self.written.get()));
+        self.closing_began.notify_waiters();
+    }
+
+    /// Waits until the connection is to close.
+    pub(crate) async fn until_closing(&self) {
+        if self.closing.get().is_none() {
+            self.closing_began.notified().await;
+        }
     }
 }
 
@@ -163,6 +189,6 @@ impl Drop for Untaken {
 
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
-        self.0.open_requests.set(self.0.open_requests.get() - 1);
+        self.0.set(self.0.get() - 1);
     }
 }

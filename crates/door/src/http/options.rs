@@ -8,7 +8,7 @@ pub enum Surface {
     /// Every route.
     #[default]
     Client,
-    /// `/livez`, `/readyz` and `/metrics` only: for a listener without credentials.
+    /// `/livez`, `/readyz`, `/metrics` and gRPC's health service only: for a listener without credentials.
     Health,
 }
 

@@ -137,7 +137,7 @@ impl Arriving {
     }
 
     /// The next bytes of the body; `None` at its end. Trailers are dropped: none has a meaning here.
-    fn poll_data(
+    pub(crate) fn poll_data(
         &mut self,
         cx: &mut std::task::Context<'_>,
     ) -> Poll<Option<Result<Bytes, Refusal>>> {

@@ -1,0 +1,128 @@
+//! One call under way: what its handler reads, sends and asks the backend with.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_types::request::Context;
+use ringfort_types::{Code, Monotonic, Refusal};
+use tokio::sync::oneshot;
+
+use super::fields::duration;
+use super::inbox::{Inbox, decode};
+use super::outbox::{Outbox, encode};
+use crate::Backend;
+use crate::access::Access;
+use crate::http::head::Head;
+use crate::http::link::Link;
+use crate::rules::deadline::{TIMEOUT_MAX, aged};
+use crate::rules::held;
+use crate::rules::outcome::Progress;
+
+/// A call whose caller is known.
+pub(super) struct Call<'a, B: Backend> {
+    pub(super) backend: &'a B,
+    pub(super) access: &'a Access<'a>,
+    pub(super) link: &'a Link,
+    pub(super) head: Head<'a>,
+    pub(super) progress: &'a Progress,
+    pub(super) inbox: Inbox<'a, B>,
+    pub(super) outbox: &'a Outbox,
+    pub(super) timing: Timing,
+}
+
+/// The deadlines of a call. A unary call is one step, and a stream has a step for each message.
+#[derive(Clone, Copy)]
+pub(super) struct Timing {
+    /// When the present step began.
+    pub(super) began: Monotonic,
+    /// The end of the whole call, by `grpc-timeout`.
+    pub(super) end: Option<Monotonic>,
+    /// The time of each step if there is no such end.
+    pub(super) step: Duration,
+}
+
+impl Timing {
+    /// When the present step is due.
+    pub(super) fn deadline(self) -> Monotonic {
+        self.end.map_or(self.began + self.step, |end| end.min(self.began + TIMEOUT_MAX))
+    }
+}
+
+impl<B: Backend> Call<'_, B> {
+    /// Reads and decodes the only message of the request.
+    pub(super) async fn request<M: Message + Default>(&mut self) -> Result<M, Refusal> {
+        decode(self.request_bytes().await?)
+    }
+
+    /// Reads the only message of the request.
+    pub(super) async fn request_bytes(&mut self) -> Result<Bytes, Refusal> {
+        let time_left = self.timing.deadline().since(self.backend.now());
+        let late =
+            |_| Refusal::new(Code::Timeout, "the request did not arrive before its deadline");
+        tokio::time::timeout(time_left, self.inbox.only()).await.map_err(late)?
+    }
+
+    /// Begins the next step of a stream.
+    pub(super) fn begin_step(&mut self) {
+        self.timing.began = self.backend.now();
+    }
+
+    /// Confirms the caller. Returns the context of this step for the backend, which has the request from here on.
+    pub(super) async fn hand_over(&self) -> Result<Context, Refusal> {
+        let deadline = self.timing.deadline();
+        if deadline <= self.backend.now() {
+            return Err(too_late());
+        }
+        let principal = self.access.confirm(self.backend, deadline).await?;
+        if principal.0.is_some() {
+            self.head.refuse_several_credentials()?;
+        }
+        self.progress.handed_over.set(true);
+        Ok(Context { arrived: self.timing.began, deadline, principal, trace: self.head.trace() })
+    }
+
+    /// The staleness of what this step has read.
+    pub(super) fn staleness(&self, staleness_ms: Option<u64>) -> Option<prost_types::Duration> {
+        aged(self.backend.now().since(self.timing.began), staleness_ms).map(duration)
+    }
+
+    /// Sends the answer to a read. Fails if it is large and there is no memory for it.
+    pub(super) fn answer_read(&self, message: &impl Message) -> Result<(), Refusal> {
+        self.answer(message, held::admit(self.backend, message.encoded_len())?)
+    }
+
+    /// Sends the only message of the response.
+    pub(super) fn answer(
+        &self,
+        message: &impl Message,
+        reservation: Option<B::Admission>,
+    ) -> Result<(), Refusal> {
+        self.outbox.put(held::with_reservation(encode(message)?, reservation));
+        Ok(())
+    }
+
+    /// Sends a message of a stream, and waits until the client's windows have let all of it through.
+    pub(super) async fn send(&self, message: impl Message) -> Result<(), Refusal> {
+        let reservation = held::admit(self.backend, message.encoded_len())?;
+        // The channel closes when HTTP/2 drops the bytes.
+        let (mut sent, on_its_way) = oneshot::channel::<()>();
+        self.outbox.put(held::with_reservation(encode(&message)?, Some((reservation, on_its_way))));
+        drop(message);
+        sent.closed().await;
+        Ok(())
+    }
+}
+
+/// Ends a call whose deadline has passed.
+pub(super) fn too_late() -> Refusal {
+    Refusal::new(Code::Timeout, "the deadline of the call has passed")
+}
+
+/// Ends a stream whose connection closes.
+pub(super) fn closing() -> Refusal {
+    Refusal::new(
+        Code::Unavailable,
+        "the server is closing this connection: continue on a new one, or on another node",
+    )
+}

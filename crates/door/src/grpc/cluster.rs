@@ -1,0 +1,81 @@
+//! `ringfort.v1.Cluster`.
+
+use ringfort_types::request::{ClusterChange, ClusterSettingsChange, ShardView};
+use ringfort_types::{NamespaceId, NodeId, Refusal};
+
+use super::call::Call;
+use super::fields::{self, invalid};
+use super::{v1, view};
+use crate::Backend;
+use crate::rules::cluster::{execute, parse_node, shard_in};
+
+pub(super) async fn get_status<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::GetStatusRequest {} = call.request().await?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    call.answer_read(&view::status(&cluster))
+}
+
+pub(super) async fn list_nodes<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::ListNodesRequest {} = call.request().await?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    let nodes = cluster.nodes.iter().map(view::node).collect();
+    call.answer_read(&v1::ListNodesResponse { epoch: cluster.epoch.0, nodes })
+}
+
+pub(super) async fn list_shards<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::ListShardsRequest { node } = call.request().await?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    if !node.is_empty() && cluster.nodes.iter().all(|known| known.id.as_str() != node) {
+        return Err(invalid(format!("{} is not a node of this cluster", parse_node(&node)?)));
+    }
+    let is_asked = |shard: &&ShardView| {
+        node.is_empty() || shard.replicas.iter().any(|replica| replica.node.as_str() == node)
+    };
+    let shards = cluster.shards.iter().filter(is_asked).map(|shard| view::shard(&cluster, shard));
+    call.answer_read(&v1::ListShardsResponse { epoch: cluster.epoch.0, shards: shards.collect() })
+}
+
+pub(super) async fn route<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::RouteRequest { key } = call.request().await?;
+    let key = fields::key(key)?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    let shard = Some(view::shard(&cluster, shard_in(&cluster, call.backend.shard_of(&key))?));
+    let token = key.token(NamespaceId::default()).0;
+    call.answer_read(&v1::RouteResponse { epoch: cluster.epoch.0, token, shard })
+}
+
+/// Serves a method that changes one node.
+pub(super) async fn change_node<B: Backend>(
+    call: &mut Call<'_, B>,
+    change_of: fn(NodeId) -> ClusterChange,
+) -> Result<(), Refusal> {
+    let v1::NodeChangeRequest { node, dry_run } = call.request().await?;
+    change(call, change_of(parse_node(&node)?), dry_run).await
+}
+
+pub(super) async fn update_settings<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::UpdateSettingsRequest { settings, dry_run } = call.request().await?;
+    let v1::Settings { replication_factor, balancer_paused, move_bytes_per_second, moves_max } =
+        settings.unwrap_or_default();
+    let settings = ClusterSettingsChange {
+        replication_factor,
+        balancer_paused,
+        move_bytes_per_second,
+        moves_max,
+    };
+    if settings == ClusterSettingsChange::default() {
+        return Err(invalid("the request sets no field of settings"));
+    }
+    change(call, ClusterChange::Set(settings), dry_run).await
+}
+
+async fn change<B: Backend>(
+    call: &Call<'_, B>,
+    change: ClusterChange,
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    let context = call.hand_over().await?;
+    let outcome = execute(call.backend, call.access, &context, change, dry_run).await?;
+    let under_replicated = outcome.under_replicated.iter().map(|shard| shard.0).collect();
+    call.answer(&v1::ChangeResponse { detail: outcome.detail, under_replicated }, None)
+}

@@ -1,0 +1,90 @@
+//! Fields that several messages share, to and from the request types.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_types::request::{Consistency, Found, Identity, Limits, Operation};
+use ringfort_types::{Code, Key, Refusal, SessionId, Version};
+
+use super::v1;
+use crate::rules::identity;
+use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
+
+const NANOS_PER_MS: u32 = 1_000_000;
+
+pub(super) fn key(bytes: Bytes) -> Result<Key, Refusal> {
+    Key::new(bytes).map_err(|error| refuse_key(&error))
+}
+
+pub(super) fn consistency(number: i32) -> Result<Consistency, Refusal> {
+    match v1::Consistency::try_from(number) {
+        Ok(v1::Consistency::Linearizable) => Ok(Consistency::Linearizable),
+        Ok(v1::Consistency::Stale) => Ok(Consistency::Stale),
+        Err(_) => {
+            Err(invalid(format!("consistency is linearizable (0) or stale (1); got {number}")))
+        }
+    }
+}
+
+pub(super) fn put(put: v1::operation::Put, limits: Limits) -> Result<Operation, Refusal> {
+    check_value(&put.value, limits.value_bytes_max)?;
+    Ok(Operation::Put {
+        key: key(put.key)?,
+        value: put.value,
+        ttl: put.ttl.map(ttl).transpose()?,
+        condition: condition_of(put.if_version)?,
+    })
+}
+
+pub(super) fn delete(bytes: Bytes, if_version: Option<u64>) -> Result<Operation, Refusal> {
+    Ok(Operation::Delete { key: key(bytes)?, condition: condition_of(if_version)? })
+}
+
+/// Rounds up, because a key never expires early.
+fn ttl(given: prost_types::Duration) -> Result<Duration, Refusal> {
+    let (Ok(seconds), Ok(nanos @ ..1_000_000_000)) =
+        (u64::try_from(given.seconds), u32::try_from(given.nanos))
+    else {
+        return Err(invalid("ttl is negative, or has more than 999999999 nanos"));
+    };
+    check_ttl(Duration::new(seconds, nanos.next_multiple_of(NANOS_PER_MS)), "ttl")
+}
+
+/// The identity of a write. `position` is its `session`, `sequence` and `lowest_open`.
+pub(super) fn identity(idempotency_key: &str, position: [u64; 3]) -> Result<Identity, Refusal> {
+    match (idempotency_key, position) {
+        ("", [0, 0, 0]) => Ok(Identity::None),
+        (key, [0, 0, 0]) => identity::of_key(key.as_bytes(), "idempotency_key"),
+        ("", [0, ..]) => Err(invalid("sequence and lowest_open need a session")),
+        ("", [session, sequence, lowest_open]) => {
+            Ok(Identity::Session { session: SessionId(session), sequence, lowest_open })
+        }
+        _ => Err(invalid("idempotency_key excludes session, sequence and lowest_open")),
+    }
+}
+
+pub(super) fn duration(milliseconds: u64) -> prost_types::Duration {
+    let duration = Duration::from_millis(milliseconds);
+    prost_types::Duration {
+        seconds: duration.as_secs().cast_signed(),
+        nanos: duration.subsec_nanos().cast_signed(),
+    }
+}
+
+pub(super) fn got(found: Option<Found>) -> v1::GetResponse {
+    let Some(Found { version, value, ttl_ms }) = found else { return v1::GetResponse::default() };
+    v1::GetResponse { value, version: version.0, ttl: ttl_ms.map(duration), staleness: None }
+}
+
+pub(super) fn deleted(version: Option<Version>, replayed: bool) -> v1::DeleteResponse {
+    v1::DeleteResponse {
+        deleted: version.is_some(),
+        version: version.unwrap_or(Version::ABSENT).0,
+        replayed,
+    }
+}
+
+pub(super) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
+    Refusal::new(Code::InvalidArgument, detail)
+}

@@ -1,0 +1,166 @@
+//! The methods: their paths, their permissions and the size of their messages.
+
+use ringfort_auth::Verb;
+use ringfort_types::limits::KEY_BYTES_MAX;
+use ringfort_types::request::Limits;
+use ringfort_types::{Code, Refusal};
+
+use crate::OperationKind;
+use crate::access::Permission::{self, Identity, Keys, Public};
+use crate::rules::admission::Limit;
+
+/// The largest message without values. A scan has four keys.
+const FIELDS_BYTES_MAX: usize = 5 * KEY_BYTES_MAX;
+/// The largest message of a method that needs no credentials.
+const PUBLIC_BYTES_MAX: usize = 1024;
+
+const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
+
+/// Every gRPC method that a client listener serves.
+pub const METHODS: [MethodInfo; 18] = [
+    row("/ringfort.v1.KV/Get", Keys, Method::Get),
+    row("/ringfort.v1.KV/Put", Keys, Method::Put),
+    row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
+    row("/ringfort.v1.KV/Batch", Keys, Method::Batch),
+    row("/ringfort.v1.KV/Scan", Keys, Method::Scan),
+    row("/ringfort.v1.KV/OpenSession", Identity, Method::OpenSession),
+    row("/ringfort.v1.Cluster/GetStatus", FOR_CLUSTER, Method::GetStatus),
+    row("/ringfort.v1.Cluster/ListNodes", Identity, Method::ListNodes),
+    row("/ringfort.v1.Cluster/ListShards", Identity, Method::ListShards),
+    row("/ringfort.v1.Cluster/Route", Identity, Method::Route),
+    row("/ringfort.v1.Cluster/DrainNode", FOR_CLUSTER, Method::DrainNode),
+    row("/ringfort.v1.Cluster/CancelDrain", FOR_CLUSTER, Method::CancelDrain),
+    row("/ringfort.v1.Cluster/RemoveNode", FOR_CLUSTER, Method::RemoveNode),
+    row("/ringfort.v1.Cluster/UpdateSettings", FOR_CLUSTER, Method::UpdateSettings),
+    row("/grpc.health.v1.Health/Check", Public, Method::CheckHealth),
+    row("/grpc.health.v1.Health/Watch", Public, Method::WatchHealth),
+    row("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Identity, Method::Reflect),
+    row(
+        "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+        Identity,
+        Method::Reflect,
+    ),
+];
+
+/// One method of the table.
+#[derive(Clone, Copy, Debug)]
+pub struct MethodInfo {
+    /// `/package.Service/Method`.
+    pub path: &'static str,
+    /// What a caller needs.
+    pub permission: Permission,
+    pub(super) method: Method,
+}
+
+const fn row(path: &'static str, permission: Permission, method: Method) -> MethodInfo {
+    MethodInfo { path, permission, method }
+}
+
+/// Selects the handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    Get,
+    Put,
+    Delete,
+    Batch,
+    Scan,
+    OpenSession,
+    GetStatus,
+    ListNodes,
+    ListShards,
+    Route,
+    DrainNode,
+    CancelDrain,
+    RemoveNode,
+    UpdateSettings,
+    CheckHealth,
+    WatchHealth,
+    Reflect,
+}
+
+impl Method {
+    /// What a call counts as in metrics.
+    pub(super) fn kind(self) -> OperationKind {
+        match self {
+            Self::Get => OperationKind::Get,
+            Self::Put => OperationKind::Put,
+            Self::Delete => OperationKind::Delete,
+            Self::Batch => OperationKind::Batch,
+            Self::Scan => OperationKind::List,
+            _ => OperationKind::Other,
+        }
+    }
+
+    /// Whether its errors have an outcome.
+    pub(super) fn may_write(self) -> bool {
+        match self {
+            Self::Put
+            | Self::Delete
+            | Self::Batch
+            | Self::OpenSession
+            | Self::DrainNode
+            | Self::CancelDrain
+            | Self::RemoveNode
+            | Self::UpdateSettings => true,
+            Self::Get
+            | Self::Scan
+            | Self::GetStatus
+            | Self::ListNodes
+            | Self::ListShards
+            | Self::Route
+            | Self::CheckHealth
+            | Self::WatchHealth
+            | Self::Reflect => false,
+        }
+    }
+
+    pub(super) fn is_health(self) -> bool {
+        matches!(self, Self::CheckHealth | Self::WatchHealth)
+    }
+
+    pub(super) fn is_streaming(self) -> bool {
+        matches!(self, Self::Scan | Self::WatchHealth | Self::Reflect)
+    }
+
+    /// Whether its request needs admission. The others are small, and bounded by their number.
+    pub(super) fn has_values(self) -> bool {
+        matches!(self, Self::Put | Self::Batch)
+    }
+
+    /// The limit of a request message.
+    pub(super) fn limit(self, limits: Limits) -> Limit {
+        let (bytes_max, setting) = match self {
+            Self::Put => (
+                limits.value_bytes_max + FIELDS_BYTES_MAX,
+                "limits.max_value_bytes, and room for the other fields",
+            ),
+            Self::Batch => (limits.request_bytes_max, "limits.max_request_bytes"),
+            Self::CheckHealth | Self::WatchHealth => (PUBLIC_BYTES_MAX, "fixed"),
+            _ => (FIELDS_BYTES_MAX, "fixed"),
+        };
+        Limit { part: "message", bytes_max, setting }
+    }
+}
+
+/// The method that a path names.
+pub(super) fn find(path: &str) -> Option<MethodInfo> {
+    METHODS.iter().find(|info| info.path == path).copied()
+}
+
+/// The full names of all services.
+pub(super) fn services() -> Vec<&'static str> {
+    let mut names: Vec<_> = METHODS.iter().filter_map(|info| info.path.split('/').nth(1)).collect();
+    names.dedup();
+    names
+}
+
+/// The refusal of a path that names no method.
+pub(super) fn unknown(path: &str) -> Refusal {
+    let detail = match path {
+        "/ringfort.v1.KV/Watch" | "/ringfort.v1.KV/Pipe" => {
+            format!("{path} is reserved for a later version")
+        }
+        _ => format!("this listener has no method {path:.100}"),
+    };
+    Refusal::new(Code::RouteNotFound, detail)
+}

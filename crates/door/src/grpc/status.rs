@@ -1,0 +1,73 @@
+//! Refusals as gRPC statuses, each with a `google.rpc.ErrorInfo`.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use prost::Message;
+use prost_types::Any;
+use ringfort_types::{Code, Refusal};
+use tonic_types::pb::{ErrorInfo, Status};
+
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// Clients refuse trailers of more than 8 KiB, and the detail is in them twice: percent-encoded, and as Base64.
+const DETAIL_BYTES_MAX: usize = 1024;
+
+/// The status of a refused call or operation.
+pub(super) fn of(refusal: &Refusal) -> Status {
+    let metadata = [
+        ("code", Some(refusal.code.as_str().to_owned())),
+        ("outcome", refusal.outcome.map(|outcome| outcome.as_str().to_owned())),
+        ("current_version", refusal.current_version.map(|version| version.to_string())),
+        ("failed_op", refusal.failed_op.map(|position| position.to_string())),
+        ("replayed", refusal.replayed.then(|| "true".to_owned())),
+    ];
+    let present = metadata.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    let info = ErrorInfo {
+        reason: refusal.code.as_str().to_ascii_uppercase(),
+        domain: "ringfort".to_owned(),
+        metadata: present.collect(),
+    };
+    let type_url = tonic_types::ErrorInfo::TYPE_URL.to_owned();
+    Status {
+        code: code_of(refusal.code).into(),
+        message: refusal.detail[..refusal.detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned(),
+        details: vec![Any { type_url, value: info.encode_to_vec() }],
+    }
+}
+
+/// The trailers that end a call.
+pub(super) fn trailers(refusal: Option<&Refusal>) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    let Some(status) = refusal.map(of) else {
+        trailers.insert(STATUS, HeaderValue::from_static("0"));
+        return trailers;
+    };
+    let details = status.encode_to_vec().into();
+    let full = tonic::Status::with_details(status.code.into(), status.message, details);
+    if let Err(error) = full.add_header(&mut trailers) {
+        tracing::error!(%error, "a gRPC status is sent without its details");
+        trailers.insert(STATUS, status.code.into());
+    }
+    trailers
+}
+
+fn code_of(code: Code) -> tonic::Code {
+    match code {
+        Code::InvalidArgument
+        | Code::CrossShard
+        | Code::TooLarge
+        | Code::UnsupportedMediaType
+        | Code::Misdirected
+        | Code::IdempotencyMismatch => tonic::Code::InvalidArgument,
+        Code::RouteNotFound | Code::MethodNotAllowed => tonic::Code::Unimplemented,
+        // Only for an unknown service in a health check: `Get` of an absent key is OK.
+        Code::KeyNotFound => tonic::Code::NotFound,
+        Code::Unauthenticated => tonic::Code::Unauthenticated,
+        Code::PermissionDenied => tonic::Code::PermissionDenied,
+        Code::PreconditionFailed | Code::Conflict => tonic::Code::Aborted,
+        Code::SessionExpired => tonic::Code::FailedPrecondition,
+        Code::Overloaded | Code::StorageFull => tonic::Code::ResourceExhausted,
+        Code::Internal => tonic::Code::Internal,
+        Code::Unavailable => tonic::Code::Unavailable,
+        Code::Timeout => tonic::Code::DeadlineExceeded,
+    }
+}

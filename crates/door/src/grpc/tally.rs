@@ -1,0 +1,63 @@
+//! Counts a call in the request metrics, once, however it ends.
+//!
+//! A call counts with the HTTP status of its code. Its duration ends when the response begins: the length of a stream is the client's
+//! choice.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use ringfort_types::{Code, Monotonic, Outcome, Refusal};
+
+use crate::rules::outcome::Progress;
+use crate::{Backend, Observation};
+
+/// The status of a call that was cancelled before its response. Clients cancel at their deadline, so most timeouts end this way.
+const CANCELLED: u16 = 499;
+
+/// Reports its call to the backend when it is dropped.
+pub(super) struct Tally<B: Backend> {
+    pub(super) arrived: Monotonic,
+    pub(super) progress: Progress,
+    backend: Rc<B>,
+    responded: Cell<Option<Monotonic>>,
+    refused: Cell<Option<(Code, Option<Outcome>)>>,
+}
+
+impl<B: Backend> Tally<B> {
+    pub(super) fn new(backend: Rc<B>, progress: Progress) -> Self {
+        Self {
+            arrived: backend.now(),
+            progress,
+            backend,
+            responded: Cell::default(),
+            refused: Cell::default(),
+        }
+    }
+
+    pub(super) fn note_response(&self) {
+        self.responded.set(Some(self.backend.now()));
+    }
+
+    pub(super) fn note_refusal(&self, refusal: &Refusal) {
+        self.refused.set(Some((refusal.code, refusal.outcome)));
+    }
+}
+
+impl<B: Backend> Drop for Tally<B> {
+    fn drop(&mut self) {
+        let may_have_written = self.progress.may_write && self.progress.handed_over.get();
+        let (status, outcome) = match (self.refused.get(), self.responded.get()) {
+            (Some((code, outcome)), _) => (code.status(), outcome),
+            (None, Some(_)) => (200, None),
+            (None, None) => (CANCELLED, may_have_written.then_some(Outcome::Unknown)),
+        };
+        let elapsed =
+            self.responded.get().unwrap_or_else(|| self.backend.now()).since(self.arrived);
+        self.backend.observe(Observation {
+            kind: self.progress.kind.get(),
+            status,
+            outcome,
+            elapsed,
+        });
+    }
+}

@@ -7,6 +7,7 @@
 //! - `RINGFORT_CRASH_SECONDS`: length of the same with three nodes; default 20.
 //! - `RINGFORT_SEED`: of all choices; default another each time, printed.
 //! - `RINGFORT_TEST_BINARY`, `RINGFORT_TEST_MUTANT`: executables to take instead of building them.
+//! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
 //! - `RINGFORT_TEST_ROCKSDB`: the engine on disk is `rocksdb`, which `RINGFORT_TEST_BINARY` must have.
 //! - `RINGFORT_TEST_REQUIRE_ALL`: a test that cannot run here, for want of `strace` or of root, fails instead of being
 //!   skipped.
@@ -19,6 +20,7 @@ mod connections;
 mod crash;
 mod disk;
 mod engines;
+mod grpc;
 mod guide;
 mod lifecycle;
 mod listing;

@@ -8,19 +8,19 @@ use ringfort_testkit::{Router, Server, ServerOptions};
 
 use super::support::Setup;
 
-pub(super) struct Routed {
-    pub(super) node: Server,
-    pub(super) setup: Setup,
+pub(crate) struct Routed {
+    pub(crate) node: Server,
+    pub(crate) setup: Setup,
     pub(super) clients: Authority,
     pub(super) peers: Authority,
     /// The certificate of the router `r1`.
     pub(super) own: CertificateFiles,
-    served: CertificateFiles,
+    pub(crate) served: CertificateFiles,
 }
 
 impl Routed {
     /// Starts the node.
-    pub(super) fn start(change: fn(ServerOptions) -> ServerOptions) -> Result<Self> {
+    pub(crate) fn start(change: fn(ServerOptions) -> ServerOptions) -> Result<Self> {
         let (setup, clients, peers) = (Setup::new()?, Authority::new()?, Authority::new()?);
         let (served, own) = (clients.sign_server()?, peers.sign_router("r1")?);
         std::fs::write(setup.file("crl"), peers.revocation_list(&[])?)?;
@@ -54,7 +54,7 @@ impl Routed {
     }
 
     /// Starts the router `r1`.
-    pub(super) fn router(&self) -> Result<Router> {
+    pub(crate) fn router(&self) -> Result<Router> {
         let mut router = self.spawn(|options| self.own.apply(options))?;
         router.await_ready()?;
         Ok(router)

@@ -14,7 +14,7 @@ use ringfort_testkit::{Server, ServerOptions, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) fn password(user: &str) -> String {
     format!("secret of {user}")
@@ -55,7 +55,7 @@ pub(super) fn manage(server: &Server, method: &str, rest: &str, body: &Value) ->
 }
 
 /// Adds a user with a role of the same name, who reads and writes keys that begin with the name.
-pub(super) fn add_user(server: &Server, name: &str) -> Result<Value> {
+pub(crate) fn add_user(server: &Server, name: &str) -> Result<Value> {
     let role = json!({"grants": [{"prefix": name, "allow": ["read", "write"]}]});
     manage(server, "PUT", &format!("roles/{name}"), &role)?;
     manage(
@@ -67,7 +67,7 @@ pub(super) fn add_user(server: &Server, name: &str) -> Result<Value> {
 }
 
 /// A new token, as the value of `Authorization`.
-pub(super) fn token(server: &Server, user: &str) -> Result<String> {
+pub(crate) fn token(server: &Server, user: &str) -> Result<String> {
     let response = client(server, &basic(user)).call("POST", "/v1/auth/token")?;
     Ok(format!("Bearer {}", response.json()["token"].as_str().with_context(|| response.text())?))
 }
@@ -82,13 +82,13 @@ pub(super) fn await_whoami(client: &mut HttpClient, status: u16) -> Result<()> {
     })
 }
 
-pub(super) fn await_log(server: &Server, text: &str) -> Result<()> {
+pub(crate) fn await_log(server: &Server, text: &str) -> Result<()> {
     let found = wait_until(text, PATIENCE, || Ok(server.log_text().contains(text).then_some(())));
     found.with_context(|| server.log_text())
 }
 
 /// The files of a secured server.
-pub(super) struct Setup {
+pub(crate) struct Setup {
     home: TempDir,
     pub(super) issuer: Issuer,
 }
@@ -101,7 +101,7 @@ impl Setup {
         Ok(setup)
     }
 
-    pub(super) fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 

@@ -1,0 +1,170 @@
+"""Calls every gRPC method of Ringfort. docs/grpc.md shows how to generate the client.
+
+It writes and removes keys that begin with "tour/". Changes of the cluster are dry runs.
+"""
+
+import argparse
+import uuid
+from collections.abc import Callable
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import grpc
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.rpc.error_details_pb2 import ErrorInfo
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
+    ProtoReflectionDescriptorDatabase,
+)
+from grpc_status import rpc_status
+from ringfort.v1 import cluster_pb2, kv_pb2
+from ringfort.v1.cluster_pb2_grpc import ClusterStub
+from ringfort.v1.kv_pb2_grpc import KVStub
+
+# In seconds. The server stops working on a call when its deadline has passed.
+TIMEOUT = 30
+
+
+def connect(address: str, ca: Path | None, token_file: Path | None) -> grpc.Channel:
+    """Opens a channel that can receive the largest answers. gRPC's default limit is 4 MiB."""
+    options = [("grpc.max_receive_message_length", 32 << 20)]
+    if ca is None and token_file is None:
+        return grpc.insecure_channel(address, options)
+    credentials = grpc.ssl_channel_credentials(ca.read_bytes() if ca else None)
+    if token_file is not None:
+        token = grpc.access_token_call_credentials(token_file.read_text().strip())
+        credentials = grpc.composite_channel_credentials(credentials, token)
+    return grpc.secure_channel(address, credentials, options)
+
+
+def error_info(error: grpc.RpcError) -> dict[str, str]:
+    """Returns the code and the outcome of an error. Empty if the server did not answer."""
+    status = rpc_status.from_call(error) if isinstance(error, grpc.Call) else None
+    info = ErrorInfo()
+    if status is not None and any(detail.Unpack(info) for detail in status.details):
+        return dict(info.metadata)
+    return {}
+
+
+def single_keys(kv: KVStub) -> None:
+    """Writes a key that expires, changes it with compare-and-set, and removes it."""
+    key = b"tour/greeting"
+    put = kv_pb2.PutRequest(key=key, value=b"hello")
+    put.ttl.FromTimedelta(timedelta(minutes=5))
+    kv.Put(put, timeout=TIMEOUT)
+    got = kv.Get(kv_pb2.GetRequest(key=key), timeout=TIMEOUT)
+    print("get:", got.value, "expires:", got.HasField("ttl"))
+
+    update = kv_pb2.PutRequest(key=key, value=b"hello again", if_version=got.version)
+    kv.Put(update, timeout=TIMEOUT)
+    try:
+        kv.Put(update, timeout=TIMEOUT)
+    except grpc.RpcError as error:
+        if error.code() != grpc.StatusCode.ABORTED:
+            raise
+        info = error_info(error)
+        print("put with an old version:", info["code"], info["outcome"])
+
+    print("deleted:", kv.Delete(kv_pb2.DeleteRequest(key=key), timeout=TIMEOUT).deleted)
+    print("version of an absent key:", kv.Get(kv_pb2.GetRequest(key=key), timeout=TIMEOUT).version)
+
+
+def safe_retries(kv: KVStub) -> None:
+    """Sends writes twice, as after a lost answer. Each is applied once."""
+    session = kv.OpenSession(kv_pb2.OpenSessionRequest(), timeout=TIMEOUT).session
+    writes = {
+        "idempotency key": kv_pb2.PutRequest(key=b"tour/a", idempotency_key=str(uuid.uuid4())),
+        "session": kv_pb2.PutRequest(key=b"tour/b", session=session, sequence=1, lowest_open=1),
+    }
+    for name, put in writes.items():
+        first, second = kv.Put(put, timeout=TIMEOUT), kv.Put(put, timeout=TIMEOUT)
+        print(f"{name}: replayed {second.replayed}, same version {first.version == second.version}")
+
+
+def many_keys(kv: KVStub) -> None:
+    """Writes 2,000 keys in atomic batches, and removes all keys while it scans them."""
+    for tag in (b"x", b"y"):
+        batch = kv_pb2.BatchRequest(atomic=True)
+        for number in range(1000):
+            key = b"tour/{%b}/%d" % (tag, number)
+            batch.ops.add(put=kv_pb2.Operation.Put(key=key, value=b"\xff"))
+        kv.Batch(batch, timeout=TIMEOUT)
+
+    removed = 0
+    for page in kv.Scan(kv_pb2.ScanRequest(prefix=b"tour/", keys_only=True)):
+        ops = [kv_pb2.Operation(delete=kv_pb2.Operation.Delete(key=i.key)) for i in page.items]
+        if not ops:
+            continue
+        # Without `atomic`, each operation has a status of its own.
+        for result in kv.Batch(kv_pb2.BatchRequest(ops=ops), timeout=TIMEOUT).results:
+            if result.status.code != 0:
+                raise RuntimeError(result.status.message)
+            removed += result.delete.deleted
+    print("scanned and removed:", removed)
+
+
+def administration(cluster: ClusterStub) -> None:
+    """Reads the state of the cluster, and asks what some changes would do."""
+    status = cluster.GetStatus(cluster_pb2.GetStatusRequest(), timeout=TIMEOUT)
+    nodes = cluster.ListNodes(cluster_pb2.ListNodesRequest(), timeout=TIMEOUT).nodes
+    shards = cluster.ListShards(cluster_pb2.ListShardsRequest(), timeout=TIMEOUT).shards
+    print(f"{len(nodes)} nodes, {len(shards)} shards, {status.settings.replication_factor} copies")
+    route = cluster.Route(cluster_pb2.RouteRequest(key=b"tour/a"), timeout=TIMEOUT)
+    print(f"tour/a has the token {route.token:016x} in shard {route.shard.id}")
+
+    node = cluster_pb2.NodeChangeRequest(node=nodes[0].id, dry_run=True)
+    update = cluster_pb2.UpdateSettingsRequest(dry_run=True)
+    update.settings.balancer_paused = True
+    try_change("drain", partial(cluster.DrainNode, node))
+    try_change("cancel the drain", partial(cluster.CancelDrain, node))
+    try_change("remove", partial(cluster.RemoveNode, node))
+    try_change("pause the balancer", partial(cluster.UpdateSettings, update))
+
+
+def try_change(name: str, call: Callable[..., cluster_pb2.ChangeResponse]) -> None:
+    """Prints whether the state of the cluster allows a change."""
+    try:
+        call(timeout=TIMEOUT)
+    except grpc.RpcError as error:
+        if error_info(error).get("code") != "conflict":
+            raise
+        print(f"{name}: not possible now")
+    else:
+        print(f"{name}: possible")
+
+
+def standard_services(channel: grpc.Channel) -> None:
+    """Uses the health service and reflection."""
+    # The published type stubs of this class lack its methods.
+    health: Any = health_pb2_grpc.HealthStub(channel)
+    request = health_pb2.HealthCheckRequest()
+    name_of = health_pb2.HealthCheckResponse.ServingStatus.Name
+    watch = health.Watch(request, timeout=TIMEOUT)
+    checked, watched = health.Check(request, timeout=TIMEOUT), next(watch)
+    watch.cancel()
+    print("health:", name_of(checked.status), name_of(watched.status))
+
+    schemas = DescriptorPool(ProtoReflectionDescriptorDatabase(channel))
+    service = schemas.FindServiceByName("ringfort.v1.KV")
+    print("methods:", *(method.name for method in service.methods))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("address", help="HOST:PORT of a node or a router")
+    parser.add_argument("--ca", type=Path, help="use TLS, and trust this certificate authority")
+    parser.add_argument("--token-file", type=Path, help="use TLS, and send this bearer token")
+    arguments = parser.parse_args()
+    with connect(arguments.address, arguments.ca, arguments.token_file) as channel:
+        kv = KVStub(channel)
+        single_keys(kv)
+        safe_retries(kv)
+        many_keys(kv)
+        administration(ClusterStub(channel))
+        standard_services(channel)
+
+
+if __name__ == "__main__":
+    main()

@@ -10,6 +10,7 @@ mod credentials;
 mod dev;
 mod guide;
 mod kv;
+mod library;
 mod offline;
 mod router;
 mod secured;

@@ -77,13 +77,19 @@ impl Schedule {
 
     /// The node to ask. If the refresh fails or is cancelled, another one follows.
     fn take_source(&mut self, map: &Map) -> Option<Arc<Node>> {
-        let responds = |node: &Node| {
+        // A node that is not ready may be cut off from the cluster.
+        let doubt = |node: &Node| {
             let status = node.status();
-            status.check == Check::Ready || !status.breaker.is_open()
+            match status.check {
+                Check::Ready => 0,
+                Check::Unknown => u8::from(status.breaker.is_open()),
+                Check::NotReady => 1,
+                Check::Down => 2,
+            }
         };
         if let Some(source) = self.source.take()
             && self.refreshes < SAME_SOURCE_MAX
-            && responds(&source)
+            && doubt(&source) == 0
         {
             self.refreshes += 1;
             return Some(source);
@@ -91,7 +97,7 @@ impl Schedule {
         self.refreshes = 1;
         self.next_source = self.next_source.wrapping_add(1);
         let known: Vec<_> = map.nodes().collect();
-        let best = rotated(&known, self.next_source).min_by_key(|node| !responds(node));
+        let best = rotated(&known, self.next_source).min_by_key(|node| doubt(node));
         best.map(|node| Arc::clone(node))
     }
 }

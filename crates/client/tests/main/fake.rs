@@ -21,6 +21,9 @@ pub(crate) enum Act {
     AnswerEarly(u16, &'static str),
 }
 
+/// Chooses the act by the head of a request.
+type Acts = Arc<dyn Fn(&Seen) -> Option<Act> + Send + Sync>;
+
 /// A received request.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
@@ -57,10 +60,14 @@ impl Fake {
 
     /// The same, optionally with TLS.
     pub(crate) async fn start_with(acts: Vec<Act>, tls: Option<TlsAcceptor>) -> Self {
+        let acts = Mutex::new(VecDeque::from(acts));
+        Self::responding(Arc::new(move |_| acts.lock().unwrap().pop_front()), tls).await
+    }
+
+    pub(crate) async fn responding(acts: Acts, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint::from(listener.local_addr().unwrap()).with_tls(tls.is_some());
         let fake = Self { endpoint, seen: Arc::default() };
-        let acts = Arc::new(Mutex::new(VecDeque::from(acts)));
         let seen = Arc::clone(&fake.seen);
         tokio::spawn(async move {
             for connection in 0.. {
@@ -93,22 +100,24 @@ pub(crate) fn client(endpoints: &[Endpoint]) -> Client {
     Client::new(endpoints, options).unwrap()
 }
 
-/// An endpoint without a server.
+/// An endpoint without a server. The port stays bound, so that the server of another test cannot get it.
 pub(crate) async fn unreachable_endpoint() -> Endpoint {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().into()
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap().into()
 }
 
 async fn serve(
     connection: usize,
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    acts: Arc<Mutex<VecDeque<Act>>>,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    acts: Acts,
     seen: Arc<Mutex<Vec<Seen>>>,
 ) {
+    let mut stream = tokio::io::BufReader::new(stream);
     while let Some(head) = read_head(&mut stream).await {
         let mut request = Seen { connection, head, body: Vec::new() };
         let length = request.header("content-length").map_or(0, |text| text.parse().unwrap());
-        let act = acts.lock().unwrap().pop_front();
+        let act = acts(&request);
         if let Some(Act::AnswerEarly(status, body)) = act {
             seen.lock().unwrap().push(request);
             stream

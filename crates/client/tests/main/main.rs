@@ -4,8 +4,13 @@
 
 mod auth;
 mod changes;
+mod failover;
 mod fake;
+mod gateway;
 mod keys;
+mod nodes;
 mod retries;
 mod routes;
+mod scan;
+mod sessions;
 mod tls;

@@ -45,7 +45,7 @@ pub(crate) fn map(nodes: &[&Endpoint], leader: usize, term: u64) -> Act {
 const UNCHANGED: Act = Act::Answer(304, "etag: \"77\"\r\n", "");
 
 /// Advances the time until the map is fetched again.
-async fn age() {
+pub(crate) async fn age() {
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(6)).await;
     tokio::time::resume();

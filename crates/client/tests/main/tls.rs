@@ -51,13 +51,18 @@ impl Authority {
         self.leaf(HOST, 3000)
     }
 
-    /// Writes a key with a routing client that trusts this authority.
-    async fn put(&self, endpoints: &[Endpoint], (certificate, key): Leaf) -> Result<(), Error> {
+    /// Settings that trust this authority.
+    fn tls(&self, (certificate, key): Leaf) -> Result<Tls, Error> {
         let dir = tempfile::tempdir().unwrap();
         let (ca, own) = (dir.path().join("ca"), dir.path().join("own"));
         std::fs::write(&ca, self.0.pem()).unwrap();
         std::fs::write(&own, certificate.pem() + &key.serialize_pem()).unwrap();
-        let tls = Tls::from_files(Some(&ca), Some((&own, &own)))?;
+        Tls::from_files(Some(&ca), Some((&own, &own)))
+    }
+
+    /// Writes a key with a routing client that trusts this authority.
+    async fn put(&self, endpoints: &[Endpoint], leaf: Leaf) -> Result<(), Error> {
+        let tls = self.tls(leaf)?;
         let security = Security::default().with_tls(tls).with_credentials(Credentials::token("t")?);
         let client = Client::with_security(
             endpoints,
@@ -126,4 +131,21 @@ async fn the_wrong_scheme_fails_at_once() {
     });
     fails_at_once(ca.put(&[plain.clone().with_tls(true)], ca.valid()).await, "use http://");
     assert_eq!(ca.put(&[secure, plain], ca.valid()).await.unwrap_err().attempts, 0);
+}
+
+#[tokio::test]
+async fn new_tls_settings_also_replace_open_connections() {
+    let (ca, other) = (Authority::new(), Authority::new());
+    let server = ca.server(ca.valid(), vec![WRITTEN; 3]).await;
+    let security = Security::default().with_tls(ca.tls(ca.valid()).unwrap());
+    let client = Client::with_security(&[server.endpoint], Options::default(), security).unwrap();
+    for (tls, text) in [
+        (other.tls(ca.valid()), "this client trusts"),
+        (ca.tls(other.valid()), "the server trusts"),
+    ] {
+        crate::nodes::put(&client).await.unwrap();
+        client.set_tls(tls.unwrap());
+        fails_at_once(crate::nodes::put(&client).await.map(drop), text);
+        client.set_tls(ca.tls(ca.valid()).unwrap());
+    }
 }

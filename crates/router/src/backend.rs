@@ -67,7 +67,8 @@ impl RouterBackend {
             .with_trace(&context.trace)
             .with_headers(&headers)
             .with_scope(forwarded_scope(&context.principal));
-        call(self.gateway(), envelope).await
+        // Boxed: idle connections and requests that are shed do not pay for its state.
+        Box::pin(call(self.gateway(), envelope)).await
     }
 }
 

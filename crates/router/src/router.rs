@@ -53,8 +53,8 @@ impl Router {
         let certificate_watch = has_tls.then(|| certificates.watch()).transpose()?;
         let prepared = (0..options.worker_count()).map(|_| prepare(options, tls.as_ref()));
         let (runtimes, workers): (Vec<_>, Vec<_>) = prepared.collect::<Result<_, _>>()?;
-        // Connections to nodes get as many descriptors as a listener.
-        let acceptors = workers.len() * (listeners.count() + 1);
+        // Connections to nodes use the descriptors that this leaves for peers.
+        let acceptors = workers.len() * listeners.count();
         let slots = limits::connection_slots(options.connections, acceptors);
         // An error below drops the sender, and the workers end.
         let (stop, stopping) = watch::channel(None);

@@ -62,7 +62,14 @@ const SLEEPS: &[(&str, &str)] = &[
         "the core is left to others for a time: nothing says that they are done",
     ),
     (
-        "crates/server/src/accept.rs",
+        "crates/ringfort/src/commands/dev_router.rs",
+        "asks the router at intervals whether it is ready",
+    ),
+    ("crates/router/src/accounts.rs", "the interval between refreshes"),
+    ("crates/router/src/router.rs", "router.stop_delay"),
+    ("crates/router/src/worker.rs", "samples load and readiness at intervals"),
+    (
+        "crates/serving/src/accept.rs",
         "the pause after the kernel refused a connection for want of files",
     ),
     ("crates/server/src/peers/link.rs", "the wait before another node is dialled again"),

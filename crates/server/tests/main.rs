@@ -5,6 +5,8 @@
 //!
 //! - `RINGFORT_CRASH_CYCLES`: kills of the crash test; default 20.
 //! - `RINGFORT_CRASH_SECONDS`: length of the same with three nodes; default 20.
+//! - `RINGFORT_ROUTER_SECONDS`: length of the faults with two routers; default: each fault once.
+//! - `RINGFORT_INCREMENTS`: of a counter whose answers are lost; default 300. `RINGFORT_COUNTERS`: how many run at once; default 1.
 //! - `RINGFORT_SEED`: of all choices; default another each time, printed.
 //! - `RINGFORT_TEST_BINARY`, `RINGFORT_TEST_MUTANT`: executables to take instead of building them.
 //! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
@@ -27,6 +29,7 @@ mod listing;
 mod memory;
 mod metrics;
 mod router;
+mod routers;
 mod starting;
 mod stopping;
 mod tls;

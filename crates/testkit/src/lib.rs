@@ -11,7 +11,7 @@
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
 //!   `ringfort-client`, so a bug there cannot hide one in the server.
 //! - [`load`]: concurrent clients that record a history for `ringfort-check`.
-//! - [`LossyProxy`]: delivers all requests and loses some answers.
+//! - [`LossyProxy`]: delivers all requests and loses some answers. A [`counter`] shows whether retries count twice.
 //! - [`strace`]: reads traces and checks that no answer leaves before the sync that covers it.
 //! - [`transcript`]: runs the commands of a document and compares their output.
 //!
@@ -23,6 +23,7 @@ pub mod binary;
 mod btrfs;
 pub mod certificates;
 mod cluster;
+pub mod counter;
 pub mod http;
 pub mod load;
 mod lossy_proxy;

@@ -85,6 +85,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ),
     ("xtask/src/lab/still.rs", "a thread that wakes up late was held up"),
     ("xtask/src/lab/upgrade/clients.rs", "the pause before a retry"),
+    ("xtask/src/lab/router/overload.rs", "samples memory during a load of a given length"),
 ];
 
 pub(super) fn check(file: &TextFile) -> Vec<Finding> {

@@ -144,8 +144,25 @@ impl Recorder {
     /// # Errors
     /// `ringfort-client` cannot be created.
     pub fn start_load_on(&mut self, ports: &[u16], options: &LoadOptions) -> Result<Load> {
+        self.start_on_several(ports, true, options)
+    }
+
+    /// Starts a load on the routers with these ports. No client connects to a node.
+    ///
+    /// # Errors
+    /// `ringfort-client` cannot be created.
+    pub fn start_load_through(&mut self, ports: &[u16], options: &LoadOptions) -> Result<Load> {
+        self.start_on_several(ports, false, options)
+    }
+
+    fn start_on_several(
+        &mut self,
+        ports: &[u16],
+        route: bool,
+        options: &LoadOptions,
+    ) -> Result<Load> {
         let shared = Arc::default();
-        let shipped = Arc::new(Shipped::new(ports, &shared)?);
+        let shipped = Arc::new(Shipped::new(ports, route, &shared)?);
         Ok(self.start(options, &shared, |client| {
             let number = client.setup.number;
             let access: Box<dyn Access + Send> = match number % 2 {

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ringfort_check::{Condition, Operation, Outcome};
-use ringfort_client::{
-    Client, DeleteOptions, Endpoint, Error, Failure, Options, PutOptions, Written,
-};
+use ringfort_client::{Client, DeleteOptions, Endpoint, Error, Failure, PutOptions, Written};
 use ringfort_types::request::{self, Consistency, Done};
 use ringfort_types::{Code, Key, Refusal, Version};
 use tokio::runtime::{Builder, Handle};
@@ -29,10 +27,11 @@ pub(super) struct Shipped {
 }
 
 impl Shipped {
-    pub(super) fn new(ports: &[u16], shared: &Arc<Shared>) -> Result<Self> {
+    /// `route`: requests go to the leaders, not only to these ports.
+    pub(super) fn new(ports: &[u16], route: bool, shared: &Arc<Shared>) -> Result<Self> {
         let endpoints: Vec<_> =
             ports.iter().map(|port| Endpoint::new("127.0.0.1", *port)).collect();
-        let client = Client::new(&endpoints, Options { route: true, ..Options::default() })?;
+        let client = Client::builder(&endpoints).route(route).build()?;
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (running, ended) = oneshot::channel();

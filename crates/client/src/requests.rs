@@ -114,13 +114,13 @@ impl Requester<'_> {
         Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
     }
 
-    /// Sends a batch with exactly this identity.
+    /// Sends a batch with exactly this identity. Also returns whether an earlier attempt may have been executed.
     pub(crate) async fn send_batch(
         &self,
         operations: &[Operation],
         atomic: bool,
         identity: &Identity,
-    ) -> Result<BatchResults, Error> {
+    ) -> Result<(BatchResults, bool), Error> {
         let writes = operations.iter().any(Operation::is_write);
         let safety = if writes { RetrySafety::of_write(identity) } else { RetrySafety::Read };
         let mut call = self
@@ -135,7 +135,9 @@ impl Requester<'_> {
         let key =
             operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
         let answer = self.client.execute_for(self.bounds, key, &call, is_success).await?;
-        self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))
+        let results =
+            self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
+        Ok((results, answer.may_be_repeated))
     }
 
     /// A request with the headers of the envelope.

@@ -45,7 +45,7 @@ impl Requester<'_> {
         identity: &Identity,
     ) -> Result<BatchResults, Error> {
         if !operations.iter().any(Operation::is_write) {
-            return self.send_batch(operations, atomic, &Identity::None).await;
+            return Ok(self.send_batch(operations, atomic, &Identity::None).await?.0);
         }
         let (mut results, expired) = self.batch_in_session(operations, atomic, identity).await?;
         if expired.is_empty() {
@@ -79,10 +79,15 @@ impl Requester<'_> {
         let mut replacements = 0;
         let (ticket, mut results) = loop {
             let Some(ticket) = self.ticket(identity).await else {
-                return Ok((self.send_batch(operations, atomic, identity).await?, Vec::new()));
+                let (mut results, is_repeated) =
+                    self.send_batch(operations, atomic, identity).await?;
+                if is_repeated && !atomic {
+                    refuse_late_reads(operations, &mut results);
+                }
+                return Ok((results, Vec::new()));
             };
             match self.send_batch(operations, atomic, &ticket.identity()).await {
-                Ok(results) => break (ticket, results),
+                Ok((results, _)) => break (ticket, results),
                 Err(error) => handle_error(&ticket, error, &mut replacements)?,
             }
         };

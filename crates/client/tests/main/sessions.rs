@@ -112,10 +112,12 @@ async fn a_repeated_read_never_shows_a_later_write_of_its_batch() {
     let found = r#"{"status":200,"version":4,"value":"v"}"#;
     let again =
         format!(r#"{{"results":[{found},{{"status":200,"version":4,"replayed":true}},{found}]}}"#);
-    let node = Node::start(&[Act::Close, ok(&again)]).await;
-    let client = node.builder().build().unwrap();
-    let results = client.batch(&[get("a"), set("a"), get("a")], false, None).await.unwrap();
-    assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, true]);
+    for key in [None, Some("own")] {
+        let node = Node::start(&[Act::Close, ok(&again)]).await;
+        let client = node.builder().build().unwrap();
+        let results = client.batch(&[get("a"), set("a"), get("a")], false, key).await.unwrap();
+        assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, true]);
+    }
 }
 
 #[tokio::test]

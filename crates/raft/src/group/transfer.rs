@@ -73,6 +73,11 @@ impl Group {
 
     /// Asks the target to take over when it has all entries.
     pub(super) fn proceed_transfer(&mut self, peer: ReplicaId) {
+        if !self.is_transferring() {
+            return;
+        }
+        // The lease may end here. What it says about the past stays true, and stale reads need it if the transfer fails.
+        self.led = self.last_leadership();
         let last = self.log.last().index;
         let State::Leader(leader) = &mut self.state else { return };
         let ready = leader.peer(peer).is_some_and(|progress| progress.matched == last);

@@ -45,3 +45,22 @@ fn an_isolated_replica_knows_how_old_its_state_is() {
         }
     }
 }
+
+/// A transfer ends the lease, but not the knowledge of when it was valid.
+#[test]
+fn a_leader_that_is_isolated_during_a_transfer_knows_how_old_its_state_is() {
+    let mut trio = Trio::new(54);
+    let leader = trio.elect(SHARD);
+    trio.write(SHARD, 100);
+    for follower in (0..3).filter(|node| *node != leader) {
+        trio.kill(follower);
+    }
+    let now = trio.now;
+    assert!(trio.node(leader).worker().hand_over(now, |_| true) > 0);
+    trio.run(Duration::from_secs(3));
+    let key = trio.answered.last().unwrap().clone();
+    let (now, get) = (trio.now, Get { key, consistency: Consistency::Stale });
+    let answer = trio.node(leader).worker().get(now, &context(now), &get, || 1000);
+    let bound = answer.unwrap().unwrap().into_read().unwrap().staleness_ms.unwrap();
+    assert!((3000..4000).contains(&bound), "{bound} ms");
+}

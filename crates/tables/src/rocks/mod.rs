@@ -11,6 +11,7 @@
 
 mod error;
 mod files;
+mod manifest;
 mod store;
 
 use std::collections::HashMap;
@@ -86,7 +87,9 @@ impl RocksDbTables {
             fs::create_dir_all(&new)
         };
         prepare().map_err(|error| io_error(&error))?;
-        let database = DB::open(&options, root.join("database")).map_err(database_error)?;
+        let path = root.join("database");
+        manifest::check(&path)?;
+        let database = DB::open(&options, path).map_err(database_error)?;
         // RocksDB does not sync the name of its directory.
         for directory in root.ancestors().take(2) {
             let synced = File::open(directory).and_then(|directory| directory.sync_all());

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use ringfort_engine::{Range, TableError};
 
-use crate::support::{Changes, ID, Model, Open, Random, add, apply, collect, create, files, state};
+use crate::support::{
+    Changes, ID, Model, Open, Random, add, apply, collect, contains_data, create, files, state,
+};
 
 /// Damage to the bytes of one file.
 type Damage = Box<dyn Fn(&mut Vec<u8>)>;
@@ -46,12 +48,6 @@ pub(crate) fn damage_is_never_returned_as_data(open: &Open) {
     }
     read_all(open, root.path(), &model).unwrap();
     assert!(detected * 2 > tried, "only {detected} of {tried} cases were detected");
-}
-
-/// RocksDB also writes messages and a copy of its options, which it never reads.
-fn contains_data(file: &Path) -> bool {
-    let name = file.file_name().unwrap_or_default().to_string_lossy();
-    !["LOG", "LOCK", "OPTIONS", "IDENTITY"].iter().any(|other| name.starts_with(other))
 }
 
 /// Flipped bits in each part of a file, lost sectors, and a missing end.

@@ -29,6 +29,10 @@ pub(crate) fn a_full_disk_changes_nothing(open: &Open) {
     let mut failures = 0;
     for number in 2..8 {
         let changes: Changes = (0..100_u8).map(|i| (vec![i], Some(random.bytes(500)))).collect();
+        // Otherwise RocksDB may compact by itself meanwhile. Other tables do nothing here.
+        if !tables.needs_compaction() {
+            tables.compact().unwrap();
+        }
         let used = bytes_in(&root);
         let (written, failed) = with_less_space(&filler, || {
             let result = add(&*tables, number, &changes);

@@ -114,9 +114,13 @@ pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The size of all files below a directory.
+/// The size of all files with data below a directory.
 pub(crate) fn bytes_in(directory: &Path) -> u64 {
-    files(directory).iter().map(|file| file.metadata().unwrap().len()).sum()
+    files(directory)
+        .iter()
+        .filter(|file| contains_data(file))
+        .map(|file| file.metadata().unwrap().len())
+        .sum()
 }
 
 /// SplitMix64.
@@ -158,4 +162,10 @@ impl Random {
             })
             .collect()
     }
+}
+
+/// RocksDB also writes messages and a copy of its options, which it never reads.
+pub(crate) fn contains_data(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    !["LOG", "LOCK", "OPTIONS", "IDENTITY"].iter().any(|other| name.starts_with(other))
 }

@@ -22,8 +22,10 @@ impl FeatureLevel {
     pub const ACCOUNTS: Self = Self(3);
     /// Writes can belong to sessions.
     pub const SESSIONS: Self = Self::ACCOUNTS;
+    /// Nodes probe each other and spread what they find, and the replicas of a dead node are rebuilt without a command.
+    pub const GOSSIP: Self = Self(4);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
-    pub const NEWEST: Self = Self::ACCOUNTS;
+    pub const NEWEST: Self = Self::GOSSIP;
 }
 
 /// The feature levels of a replica.

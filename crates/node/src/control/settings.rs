@@ -197,7 +197,7 @@ mod tests {
         let error = settings.check().unwrap_err();
         assert_eq!(error, SettingsError::FeatureLevel(newer));
         assert!(
-            error.to_string().contains("supports levels 1 to 3; start a newer version"),
+            error.to_string().contains("supports levels 1 to 4; start a newer version"),
             "{error}"
         );
     }

@@ -12,6 +12,7 @@
 //!   `ringfort-client`, so a bug there cannot hide one in the server.
 //! - [`load`]: concurrent clients that record a history for `ringfort-check`.
 //! - [`LossyProxy`]: delivers all requests and loses some answers. A [`counter`] shows whether retries count twice.
+//! - [`NameServer`]: answers DNS queries on loopback, or fails to.
 //! - [`strace`]: reads traces and checks that no answer leaves before the sync that covers it.
 //! - [`transcript`]: runs the commands of a document and compares their output.
 //!
@@ -27,6 +28,7 @@ pub mod counter;
 pub mod http;
 pub mod load;
 mod lossy_proxy;
+mod name_server;
 mod ports;
 mod process;
 mod random;
@@ -42,6 +44,7 @@ mod wait;
 pub use btrfs::Btrfs;
 pub use cluster::{Cluster, Leaders, node_id};
 pub use lossy_proxy::LossyProxy;
+pub use name_server::{Behavior, NameServer};
 pub use ports::{free_port_range, free_ports};
 pub use process::{Process, Signal};
 pub use random::{Random, seed_from_environment};

@@ -94,6 +94,7 @@ fn settings(change: &ClusterSettingsChange) -> Result<SettingsChange, Refusal> {
         is_balancer_paused: change.balancer_paused,
         bytes_per_second: change.move_bytes_per_second,
         moves_max: change.moves_max,
+        repair_after_ms: None,
     })
 }
 

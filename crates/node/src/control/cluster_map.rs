@@ -1,6 +1,6 @@
 //! The cluster map: nodes, shards and settings at one epoch of the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_placement::{MemberState, Members, Replica, ShardPlacement};
 use ringfort_types::{
@@ -24,6 +24,8 @@ pub struct MapMember {
     pub state: MemberState,
     /// The node is new, and has not yet received all replicas that it should hold.
     pub is_joining: bool,
+    /// The node has been down for too long: see [`ClusterMap::vacated`].
+    pub is_given_up: bool,
 }
 
 /// Nodes, shards and settings at one epoch.
@@ -187,21 +189,47 @@ impl ClusterMap {
         self.member(*self.numbers.get(id)?)
     }
 
-    /// The nodes, converted for the placement functions.
+    /// The nodes whose replicas are rebuilt elsewhere: those that are given up, as long as enough other nodes remain for all copies.
+    /// Otherwise a dead node keeps its place, because giving it up would only lower the number of copies.
+    #[must_use]
+    pub fn vacated(&self) -> BTreeSet<NodeNumber> {
+        let active = || self.members().filter(|member| member.state == MemberState::Active);
+        let spare = active().count().saturating_sub(self.settings.replication_factor.get());
+        let given_up = active().filter(|member| member.is_given_up);
+        given_up.map(|member| member.number).take(spare).collect()
+    }
+
+    /// The nodes, converted for the placement functions. Those that are [vacated](Self::vacated) count as draining.
     #[must_use]
     pub fn placement_members(&self) -> Members {
+        let vacated = self.vacated();
+        self.members_as(|member| match vacated.contains(&member.number) {
+            true => MemberState::Draining,
+            false => member.state,
+        })
+    }
+
+    /// The nodes, converted for the placement functions, each in the state that a function gives it.
+    pub(crate) fn members_as(&self, state: impl Fn(&MapMember) -> MemberState) -> Members {
         // Duplicate ids were excluded in `new`.
-        Members::new(self.members().map(|member| member.info.member(member.state)))
+        Members::new(self.members().map(|member| member.info.member(state(member))))
             .unwrap_or_default()
     }
 
-    /// As [`Self::placement_members`], with the nodes that do not respond as such.
-    pub(super) fn living_members(&self, is_silent: impl Fn(NodeNumber) -> bool) -> Members {
-        let member = |member: &MapMember| {
-            let state = if is_silent(member.number) { MemberState::Down } else { member.state };
-            member.info.member(state)
+    /// Whether a group has fewer voters that can be relied on than desired nodes.
+    pub(super) fn lacks_replicas(&self, placement: &ShardPlacement) -> bool {
+        let works = |voter: &&Replica| {
+            !voter.quarantined && self.member(voter.id.node()).is_some_and(|node| !node.is_given_up)
         };
-        Members::new(self.members().map(member)).unwrap_or_default()
+        placement.voters().filter(works).count() < placement.desired().nodes().len()
+    }
+
+    /// The nodes, converted for the placement functions, with those that do not respond as such.
+    pub(super) fn living_members(&self, is_silent: impl Fn(NodeNumber) -> bool) -> Members {
+        self.members_as(|member| match is_silent(member.number) {
+            true => MemberState::Down,
+            false => member.state,
+        })
     }
 
     /// All shards, in order.

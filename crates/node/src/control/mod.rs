@@ -97,6 +97,6 @@ pub use peers::{Gossip, PeerStatus};
 pub use plane::ControlPlane;
 pub use reconciler::MOVES_MAX;
 pub use report::{GroupProgress, GroupReport, HeldReplica, LeaderState, LearnerProgress};
-pub use settings::{BalancerSettings, ClusterSettings, ReadsBy, SettingsError};
+pub use settings::{BalancerSettings, ClusterSettings, REPAIR_AFTER, ReadsBy, SettingsError};
 pub use tasks::{Task, TaskKind, TaskState};
 pub use wire::{FormationMessage, WireError};

@@ -12,6 +12,10 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 /// The longest heartbeat interval and election timeout, in milliseconds.
 const TIMING_MS_MAX: u64 = 600_000;
 
+/// How long a node may be down before other nodes rebuild its replicas, unless the cluster has a setting. It is longer than a restart
+/// of a machine takes.
+pub const REPAIR_AFTER: Duration = Duration::from_secs(600);
+
 /// How a leader confirms linearizable reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ReadsBy {
@@ -42,6 +46,17 @@ pub struct BalancerSettings {
     pub bytes_per_second: u64,
     /// How many shards a node receives at the same time. 0: [`MOVES_MAX`](super::MOVES_MAX).
     pub moves_max: u32,
+    /// How long a node may be down before other nodes rebuild its replicas, in milliseconds. `None`: [`REPAIR_AFTER`]. 0: for ever.
+    pub repair_after_ms: Option<u64>,
+}
+
+impl BalancerSettings {
+    /// How long a node may be down before other nodes rebuild its replicas. `None`: for ever.
+    #[must_use]
+    pub fn repair_after(&self) -> Option<Duration> {
+        let after = self.repair_after_ms.map_or(REPAIR_AFTER, Duration::from_millis);
+        (!after.is_zero()).then_some(after)
+    }
 }
 
 /// The settings of a cluster.

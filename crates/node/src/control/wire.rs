@@ -53,7 +53,9 @@ impl RecordValue {
             Self::Counter(next) => pb::CounterRecord { next: *next }.encode_to_vec(),
             Self::Node(node) => {
                 let state = put_state(node.state).into();
-                pb::NodeRecord { state, ..put_node(&node.info) }.encode_to_vec()
+                let (since_unix_ms, given_up) = (node.since_unix_ms, node.is_given_up);
+                pb::NodeRecord { state, since_unix_ms, given_up, ..put_node(&node.info) }
+                    .encode_to_vec()
             }
             Self::Accounts(record) => pb::AccountsRecord::from(record).encode_to_vec(),
             Self::Group(group) => put_group(group).encode_to_vec(),
@@ -73,7 +75,9 @@ impl RecordValue {
             }
             RecordKey::Node(_) => {
                 let node: pb::NodeRecord = decode(bytes, "node")?;
-                Self::Node(NodeRecord { state: get_state(node.state)?, info: get_node(node)? })
+                let (since_unix_ms, is_given_up) = (node.since_unix_ms, node.given_up);
+                let state = get_state(node.state)?;
+                Self::Node(NodeRecord { info: get_node(node)?, state, since_unix_ms, is_given_up })
             }
             RecordKey::Accounts => {
                 Self::Accounts(decode::<pb::AccountsRecord>(bytes, "accounts")?.into())
@@ -304,6 +308,7 @@ fn put_settings(settings: &ClusterSettings) -> pb::Settings {
         balancer_paused: settings.balancer.is_paused,
         move_bytes_per_second: settings.balancer.bytes_per_second,
         moves_max: settings.balancer.moves_max,
+        repair_after_ms: settings.balancer.repair_after_ms,
     }
 }
 
@@ -331,6 +336,7 @@ fn get_settings(settings: &pb::Settings) -> Result<ClusterSettings, WireError> {
             is_paused: settings.balancer_paused,
             bytes_per_second: settings.move_bytes_per_second,
             moves_max: settings.moves_max,
+            repair_after_ms: settings.repair_after_ms,
         },
     })
 }

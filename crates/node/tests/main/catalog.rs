@@ -321,8 +321,12 @@ fn changed() -> CatalogCopy {
     });
     let mut settings = formation(3).settings;
     settings.feature_level = FeatureLevel::MEMBERSHIP;
-    settings.balancer =
-        BalancerSettings { is_paused: true, bytes_per_second: 50 << 20, moves_max: 8 };
+    settings.balancer = BalancerSettings {
+        is_paused: true,
+        bytes_per_second: 50 << 20,
+        moves_max: 8,
+        repair_after_ms: None,
+    };
     let mut shard = copy.group(of_shard(4)).unwrap().1.clone();
     let replaces = shard.replicas.iter().map(|replica| replica.id);
     let replaces = replaces.into_iter().find(|id| id.node() == NodeNumber(2));

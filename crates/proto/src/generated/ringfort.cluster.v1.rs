@@ -25,6 +25,9 @@ pub struct Settings {
     /// How many shards a node receives at the same time. 0: the default.
     #[prost(uint32, tag = "9")]
     pub moves_max: u32,
+    /// How long a node may be down before other nodes rebuild its replicas. Absent: the default. 0: never. Feature level 4.
+    #[prost(uint64, optional, tag = "10")]
+    pub repair_after_ms: ::core::option::Option<u64>,
 }
 /// A node, as a founder or in the catalog.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -48,6 +51,12 @@ pub struct NodeRecord {
     /// The version of its executable.
     #[prost(string, tag = "9")]
     pub version: ::prost::alloc::string::String,
+    /// When `state` was set, in milliseconds of Unix time. 0: unknown. Feature level 4.
+    #[prost(uint64, tag = "10")]
+    pub since_unix_ms: u64,
+    /// The node has been down for too long: other nodes take over its replicas. Feature level 4.
+    #[prost(bool, tag = "11")]
+    pub given_up: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaRecord {
@@ -373,6 +382,9 @@ pub struct SettingsChange {
     pub move_bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "4")]
     pub moves_max: ::core::option::Option<u32>,
+    /// 0: never. Feature level 4.
+    #[prost(uint64, optional, tag = "5")]
+    pub repair_after_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandAnswer {

@@ -694,6 +694,211 @@ pub struct Gossip {
     /// Answers the check with this id: `epoch` contains everything that was committed when the check arrived. 0: no answer.
     #[prost(uint64, tag = "13")]
     pub checked: u64,
+    /// The sender's generation in the failure detector, from 1. 0: it does not run one. Feature level 4, as are all later fields.
+    #[prost(uint64, tag = "14")]
+    pub generation: u64,
+    /// Counts the rumors that this process has started.
+    #[prost(uint64, tag = "15")]
+    pub sequence: u64,
+    /// A packet of the failure detector. See docs/formats/gossip.md.
+    #[prost(bytes = "bytes", tag = "16")]
+    pub packet: ::prost::bytes::Bytes,
+    /// The receiver, as the sender's failure detector knows it. Absent: it does not.
+    #[prost(message, optional, tag = "17")]
+    pub receiver: ::core::option::Option<ProbedMember>,
+    /// The sender's wall clock, in milliseconds of Unix time. 0: unknown.
+    #[prost(uint64, tag = "18")]
+    pub unix_ms: u64,
+    #[prost(message, optional, tag = "19")]
+    pub health: ::core::option::Option<Health>,
+}
+/// The health and the load of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Health {
+    /// How long its work has recently waited for the disk or the processor, in milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub delay_ms: u64,
+    /// Writes to its log are slow, or have stalled.
+    #[prost(bool, tag = "2")]
+    pub slow_disk: bool,
+    /// Its threads do not get the processor in time.
+    #[prost(bool, tag = "3")]
+    pub slow_processor: bool,
+    #[prost(bool, tag = "4")]
+    pub full_disk: bool,
+    /// How far its wall clock is ahead of those of most nodes, in milliseconds. 0: it agrees with them.
+    #[prost(sint64, tag = "5")]
+    pub clock_offset_ms: i64,
+    /// Requests of clients that it received.
+    #[prost(uint64, tag = "6")]
+    pub requests_per_second: u64,
+    /// The free space of its disk. Absent: unknown.
+    #[prost(uint64, optional, tag = "7")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+}
+/// One process of a node in the failure detector. Of two, the one with the greater generation, then boot, is the later one.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbedProcess {
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// The upper half of its boot id.
+    #[prost(fixed64, tag = "3")]
+    pub boot: u64,
+}
+/// What the failure detector knows about a process.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbedMember {
+    #[prost(message, optional, tag = "1")]
+    pub process: ::core::option::Option<ProbedProcess>,
+    /// Counts the suspicions that it has refuted.
+    #[prost(uint32, tag = "2")]
+    pub refutations: u32,
+    #[prost(enumeration = "probed_member::State", tag = "3")]
+    pub state: i32,
+}
+/// Nested message and enum types in `ProbedMember`.
+pub mod probed_member {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        Alive = 1,
+        Suspect = 2,
+        Down = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Alive => "STATE_ALIVE",
+                Self::Suspect => "STATE_SUSPECT",
+                Self::Down => "STATE_DOWN",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_ALIVE" => Some(Self::Alive),
+                "STATE_SUSPECT" => Some(Self::Suspect),
+                "STATE_DOWN" => Some(Self::Down),
+                _ => None,
+            }
+        }
+    }
+}
+/// The beginning of a packet of the failure detector.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeHeader {
+    #[prost(message, optional, tag = "1")]
+    pub from: ::core::option::Option<ProbedProcess>,
+    /// Counts the suspicions that the sender has refuted.
+    #[prost(uint32, tag = "2")]
+    pub refutations: u32,
+    #[prost(message, optional, tag = "3")]
+    pub to: ::core::option::Option<ProbedProcess>,
+    #[prost(enumeration = "probe_header::Kind", tag = "4")]
+    pub kind: i32,
+    /// The number of the probe, for the first six kinds.
+    #[prost(uint32, tag = "5")]
+    pub probe: u32,
+    /// For the four kinds of an indirect probe: the process that neither sends nor receives this packet.
+    #[prost(message, optional, tag = "6")]
+    pub third: ::core::option::Option<ProbedProcess>,
+}
+/// Nested message and enum types in `ProbeHeader`.
+pub mod probe_header {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        Ping = 1,
+        Ack = 2,
+        PingRequest = 3,
+        IndirectPing = 4,
+        IndirectAck = 5,
+        ForwardedAck = 6,
+        Announce = 7,
+        Feed = 8,
+        Gossip = 9,
+        Broadcast = 10,
+        DeclaredDown = 11,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Ping => "KIND_PING",
+                Self::Ack => "KIND_ACK",
+                Self::PingRequest => "KIND_PING_REQUEST",
+                Self::IndirectPing => "KIND_INDIRECT_PING",
+                Self::IndirectAck => "KIND_INDIRECT_ACK",
+                Self::ForwardedAck => "KIND_FORWARDED_ACK",
+                Self::Announce => "KIND_ANNOUNCE",
+                Self::Feed => "KIND_FEED",
+                Self::Gossip => "KIND_GOSSIP",
+                Self::Broadcast => "KIND_BROADCAST",
+                Self::DeclaredDown => "KIND_DECLARED_DOWN",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_PING" => Some(Self::Ping),
+                "KIND_ACK" => Some(Self::Ack),
+                "KIND_PING_REQUEST" => Some(Self::PingRequest),
+                "KIND_INDIRECT_PING" => Some(Self::IndirectPing),
+                "KIND_INDIRECT_ACK" => Some(Self::IndirectAck),
+                "KIND_FORWARDED_ACK" => Some(Self::ForwardedAck),
+                "KIND_ANNOUNCE" => Some(Self::Announce),
+                "KIND_FEED" => Some(Self::Feed),
+                "KIND_GOSSIP" => Some(Self::Gossip),
+                "KIND_BROADCAST" => Some(Self::Broadcast),
+                "KIND_DECLARED_DOWN" => Some(Self::DeclaredDown),
+                _ => None,
+            }
+        }
+    }
+}
+/// The gossip of a node, as other nodes pass it on.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Rumor {
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// Without tasks, checks, packet, receiver and wall clock.
+    #[prost(message, optional, tag = "2")]
+    pub gossip: ::core::option::Option<Gossip>,
 }
 /// The changes of the catalog after an epoch: all records with a version above `since`.
 #[derive(Clone, PartialEq, ::prost::Message)]

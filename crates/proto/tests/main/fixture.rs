@@ -224,6 +224,7 @@ fn frame_of_level_2() -> Frame {
         balancer_paused: Some(true),
         move_bytes_per_second: Some(300),
         moves_max: Some(8),
+        repair_after_ms: None,
     };
     let join = cluster::JoinCommand { node: Some(node()), request: Some(join_request()) };
     let commands = [
@@ -298,6 +299,7 @@ fn node() -> NodeRecord {
         capacity_hundredths: 100,
         state: cluster::NodeState::Joining.into(),
         version: "0.1.0".into(),
+        ..NodeRecord::default()
     }
 }
 

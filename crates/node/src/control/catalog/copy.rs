@@ -225,7 +225,7 @@ impl CatalogCopy {
             return Err(MapError::Shards { found, expected }.into());
         }
         let (mut members, mut left) = (Vec::new(), BTreeMap::new());
-        for (number, NodeRecord { info, state }) in nodes {
+        for (number, &NodeRecord { ref info, ref state, is_given_up, .. }) in nodes {
             let is_joining = *state == NodeState::Joining;
             let state = match state {
                 NodeState::Member(state) => *state,
@@ -236,7 +236,7 @@ impl CatalogCopy {
                 }
             };
             let (info, recorded) = (info.clone(), info.peer.clone());
-            members.push(MapMember { number, info, recorded, state, is_joining });
+            members.push(MapMember { number, info, recorded, state, is_joining, is_given_up });
         }
         let (epoch, cluster_id) = (self.epoch, self.cluster_id);
         let map = ClusterMap::new(epoch, cluster_id, settings, members, left, catalog, shards)?;

@@ -68,6 +68,18 @@ pub struct NodeRecord {
     pub info: NodeInfo,
     /// Whether the node belongs to the cluster and can receive replicas.
     pub state: NodeState,
+    /// When the state was set, in milliseconds of Unix time. 0: unknown. It is only shown.
+    pub since_unix_ms: u64,
+    /// The node has been down for too long, so other nodes take over its replicas. It remains a member.
+    pub is_given_up: bool,
+}
+
+impl NodeRecord {
+    /// The first record of a node.
+    #[must_use]
+    pub fn new(info: NodeInfo, state: NodeState) -> Self {
+        Self { info, state, since_unix_ms: 0, is_given_up: false }
+    }
 }
 
 /// The state of a node in the catalog.
@@ -279,7 +291,7 @@ impl GroupRecord {
 pub(crate) fn initial_records(formation: &FormationRecord) -> Vec<(RecordKey, RecordValue)> {
     let number = |id: &NodeId| formation.founder(id).map(|(number, _)| number);
     let nodes = formation.numbered().map(|(number, info)| {
-        let record = NodeRecord { info: info.clone(), state: NodeState::ACTIVE };
+        let record = NodeRecord::new(info.clone(), NodeState::ACTIVE);
         (RecordKey::Node(number), RecordValue::Node(record))
     });
     let placement = formation.placement();

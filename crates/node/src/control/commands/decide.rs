@@ -300,7 +300,7 @@ impl Situation<'_> {
             )));
         }
         let number = NodeNumber(number);
-        let record = NodeRecord { info: node.clone(), state: NodeState::Joining };
+        let record = NodeRecord::new(node.clone(), NodeState::Joining);
         let mut updates = vec![RecordUpdate {
             key: RecordKey::Node(number),
             version: Version::ABSENT,

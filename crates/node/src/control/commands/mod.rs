@@ -72,6 +72,8 @@ pub struct SettingsChange {
     pub bytes_per_second: Option<u64>,
     /// How many shards a node receives at the same time. 0: the default.
     pub moves_max: Option<u32>,
+    /// How long a node may be down before other nodes rebuild its replicas, in milliseconds. 0: for ever.
+    pub repair_after_ms: Option<u64>,
 }
 
 /// A command, or the question what it would do.

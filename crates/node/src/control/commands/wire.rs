@@ -38,6 +38,7 @@ pub(crate) fn put_command(
             balancer_paused: change.is_balancer_paused,
             move_bytes_per_second: change.bytes_per_second,
             moves_max: change.moves_max,
+            repair_after_ms: change.repair_after_ms,
         }),
     };
     pb::Command { id: id.0, dry_run: request.dry_run, is_authorized, what: Some(what) }
@@ -75,6 +76,7 @@ pub(crate) fn get_command(command: pb::Command) -> Result<(CommandId, CommandReq
                 is_balancer_paused: change.balancer_paused,
                 bytes_per_second: change.move_bytes_per_second,
                 moves_max: change.moves_max,
+                repair_after_ms: change.repair_after_ms,
             })
         }
     };

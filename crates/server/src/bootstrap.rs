@@ -16,7 +16,8 @@ use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 use tokio::sync::{mpsc, watch};
 
 use crate::disk::FileDisk;
-use crate::formation::{Forming, FormingError, Init};
+use crate::formation::{FormationShell, Forming, FormingError, Init};
+use crate::formation_status::FormationStatus;
 use crate::identity::{self, IdentityError};
 use crate::listeners::Listeners;
 use crate::options::ServerOptions;
@@ -33,6 +34,7 @@ pub(crate) struct Membership {
     pub(crate) number: NodeNumber,
     /// What the node tells nodes that form a cluster.
     pub(crate) formation: FormationConfig,
+    pub(crate) shell: FormationShell,
     pub(crate) boot: BootId,
     pub(crate) tls: Option<Arc<PeerTls>>,
 }
@@ -58,7 +60,7 @@ pub(crate) fn bootstrap(
     options: &ServerOptions,
     certificates: &Certificates,
     listeners: &Listeners,
-    inits: mpsc::Receiver<Init>,
+    (inits, status): (mpsc::Receiver<Init>, watch::Sender<FormationStatus>),
     phases: watch::Receiver<Phase>,
 ) -> Result<Option<Membership>, StartError> {
     if let Some(reason) = options.storage.engine.unavailable() {
@@ -85,12 +87,15 @@ pub(crate) fn bootstrap(
         settings,
         seed: random_128()?,
     };
+    let shell =
+        FormationShell { name_servers: options.cluster.name_servers.as_slice().into(), status };
     let identity = if identity.formation.formed.is_some() {
         identity
     } else {
         let own = own(&identity.name, boot, None, NodeNumber(0));
         let forming = Forming {
             config: formation.clone(),
+            shell: shell.clone(),
             identity,
             disk: disk.clone(),
             directory: Directory { own, peers: BTreeMap::new() },
@@ -112,7 +117,7 @@ pub(crate) fn bootstrap(
     let (number, record) = named.ok_or(IdentityError::NotNamed)?;
     let (node, cluster) = (&identity.name.id, record.cluster_id);
     tracing::info!(%node, %cluster, nodes = record.founders.len(), "this node has a cluster");
-    Ok(Some(Membership { identity, record, number, formation, boot, tls }))
+    Ok(Some(Membership { identity, record, number, formation, shell, boot, tls }))
 }
 
 fn own(name: &NodeName, boot_id: BootId, cluster: Option<ClusterId>, number: NodeNumber) -> Own {

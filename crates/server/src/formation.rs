@@ -1,11 +1,12 @@
 //! Hosts the formation core: sends its questions, answers those of other nodes, and persists its state.
 //!
 //! Until the cluster exists, a node does nothing else, on a thread of its own. From then on the first worker goes on
-//! answering nodes that come late.
+//! answering nodes that come late, and searching for members that have moved.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -31,7 +32,9 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use crate::atomic_file;
 use crate::cluster_changes;
 use crate::disk::FileDisk;
+use crate::dns;
 use crate::fatal;
+use crate::formation_status::FormationStatus;
 use crate::host::Host;
 use crate::identity::{self, IdentityError};
 use crate::peers::{
@@ -47,9 +50,18 @@ const TICK_MAX: Duration = Duration::from_millis(250);
 /// A request to form a cluster (`ringfort cluster init`): where its answer goes.
 pub(crate) type Init = oneshot::Sender<Result<ClusterId, InitError>>;
 
+/// What the host of the formation needs besides the core's configuration.
+#[derive(Clone)]
+pub(crate) struct FormationShell {
+    /// Empty: those of the system.
+    pub(crate) name_servers: Arc<[SocketAddr]>,
+    pub(crate) status: watch::Sender<FormationStatus>,
+}
+
 /// The formation core and its host, on one thread.
 pub(crate) struct FormationHost {
     core: RefCell<Formation>,
+    shell: FormationShell,
     waiting: RefCell<BTreeMap<IncomingId, oneshot::Sender<FormationResponse>>>,
     last_request: Cell<u64>,
     disk: RefCell<FileDisk>,
@@ -64,9 +76,15 @@ pub(crate) struct FormationHost {
 }
 
 impl FormationHost {
-    pub(crate) fn new(config: FormationConfig, identity: IdentityContent, disk: FileDisk) -> Self {
+    pub(crate) fn new(
+        config: FormationConfig,
+        shell: FormationShell,
+        identity: IdentityContent,
+        disk: FileDisk,
+    ) -> Self {
         Self {
             core: RefCell::new(Formation::new(config, identity.formation.clone())),
+            shell,
             waiting: RefCell::default(),
             last_request: Cell::new(0),
             disk: RefCell::new(disk),
@@ -87,8 +105,10 @@ impl FormationHost {
     /// Asks and answers until the cluster is formed, or for ever.
     async fn run(self: &Rc<Self>, links: &Rc<PeerLinks>, until_formed: bool) {
         loop {
+            self.report_members();
             self.core.borrow_mut().handle_tick(clock::now());
             self.settle(links);
+            self.publish_status();
             let formed = self.core.borrow().formed().is_some();
             if (formed && until_formed) || self.failed.borrow().is_some() {
                 return;
@@ -99,6 +119,40 @@ impl FormationHost {
             let wait = wait.max(Duration::from_millis(1));
             drop(tokio::time::timeout(wait, self.changed.notified()).await);
         }
+    }
+
+    /// Tells the core which members of the cluster are connected.
+    fn report_members(&self) {
+        let Some(host) = self.cluster.borrow().upgrade() else { return };
+        let directory = host.peers.directory();
+        let connected =
+            directory.peers.iter().filter(|(node, _)| host.peers.is_up(**node) == Some(true));
+        let connected: BTreeMap<_, _> = connected
+            .map(|(_, peer)| {
+                let name = NodeName { id: peer.node_id.clone(), incarnation: peer.incarnation };
+                (name, peer.address.clone())
+            })
+            .collect();
+        let misses_members = connected.len() < directory.peers.len();
+        self.core.borrow_mut().handle_members(clock::now(), connected, misses_members);
+    }
+
+    fn publish_status(&self) {
+        let core = self.core.borrow();
+        let (waiting_for, seed_problems) = (core.waiting_for(), core.seed_problems());
+        self.shell.status.send_replace(FormationStatus { waiting_for, seed_problems });
+    }
+
+    fn resolve(self: &Rc<Self>, seed: String) {
+        let this = Rc::clone(self);
+        tokio::task::spawn_local(async move {
+            let resolution = dns::resolve(&seed, Arc::clone(&this.shell.name_servers)).await;
+            tracing::debug!(seed, ?resolution, "a seed was resolved");
+            fatal::guard(|| {
+                this.core.borrow_mut().handle_resolved(clock::now(), &seed, resolution)
+            });
+            this.changed.notify_one();
+        });
     }
 
     /// Executes the effects of the core.
@@ -115,6 +169,7 @@ impl FormationHost {
                         wire::FormationMessage::from(&request).encode_to_vec(),
                     );
                 }
+                Some(FormationEffect::Resolve { seed }) => self.resolve(seed),
                 Some(FormationEffect::SendResponse { to, response }) => {
                     if let Some(waiting) = self.waiting.borrow_mut().remove(&to) {
                         // The connection that asked may be closed.
@@ -287,6 +342,7 @@ impl PeerHost for Unformed {
 /// Everything that the formation needs.
 pub(crate) struct Forming {
     pub(crate) config: FormationConfig,
+    pub(crate) shell: FormationShell,
     pub(crate) identity: IdentityContent,
     pub(crate) disk: FileDisk,
     pub(crate) directory: Directory,
@@ -310,8 +366,9 @@ impl Forming {
     }
 
     async fn form(self) -> Result<Option<IdentityContent>, FormingError> {
-        let Self { config, identity, disk, directory, tls, socket, mut inits, phases } = self;
-        let host = Rc::new(FormationHost::new(config, identity, disk));
+        let Self { config, shell, identity, disk, directory, tls, socket, mut inits, phases } =
+            self;
+        let host = Rc::new(FormationHost::new(config, shell, identity, disk));
         let peer_host = Rc::new(Unformed(Rc::clone(&host)));
         let connections_max = limits::peer_connections();
         let options = PeerOptions { connections_max, ..PeerOptions::default() };

@@ -22,11 +22,12 @@ use ringfort_types::{
     ClusterId, Code, Key, Monotonic, NamespaceId, NodeId, NodeNumber, Refusal, ShardId,
     shard_of_token,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::accounts::AccountsCopy;
 use crate::disk_space::DiskSpace;
 use crate::fatal;
+use crate::formation_status::FormationStatus;
 use crate::inbox::Inbox;
 use crate::inflight::{Delivered, Executing, Waiter, is_write};
 use crate::log_thread::LogInput;
@@ -84,6 +85,7 @@ pub(crate) struct Shared {
     pub(crate) certificates: Certificates,
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryWatch,
+    pub(crate) formation: watch::Receiver<FormationStatus>,
     /// Bytes of the disk that each worker needs for its flushes, as of its last look.
     pub(crate) for_flushes: Vec<AtomicU64>,
     pub(crate) started: Monotonic,
@@ -96,6 +98,7 @@ impl Shared {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.certificates.warnings();
         warnings.extend_from_slice(&self.info.warnings);
+        warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings
     }
 

@@ -25,7 +25,7 @@
 //! | layer | files |
 //! | --- | --- |
 //! | the system | `disk`, `data_dir`, `identity`, `fatal` |
-//! | other nodes | `peers`, `peer_connections`, `formation` |
+//! | other nodes | `peers`, `peer_connections`, `dns`, `formation` |
 //! | options and errors | `options`, `start_error`, `settings` |
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
@@ -46,10 +46,12 @@ mod disk;
 mod disk_cow;
 mod disk_space;
 mod disk_warnings;
+mod dns;
 mod engine_jobs;
 mod engines;
 mod fatal;
 mod formation;
+mod formation_status;
 mod host;
 mod identity;
 mod inbox;
@@ -83,6 +85,7 @@ mod worker_thread;
 pub use accounts::{ResetError, reset_root};
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;
+pub use dns::DnsSeed;
 pub use fatal::EXIT_DISK_FAILED;
 pub use identity::node_id_of;
 pub use memory::memory_limit;

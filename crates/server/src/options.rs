@@ -105,9 +105,11 @@ impl Default for ListenOptions {
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// The peer addresses of the founders, `host:port`, this node's included; or, to join, those of some members. Each is
-    /// different.
+    /// different. A [`DnsSeed`](crate::DnsSeed) stands for any number of nodes.
     pub seeds: Vec<String>,
-    /// Nodes that form the cluster, every seed among them, at most 64. 0: the node joins a cluster, or waits for
+    /// The name servers that resolve seeds in DNS. Empty: those of the system, with its search domains.
+    pub name_servers: Vec<SocketAddr>,
+    /// Nodes that form the cluster, every static seed among them, at most 64. 0: the node joins a cluster, or waits for
     /// `ringfort cluster init`. `None`: 1 without seeds, 0 with seeds.
     pub bootstrap_expect: Option<u32>,
     /// The dead node whose place this node takes when it joins the cluster. It may be this node's own id, with an empty `data_dir`.
@@ -122,6 +124,7 @@ impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
             seeds: Vec::new(),
+            name_servers: Vec::new(),
             bootstrap_expect: None,
             replace: None,
             replication_factor: 3,

@@ -20,6 +20,7 @@ use crate::data_dir::DataDir;
 use crate::disk::FileDisk;
 use crate::disk_space::DiskSpace;
 use crate::engine_jobs::EngineJobs;
+use crate::formation_status::FormationStatus;
 use crate::host::Shared;
 use crate::identity;
 use crate::inbox::Inbox;
@@ -68,6 +69,8 @@ impl Server {
         // An error below drops the sender, and the threads that follow the phase end.
         let (phase, phases) = watch::channel(Phase::Forming);
         let (to_formation, inits) = mpsc::channel(1); // One request at a time.
+        let (status, formation) = watch::channel(FormationStatus::default());
+        let (to_formation, inits) = ((to_formation, formation.clone()), (inits, status));
         let (startup_responder, handoffs) =
             startup_responder::start(&listeners, options, &accounts, phases.clone(), to_formation)
                 .map_err(system("a thread"))?;
@@ -90,6 +93,7 @@ impl Server {
             log_stats: Arc::default(),
             disk_space: DiskSpace::new(&options.node.data_dir, parts.len()),
             memory,
+            formation,
             started: clock::now(),
             limits,
             shards: membership.record.settings.shards,

@@ -43,6 +43,7 @@ use tokio_util::either::Either;
 use crate::accounts::AccountsCopy;
 use crate::fatal;
 use crate::formation::Init;
+use crate::formation_status::FormationStatus;
 use crate::listeners::Listeners;
 use crate::metrics::{self, ProcessMetrics};
 use crate::options::ServerOptions;
@@ -61,7 +62,7 @@ pub(crate) fn start(
     options: &ServerOptions,
     accounts: &Arc<AccountsCopy>,
     phases: watch::Receiver<Phase>,
-    formation: mpsc::Sender<Init>,
+    (formation, status): (mpsc::Sender<Init>, watch::Receiver<FormationStatus>),
 ) -> std::io::Result<(JoinHandle<()>, Vec<Handoffs>)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let slots = limits::slots_while_starting(listeners.clients.count());
@@ -79,6 +80,7 @@ pub(crate) fn start(
         shards,
         phases: phases.clone(),
         formation,
+        status,
         accounts: Arc::clone(accounts),
         founder: accounts.before_formation(),
     };
@@ -189,6 +191,7 @@ struct StartingBackend {
     phases: watch::Receiver<Phase>,
     /// Where `POST /v1/cluster/init` goes until the cluster is formed.
     formation: mpsc::Sender<Init>,
+    status: watch::Receiver<FormationStatus>,
     accounts: Arc<AccountsCopy>,
     /// Knows the user that may form the cluster.
     founder: Option<Authenticator>,
@@ -274,7 +277,7 @@ impl Backend for StartingBackend {
             // The formation goes on, and ends when every seed has answered.
             Err(_) => Err(Refusal::unknown(
                 Code::Timeout,
-                "the cluster is not formed yet: not every node of cluster.seeds has answered",
+                format!("the cluster is not formed yet. {}", self.status.borrow().waiting_for),
             )),
         }
     }
@@ -300,7 +303,12 @@ impl Backend for StartingBackend {
         let waits = "waits for the replay";
         let progress;
         let (replayed, joined) = match *self.phases.borrow() {
-            Phase::Forming => ("waits for the cluster", "the cluster is not formed yet"),
+            Phase::Forming => {
+                let mut sentences = vec!["the cluster is not formed yet".to_owned()];
+                sentences.extend(self.status.borrow().seed_problems.first().cloned());
+                progress = sentences.join(". ");
+                ("waits for the cluster", progress.as_str())
+            }
             Phase::Opening => ("the log and the stores are being read", waits),
             Phase::Converting { done, all } => {
                 progress = converting(done, all);

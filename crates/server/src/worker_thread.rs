@@ -95,8 +95,8 @@ impl WorkerStart {
     /// The node's part in the catalog, and the formation core that answers nodes which come late; of the first worker.
     fn member(&mut self) -> (Option<Member>, Option<Rc<FormationHost>>) {
         let Some((control, membership)) = self.member.take() else { return (None, None) };
-        let Membership { identity, formation, number, boot, .. } = membership;
-        let formation = FormationHost::new(formation, identity, self.disk.clone());
+        let Membership { identity, formation, shell, number, boot, .. } = membership;
+        let formation = FormationHost::new(formation, shell, identity, self.disk.clone());
         let mut member = Member::new(number, control, boot, env!("CARGO_PKG_VERSION"));
         member.set_warnings(&self.shared.warnings());
         member.set_engine(self.shared.info.engine.name());

@@ -43,7 +43,6 @@ pub struct NameServer {
 struct State {
     records: BTreeMap<Name, Vec<RData>>,
     behavior: Behavior,
-    queries: u64,
     is_stopped: bool,
 }
 
@@ -95,12 +94,6 @@ impl NameServer {
     /// Sets how later queries are treated.
     pub fn set_behavior(&self, behavior: Behavior) {
         lock(&self.state).behavior = behavior;
-    }
-
-    /// The number of queries that have arrived.
-    #[must_use]
-    pub fn queries(&self) -> u64 {
-        lock(&self.state).queries
     }
 }
 
@@ -171,8 +164,7 @@ fn answer(state: &Mutex<State>, query: &[u8], is_udp: bool) -> Option<Vec<u8>> {
     answer.metadata.authoritative = true;
     answer.metadata.recursion_available = true;
     answer.add_query(question.clone());
-    let mut state = lock(state);
-    state.queries += 1;
+    let state = lock(state);
     match (state.behavior, state.records.get(&question.name)) {
         (Behavior::IsSilent, _) => return None,
         (Behavior::Fails, _) => answer.metadata.response_code = ResponseCode::ServFail,

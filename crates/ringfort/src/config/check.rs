@@ -8,6 +8,7 @@ use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use ringfort_server::DnsSeed;
 use ringfort_types::limits;
 
 use super::effective::Effective;
@@ -106,7 +107,7 @@ static RULES: &[Rule] = &[
     Rule {
         key: "cluster.bootstrap_expect",
         with: &["cluster.seeds"],
-        what: |s| unfit_expectation(s.cluster.expected(), s.cluster.seeds.len()),
+        what: |s| unfit_expectation(s.cluster.expected(), &s.cluster.seeds),
     },
     Rule {
         key: "cluster.replace",
@@ -242,9 +243,10 @@ fn exposed_to_nodes(settings: &Settings, address: SocketAddr) -> Option<String> 
 }
 
 /// A number of founders that never come together.
-fn unfit_expectation(expected: u32, seeds: usize) -> Option<String> {
+fn unfit_expectation(expected: u32, all: &[String]) -> Option<String> {
+    let seeds = all.iter().filter(|seed| seed.parse::<DnsSeed>().is_err()).count();
     let expected = usize::try_from(expected).unwrap_or(usize::MAX);
-    match (expected, seeds) {
+    match (expected, all.len()) {
         (0, 0) => Some("0 means to join a cluster, but cluster.seeds is empty".into()),
         (2.., 0) => Some(format!(
             "{expected} nodes need cluster.seeds to find each other: list the peer addresses of all of them, this \

@@ -1,8 +1,10 @@
 //! The table of settings: the one place that knows every key, how its value is read, and how it is shown.
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringfort_server::DnsSeed;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
 
@@ -110,6 +112,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         key: "cluster.seeds",
         set: set!(cluster.seeds, |value| seeds(value)?),
         show: |s| json!(s.cluster.seeds),
+    },
+    Setting {
+        key: "cluster.name_servers",
+        set: set!(cluster.name_servers, |value| name_servers(value)?),
+        show: |s| json!(s.cluster.name_servers),
     },
     Setting {
         key: "cluster.bootstrap_expect",
@@ -423,12 +430,9 @@ fn seeds(value: &Value) -> Result<Vec<String>, Wrong> {
         return Err(format!("must be at most {FOUNDERS_MAX} seeds; got {}", seeds.len()));
     }
     for (position, seed) in seeds.iter().enumerate() {
-        if seed.starts_with("dns+a://") || seed.starts_with("dns+srv://") {
-            return Err(format!(
-                "seeds by DNS are not available yet: write host:port; got {seed:?}"
-            ));
-        }
-        if !is_host_and_port(seed) {
+        if seed.contains("://") {
+            seed.parse::<DnsSeed>().map_err(|expected| format!("{expected}; got {seed:?}"))?;
+        } else if !is_host_and_port(seed) {
             return Err(format!("a seed is host:port; got {seed:?}"));
         }
         if seeds.iter().take(position).any(|before| before == seed) {
@@ -436,4 +440,15 @@ fn seeds(value: &Value) -> Result<Vec<String>, Wrong> {
         }
     }
     Ok(seeds)
+}
+
+fn name_servers(value: &Value) -> Result<Vec<SocketAddr>, Wrong> {
+    const PORT: u16 = 53;
+    let address = |text: String| {
+        let alone = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
+        let address = alone.or_else(|_| text.parse()).ok().filter(|address| address.port() > 0);
+        address
+            .ok_or(format!("a name server is an IP address, with or without a port; got {text:?}"))
+    };
+    value.strings()?.into_iter().map(address).collect()
 }

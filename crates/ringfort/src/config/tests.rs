@@ -234,9 +234,14 @@ fn a_variable_or_flag_that_is_wrong_is_named() {
         (&[], &["cluster.seeds=a:0"], "--set: cluster.seeds: a seed is host:port; got \"a:0\""),
         (&[], &["cluster.seeds=a:1,b:1,a:1"], "--set: cluster.seeds: contains \"a:1\" twice"),
         (
-            &[("RINGFORT_CLUSTER__SEEDS", "a:1,dns+srv://b")],
+            &[("RINGFORT_CLUSTER__SEEDS", "a:1,dns+a://b")],
             &[],
-            "RINGFORT_CLUSTER__SEEDS: cluster.seeds: seeds by DNS are not available yet: write host:port; got \"dns+srv://b\"",
+            "RINGFORT_CLUSTER__SEEDS: cluster.seeds: a seed with A or AAAA records is dns+a://name:port; got \"dns+a://b\"",
+        ),
+        (
+            &[],
+            &["cluster.name_servers=ns.test"],
+            "a name server is an IP address, with or without a port",
         ),
         (&[], &["cluster.bootstrap_expect=65"], "must be a whole number from 0 to 64; got \"65\""),
     ] {
@@ -326,6 +331,8 @@ fn settings_must_agree() {
         &["cluster.seeds=a:1,b:1,c:1", "cluster.bootstrap_expect=3"],
         &["cluster.seeds=a:1", "cluster.bootstrap_expect=64"],
         &["cluster.seeds=a:1", "cluster.replace=b"],
+        &["cluster.seeds=a:1,dns+a://b:1,dns+srv://c", "cluster.bootstrap_expect=1"],
+        &["cluster.seeds=dns+srv://c", "cluster.name_servers=::1,127.0.0.1,[::1]:8600"],
         &["cluster.seeds=[::1]:7401,db1.example.org:7401", "cluster.bootstrap_expect=0"],
         &["raft.heartbeat=10ms", "raft.election_timeout=50ms"],
         &["logging.output=x.log"],
@@ -335,11 +342,11 @@ fn settings_must_agree() {
 }
 
 #[test]
-fn seeds_by_dns_are_refused_with_file_line_and_key() {
-    for seed in ["dns+a://ringfort.example.org:7401", "dns+srv://_peer._tcp.example.org"] {
+fn malformed_seeds_in_dns_are_refused_with_file_line_and_key() {
+    for seed in ["dns+a://ringfort.example.org", "dns+srv://_peer._tcp.example.org:7401"] {
         let file = format!("[cluster]\n\nseeds = [\"a:1\", \"{seed}\"]\n");
         let problems = load(&file, &[], &[]).unwrap_err();
-        let expected = "r.toml:3: cluster.seeds: seeds by DNS are not available yet";
+        let expected = "r.toml:3: cluster.seeds: a seed with ";
         assert!(problems.starts_with(expected), "{problems}");
         assert_eq!(problems.lines().count(), 1, "{problems}");
     }

@@ -3,6 +3,7 @@
 
 mod campaign;
 mod damage;
+mod dns;
 mod elsewhere;
 mod full;
 mod large;

@@ -1,6 +1,6 @@
 //! The addresses that a node contacts, how often it does so, and the nodes that it has heard from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_types::{Incarnation, Monotonic};
@@ -41,6 +41,10 @@ pub(super) enum RequestOutcome {
 pub(super) struct Contact {
     /// The address is a seed: every record must contain the node there.
     pub(super) is_seed: bool,
+    /// The address is known only from the discovery, which may withdraw it.
+    pub(super) is_hint: bool,
+    /// The discovery wants to know which node is there now.
+    pub(super) wants_hello: bool,
     /// The node that last responded there.
     pub(super) name: Option<NodeName>,
     /// At least one request has ended, with or without a response.
@@ -89,11 +93,49 @@ impl Contacts {
 
     /// Adds an address, unless it is known or there are too many.
     pub(super) fn add(&mut self, address: &str, now: Monotonic) {
-        if self.addresses.contains_key(address) || self.addresses.len() >= ADDRESSES_MAX {
+        self.insert(address, now, false);
+    }
+
+    /// Replaces the addresses that the discovery suggests. One with an open request remains until a later call.
+    pub(super) fn set_hints(&mut self, hints: &BTreeSet<&String>, now: Monotonic) {
+        self.addresses.retain(|address, contact| {
+            !contact.is_hint || contact.open.is_some() || hints.contains(address)
+        });
+        for address in hints {
+            self.insert(address, now, true);
+        }
+    }
+
+    /// Makes a hello due for the addresses that `is_wanted` chooses. It also gets the node that last responded there.
+    pub(super) fn greet(
+        &mut self,
+        now: Monotonic,
+        is_wanted: impl Fn(&String, Option<&NodeName>) -> bool,
+    ) {
+        for (address, contact) in &mut self.addresses {
+            if is_wanted(address, contact.name.as_ref()) {
+                (contact.wants_hello, contact.next_at) = (true, now);
+            }
+        }
+    }
+
+    /// The node that last responded at an address.
+    pub(super) fn name_at(&self, address: &str) -> Option<&NodeName> {
+        self.addresses.get(address)?.name.as_ref()
+    }
+
+    fn insert(&mut self, address: &str, now: Monotonic, is_hint: bool) {
+        if let Some(known) = self.addresses.get_mut(address) {
+            known.is_hint &= is_hint;
+            return;
+        }
+        if self.addresses.len() >= ADDRESSES_MAX {
             return;
         }
         let contact = Contact {
             is_seed: false,
+            is_hint,
+            wants_hello: is_hint,
             name: None,
             is_tried: false,
             open: None,
@@ -134,7 +176,7 @@ impl Contacts {
     pub(super) fn begin_request(&mut self, address: &str) -> RequestId {
         self.last_request.0 += 1;
         if let Some(contact) = self.addresses.get_mut(address) {
-            contact.open = Some(self.last_request);
+            (contact.open, contact.wants_hello) = (Some(self.last_request), false);
         }
         self.last_request
     }

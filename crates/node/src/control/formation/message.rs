@@ -30,7 +30,7 @@ pub struct Introduction {
     pub grant: Option<Grant>,
     /// The cluster that the node belongs to.
     pub cluster_id: Option<ClusterId>,
-    /// Addresses of other nodes without a cluster: at most [`KNOWN_MAX`].
+    /// Addresses of other nodes without a cluster, or of the members that the node is connected to: at most [`KNOWN_MAX`].
     pub known: Vec<String>,
 }
 

@@ -39,10 +39,12 @@
 //!
 //! # Limits
 //!
-//! Grants protect as long as the disks that store them exist. If all seeds are wiped, they form a new cluster. Seeds
-//! cannot be DNS names that stand for several nodes.
+//! Grants protect as long as the disks that store them exist. If all seeds are wiped, they form a new cluster.
+//!
+//! "Seed" means a static seed here: the address of one node. Names in DNS only help to find nodes ([`discovery`]).
 
 mod contacts;
+mod discovery;
 mod joining;
 mod message;
 mod proposer;
@@ -60,8 +62,10 @@ use super::formation_record::{FormationRecord, NodeInfo, NodeName};
 use super::random::Random;
 use super::settings::ClusterSettings;
 use contacts::Contacts;
+use discovery::Discovery;
 
 pub use contacts::RequestId;
+pub use discovery::{RESOLVED_MAX, Resolution, is_dns_seed};
 pub use message::{
     Admission, FormationRequest, FormationResponse, Grant, Introduction, JoinRequest, KNOWN_MAX,
     Refusal, RefusalCode, RequestKind, ResponseKind,
@@ -74,7 +78,7 @@ pub struct FormationConfig {
     pub me: NodeInfo,
     /// Identifies this process.
     pub boot: BootId,
-    /// The addresses of the static seeds, as `host:port`. This node's own address may be among them.
+    /// The static seeds, as `host:port`, and the seeds in DNS ([`is_dns_seed`]). They may include this node.
     pub seeds: Vec<String>,
     /// How many nodes form a cluster. 0: this node proposes none without `init`.
     pub bootstrap_expect: u32,
@@ -122,6 +126,11 @@ pub enum FormationEffect {
         /// The request.
         request: FormationRequest,
     },
+    /// Resolve a seed in DNS, then call [`Formation::handle_resolved`] once.
+    Resolve {
+        /// The seed, as in the configuration.
+        seed: String,
+    },
     /// Send the response to an incoming request.
     SendResponse {
         /// The request.
@@ -151,7 +160,7 @@ pub enum FormationEffect {
         /// Identifies its process.
         boot: BootId,
     },
-    /// A warning for the operator. Each warning is emitted once.
+    /// A warning for the operator. Each warning is emitted once, or when it applies again.
     Warning(String),
 }
 
@@ -183,6 +192,7 @@ pub struct Formation {
     /// A state that is being made durable. Until then, no message depends on it and no other state follows.
     persisting: Option<Persisting>,
     contacts: Contacts,
+    discovery: Discovery,
     /// The nodes that granted this node's own formation.
     granted: BTreeSet<NodeName>,
     /// The founders that know of the decision.
@@ -214,7 +224,7 @@ impl Formation {
     #[must_use]
     pub fn new(config: FormationConfig, state: FormationState) -> Self {
         let mut contacts = Contacts::default();
-        for seed in &config.seeds {
+        for seed in config.seeds.iter().filter(|seed| !is_dns_seed(seed)) {
             contacts.add_seed(seed);
         }
         if let Some(grant) = &state.grant {
@@ -223,6 +233,7 @@ impl Formation {
         let effects = state.formed.clone().map(FormationEffect::Decided).into_iter().collect();
         let random = Random::new(config.seed);
         Self {
+            discovery: Discovery::new(&config.seeds),
             config,
             state,
             persisting: None,
@@ -243,6 +254,7 @@ impl Formation {
     /// Handles the passing of time. The next call is due at [`Formation::next_tick`].
     pub fn handle_tick(&mut self, now: Monotonic) {
         self.start(now);
+        self.discover(now);
         self.advance();
         self.warn_of_delays(now);
         self.send_due_requests(now);
@@ -269,6 +281,7 @@ impl Formation {
             return Err(InitError::Granted { proposer, peer });
         }
         self.is_init_requested = true;
+        self.discovery.handle_init(now);
         self.handle_tick(now);
         Ok(())
     }
@@ -319,7 +332,7 @@ impl Formation {
     pub fn next_tick(&self) -> Option<Monotonic> {
         // While no cluster exists, known nodes expire and delays are reported.
         let forming = self.state.formed.is_none().then(|| self.now + Duration::from_secs(1));
-        self.contacts.next_at().into_iter().chain(forming).min()
+        self.contacts.next_at().into_iter().chain(forming).chain(self.discovery.next_at()).min()
     }
 
     /// The cluster that this node belongs to.
@@ -354,7 +367,10 @@ impl Formation {
             boot: self.config.boot,
             grant: self.state.grant.clone(),
             cluster_id: self.state.formed.as_ref().map(|formed| formed.cluster_id),
-            known: self.contacts.known_addresses(self.now),
+            known: match self.state.formed {
+                Some(_) => self.discovery.connected_addresses(self.now),
+                None => self.contacts.known_addresses(self.now),
+            },
         }
     }
 

@@ -43,14 +43,16 @@ impl Formation {
     pub(super) fn request_for(&self, address: &str) -> Option<RequestKind> {
         let contact = self.contacts.all().find(|(known, _)| *known == address)?.1;
         if let Some(record) = &self.state.formed {
+            let hello = contact.wants_hello.then_some(RequestKind::Hello);
             let founder = record.founders.iter().find(|founder| founder.peer == *address);
-            if !contact.is_seed && founder.is_none() {
-                return None;
+            let is_own = contact.name.as_ref() == Some(self.me());
+            if is_own || (!contact.is_seed && founder.is_none()) {
+                return hello;
             }
             let name = contact.name.as_ref().or(founder.map(|founder| &founder.name));
             return match name {
                 Some(name) if self.informed.contains(name) || record.number_of(name).is_none() => {
-                    None
+                    hello
                 }
                 Some(_) => Some(RequestKind::Decided(record.clone())),
                 None => Some(RequestKind::Hello),
@@ -87,12 +89,18 @@ impl Formation {
                 join_names(&silent, "and")
             );
         }
+        if let Some(waiting) = self.waiting_for_dns() {
+            return waiting;
+        }
         if !self.is_proposer() {
             return match self.lowest_seed().filter(|name| *name != self.me()) {
                 Some(lowest) => format!(
                     "Waiting for node {} to form the cluster. If its cluster.bootstrap_expect is 0, run `ringfort cluster init`.",
                     lowest.id
                 ),
+                None if self.lowest_seed().is_none() && self.discovery.has_dns_seeds() => {
+                    "Waiting for `ringfort cluster init`: seeds in DNS form no cluster by themselves, and none of their nodes has one.".into()
+                }
                 None => {
                     "Waiting for `ringfort cluster init`: cluster.bootstrap_expect is 0.".into()
                 }
@@ -142,11 +150,12 @@ impl Formation {
         self.config.bootstrap_expect > 0 && (is_alone || self.lowest_seed() == Some(self.me()))
     }
 
-    /// Whether a formation can begin: every seed has responded, every address was contacted, enough nodes are
-    /// present, and no seed has granted another formation.
+    /// Whether a formation can begin: every seed has responded, names are resolved, every address was contacted, enough
+    /// nodes are present, and no seed has granted another formation.
     fn can_begin(&self) -> bool {
         let candidates = self.candidates();
         self.contacts.seeds().all(|(_, seed)| seed.name.is_some())
+            && self.waiting_for_dns().is_none()
             && self.contacts.all().all(|(_, contact)| contact.is_tried)
             && candidates.duplicate.is_none()
             && candidates.founders.len() >= self.expected()

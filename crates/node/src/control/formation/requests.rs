@@ -194,6 +194,7 @@ impl Formation {
     pub(super) fn note_member(&mut self, from: &Introduction) {
         let Introduction { node, boot, .. } = from;
         self.effects.push_back(FormationEffect::Discovered { node: node.clone(), boot: *boot });
+        self.note_passed_on(&from.known);
     }
 }
 

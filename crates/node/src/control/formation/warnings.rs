@@ -45,7 +45,9 @@ impl Formation {
         }
         let is_silent = |(address, contact): &(&String, &contacts::Contact)| {
             // This node does not contact itself after it has found its own address.
-            contact.name.as_ref() != Some(self.me())
+            // DNS may have many outdated addresses.
+            !contact.is_hint
+                && contact.name.as_ref() != Some(self.me())
                 && self.contacts.silent_for(address, now) >= PATIENCE
         };
         let silent: Vec<_> =

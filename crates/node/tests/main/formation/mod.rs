@@ -1,5 +1,6 @@
 //! Tests of formation: the same seeds never form two clusters, and eventually form one, despite lost messages, crashes and operators.
 
+mod discovery;
 mod scenarios;
 mod world;
 

@@ -140,7 +140,7 @@ fn an_unreachable_seed_is_reported_once() {
 
 // The following tests run only node n1. They write the messages of all other nodes.
 
-fn info(number: usize) -> NodeInfo {
+pub(super) fn info(number: usize) -> NodeInfo {
     NodeInfo {
         name: NodeName {
             id: NodeId::parse(&format!("n{number}")).unwrap(),
@@ -220,6 +220,7 @@ impl Stage {
                     self.admit.push((to, node, request));
                 }
                 FormationEffect::SaveCatalog(bytes) => self.catalog = Some(bytes),
+                FormationEffect::Resolve { .. } => panic!("no seed is in DNS"),
                 FormationEffect::Decided(_) | FormationEffect::Discovered { .. } => {}
             }
         }

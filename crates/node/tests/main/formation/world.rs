@@ -398,6 +398,7 @@ impl World {
                 formation.handle_admission(now, to, Err("not now".into()));
             }),
             FormationEffect::SaveCatalog(_) => panic!("no node is admitted"),
+            FormationEffect::Resolve { .. } => panic!("no seed is in DNS"),
             FormationEffect::Discovered { .. } => {}
             FormationEffect::Warning(finding) => {
                 assert!(!self.nodes[node].findings.contains(&finding) || run > 1, "said once");

@@ -55,7 +55,7 @@ pub use file_log::FileLog;
 pub use format::FORMAT_VERSION;
 pub use memory_log::MemoryLog;
 pub use options::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
-pub use recovery::{load_payloads_of, recover};
+pub use recovery::{inspect, load_payloads_of, recover};
 pub use store::{
     Base, Damage, DamageKind, GroupWrite, Headroom, LogEvent, LogOptions, LogStats, LogStore,
     RecoveredGroup, RecoveredLog, SourceId, Submission, SubmissionId,

@@ -62,3 +62,15 @@ pub fn recover(
     let restored = history::read(&mut reads, &history, &options)?;
     reopen::reopen(disk, options, now, &files, restored)
 }
+
+/// Reads the log like [`recover`], and changes nothing. The newest entries may be only in the page cache.
+///
+/// # Errors
+/// See [`recover`].
+pub fn inspect(disk: &mut dyn Disk, options: &LogOptions) -> Result<RecoveredLog, LogError> {
+    let files = history::segments(disk)?;
+    let mut reads = Reads::new(disk);
+    let history = history::find(&mut reads, &files, options.salt)?;
+    let restored = history::read(&mut reads, &history, options)?;
+    Ok(reopen::resolve_only(options, &files, restored))
+}

@@ -33,7 +33,7 @@ pub(super) fn reopen(
     let ReplayedLog { replay, links, newest, sequence, unreadable } = restored;
     // Segments with unreadable pages are deleted later instead of recycled.
     let reusable = |id: SegmentId, length: u64| if unreadable.contains(&id) { 0 } else { length };
-    let fresh = SegmentId(files.keys().next_back().map_or(1, |id| id.0 + 1));
+    let fresh = next_segment(files);
     let mut chain = Chain::default();
     for link in &links {
         chain.push(link.id, reusable(link.id, link.length), link.end);
@@ -89,6 +89,25 @@ pub(super) fn reopen(
     let marked = carried_over.is_empty();
     let parts = RecoveredState { options, groups, chain, context, sequence, pool, marked };
     Ok((FileLog::new(parts, now), recovered))
+}
+
+/// Determines the state of all groups without starting a segment.
+pub(super) fn resolve_only(
+    options: &LogOptions,
+    files: &Files,
+    restored: ReplayedLog,
+) -> RecoveredLog {
+    let mut chain = Chain::default();
+    for link in &restored.links {
+        chain.push(link.id, link.length, link.end);
+    }
+    chain.push(next_segment(files), options.segment_bytes, 0);
+    let (_, _, recovered) = resolve_all(restored.replay, &mut chain);
+    recovered
+}
+
+fn next_segment(files: &Files) -> SegmentId {
+    SegmentId(files.keys().next_back().map_or(1, |id| id.0 + 1))
 }
 
 /// Length of all group states when each group has one more term, which the start adds.

@@ -61,7 +61,8 @@ mod staged;
 pub use fetch::{fetch_command, fetch_key, fetch_list};
 pub use interface::{ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 pub use machine::{
-    Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, Reply, stored_configuration,
+    Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Reply,
+    stored_configuration,
 };
 pub use read::{ListPage, ListQuery, ReadResult};
 pub use replica::{ClockMark, CommandMemory, LargestPuts, ProbeOutcome, Replica};

@@ -23,11 +23,13 @@ use crate::meta::Meta;
 use crate::staged::StagedWrites;
 pub use due::ExpiredKeys;
 pub(crate) use operate::READ_BYTES_MAX;
+pub use recovery::NewHistory;
 
 mod due;
 mod identity;
 mod operate;
 mod records;
+mod recovery;
 mod sessions;
 
 /// The result of a command.

@@ -113,6 +113,26 @@ impl Machine {
         version
     }
 
+    /// Gives a key the next version if its own is above `above`. Its value and its deadline stay.
+    pub(super) fn renew_version(
+        &mut self,
+        engine: &dyn StorageEngine,
+        data_key: Bytes,
+        above: Version,
+    ) -> Result<(), MachineError> {
+        let before = self.before(engine, &data_key, true)?;
+        let Some(before) = before.filter(|before| before.head.version > above) else {
+            return Ok(());
+        };
+        let head = Head { version: self.next_version(), due: before.head.due };
+        if let Some(due) = head.due {
+            let version = Bytes::copy_from_slice(&head.version.0.to_le_bytes());
+            self.staged.put(layout::expiry_key(due, &data_key), version, Bytes::new());
+        }
+        self.staged.put(data_key, head.encode(), before.value);
+        Ok(())
+    }
+
     /// Removes a key if it still has this version.
     pub(super) fn expire(
         &mut self,

@@ -9,6 +9,7 @@ mod counting;
 mod determinism;
 mod idempotency;
 mod machine;
+mod recovery;
 mod replica;
 mod sessions;
 mod support;

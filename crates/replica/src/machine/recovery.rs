@@ -1,0 +1,113 @@
+//! Continues the state of a shard under a new group, after the old one has lost its majority.
+//!
+//! The lost replicas may have acknowledged writes that this one has never seen. None of their versions may occur again:
+//!
+//! - The revision jumps above all that they can have reached.
+//! - The last entries of the log are not known to be committed. They are applied, because they may have been acknowledged. But the lost
+//!   replicas may also have replaced them by other writes with the same versions. Their keys therefore get new versions.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_raft::Configuration;
+use ringfort_types::{Applied, Entry, Version};
+
+use super::{ApplyOutput, Machine, MachineError};
+use crate::command::{Action, Command, PayloadReader};
+use crate::layout::{DATA, DATA_PREFIX_BYTES, Head};
+
+/// Where a recovered group begins.
+#[derive(Clone, Debug)]
+pub struct NewHistory {
+    /// The position of the new state. It is behind all entries of the old group.
+    pub position: Applied,
+    /// The members of the new group.
+    pub configuration: Configuration,
+    /// All later writes get versions above this one.
+    pub revision: Version,
+}
+
+impl Machine {
+    /// Applies all of these entries, and drops their answers.
+    ///
+    /// # Errors
+    /// See [`MachineError`].
+    pub fn apply_all(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        mut entries: &[Entry],
+    ) -> Result<(), MachineError> {
+        while !entries.is_empty() {
+            let applied = self.apply(engine, entries, &mut ApplyOutput::default())?;
+            entries = &entries[applied..];
+        }
+        Ok(())
+    }
+
+    /// Applies the entries that are not known to be committed, and begins a new history behind them.
+    ///
+    /// # Errors
+    /// See [`MachineError`].
+    pub fn begin_history(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        unconfirmed: &[Entry],
+        history: NewHistory,
+    ) -> Result<(), MachineError> {
+        let confirmed = self.revision();
+        self.apply_all(engine, unconfirmed)?;
+        self.meta.revision = self.meta.revision.max(history.revision.0);
+        for data_key in self.keys_put(unconfirmed)? {
+            self.renew_version(engine, data_key, confirmed)?;
+        }
+        self.configuration = history.configuration;
+        self.configuration_stored = false;
+        self.write(engine, history.position)
+    }
+
+    /// Reads the whole store, and passes each key of a client with its version and value to `visit`.
+    ///
+    /// # Errors
+    /// A part of the store cannot be read, or is malformed.
+    pub fn read_all(
+        &self,
+        engine: &dyn StorageEngine,
+        visit: &mut dyn FnMut(&[u8], Version, &[u8]),
+    ) -> Result<(), MachineError> {
+        let mut result = Ok(());
+        engine.scan(self.group, Range::default(), &mut |key, stored| {
+            if key.first() != Some(&DATA) {
+                return ScanControl::Continue;
+            }
+            let Some((key, (head, len))) = key.get(DATA_PREFIX_BYTES..).zip(Head::decode(stored))
+            else {
+                result = Err(MachineError::Malformed("value"));
+                return ScanControl::Stop;
+            };
+            visit(key, head.version, &stored[len..]);
+            ScanControl::Continue
+        })?;
+        result
+    }
+
+    /// The data keys of all puts in these entries.
+    fn keys_put(&self, entries: &[Entry]) -> Result<BTreeSet<Bytes>, MachineError> {
+        let mut keys = BTreeSet::new();
+        for entry in entries {
+            if entry.payload.is_empty() || !matches!(Configuration::of_entry(entry), Ok(None)) {
+                continue;
+            }
+            let malformed = |source| MachineError::Entry { index: entry.index, source };
+            let mut reader =
+                PayloadReader::new(entry.payload.clone(), self.known).map_err(malformed)?;
+            while let Some(command) = reader.command().map_err(malformed)? {
+                let Command::Operations(command) = command else { continue };
+                let operations = command.operations.into_iter();
+                let puts = operations.filter(|put| matches!(put.action, Action::Put { .. }));
+                keys.extend(puts.map(|put| put.data_key));
+            }
+        }
+        Ok(keys)
+    }
+}

@@ -441,6 +441,186 @@ pub struct Task {
     #[prost(string, tag = "10")]
     pub remedy: ::prost::alloc::string::String,
 }
+/// Identifies a recovery from a lost majority. Feature level 4, like all messages about recoveries.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryId {
+    /// How often the cluster was recovered.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// Distinguishes recoveries with the same number.
+    #[prost(fixed64, tag = "2")]
+    pub random: u64,
+}
+/// A recovery in the catalog.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryRecord {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<RecoveryId>,
+    /// When it was decided.
+    #[prost(uint64, tag = "2")]
+    pub unix_seconds: u64,
+    /// Numbers of nodes.
+    #[prost(uint32, repeated, tag = "3")]
+    pub survivors: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "4")]
+    pub lost: ::prost::alloc::vec::Vec<u32>,
+    /// Shards that continue from one copy.
+    #[prost(uint32, repeated, tag = "5")]
+    pub rebuilt: ::prost::alloc::vec::Vec<u32>,
+    /// Shards that begin empty.
+    #[prost(uint32, repeated, tag = "6")]
+    pub emptied: ::prost::alloc::vec::Vec<u32>,
+    /// Later writes to both kinds have versions above this one.
+    #[prost(uint64, tag = "7")]
+    pub version_floor: u64,
+}
+/// A question on the formation channel, or its answer. The hellos of the connection have the recoveries of both nodes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryMessage {
+    #[prost(message, optional, tag = "30")]
+    pub question: ::core::option::Option<RecoveryQuestion>,
+    #[prost(message, optional, tag = "31")]
+    pub answer: ::core::option::Option<RecoveryAnswer>,
+}
+/// Asks whether the sender has missed a recovery.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryQuestion {
+    /// The sender's address for other nodes.
+    #[prost(string, tag = "1")]
+    pub peer_address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveryAnswer {
+    #[prost(enumeration = "Fate", tag = "1")]
+    pub fate: i32,
+    /// Peer addresses of members.
+    #[prost(string, repeated, tag = "2")]
+    pub seeds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The body of a report: what a surviving data directory contains.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryReport {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    /// 16 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub incarnation: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub number: u32,
+    /// The latest recovery that the node has taken part in.
+    #[prost(message, optional, tag = "4")]
+    pub recovery: ::core::option::Option<RecoveryId>,
+    #[prost(bool, tag = "5")]
+    pub had_authentication: bool,
+    /// The node's copy of the catalog, in the format of `catalog.bin`.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub cached_catalog: ::prost::bytes::Bytes,
+    /// The content of its replica of the catalog, likewise. Empty: it has no usable one.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub replicated_catalog: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "8")]
+    pub copies: ::prost::alloc::vec::Vec<ReplicaCopy>,
+}
+/// A replica in a surviving data directory.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaCopy {
+    /// 0: the catalog; s + 1: shard s.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
+    #[prost(uint64, tag = "3")]
+    pub replica: u64,
+    #[prost(enumeration = "CopyHealth", tag = "4")]
+    pub health: i32,
+    /// Describes the damage, for people.
+    #[prost(string, tag = "5")]
+    pub damage: ::prost::alloc::string::String,
+    /// Its last readable entry.
+    #[prost(uint64, tag = "6")]
+    pub last_index: u64,
+    #[prost(uint64, tag = "7")]
+    pub last_term: u64,
+    /// The highest term that it knows.
+    #[prost(uint64, tag = "8")]
+    pub term: u64,
+    /// How many of its last entries are not known to be committed.
+    #[prost(uint64, tag = "9")]
+    pub unconfirmed: u64,
+    /// The state after its last entry.
+    #[prost(uint64, tag = "10")]
+    pub revision: u64,
+    #[prost(uint64, tag = "11")]
+    pub keys: u64,
+    /// See docs/formats/configuration.md. Empty: it knows none.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub configuration: ::prost::bytes::Bytes,
+}
+/// The body of `recovery.plan`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryPlan {
+    /// The catalog of the recovered cluster, in the format of `catalog.bin`. Its newest recovery is this one.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub catalog: ::prost::bytes::Bytes,
+    /// The term in which new replicas begin.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// All groups.
+    #[prost(message, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<GroupPlan>,
+}
+/// What becomes of one group.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupPlan {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    #[prost(enumeration = "GroupOutcome", tag = "2")]
+    pub outcome: i32,
+    /// The only member of the new group. 0: the group stays as it is.
+    #[prost(uint64, tag = "3")]
+    pub new_replica: u64,
+    /// The surviving copies, the best one first.
+    #[prost(message, repeated, tag = "4")]
+    pub copies: ::prost::alloc::vec::Vec<ReplicaCopy>,
+    /// The nodes whose replicas are lost.
+    #[prost(uint32, repeated, tag = "5")]
+    pub lost: ::prost::alloc::vec::Vec<u32>,
+}
+/// The body of `recovery.stores`: the durable stores of a survivor's new replicas.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BuiltStores {
+    #[prost(message, optional, tag = "1")]
+    pub recovery: ::core::option::Option<RecoveryId>,
+    #[prost(message, repeated, tag = "2")]
+    pub stores: ::prost::alloc::vec::Vec<BuiltStore>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BuiltStore {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The position that the store contains.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+}
+/// The body of `recovery.rejoin`: the decision of a lost node to rejoin empty.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rejoin {
+    /// 16 bytes: that of the data that it sets aside.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub incarnation: ::prost::bytes::Bytes,
+    /// Where that data goes, within the data directory.
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub recovery: ::core::option::Option<RecoveryId>,
+    /// Peer addresses of the recovered cluster.
+    #[prost(string, repeated, tag = "4")]
+    pub seeds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// How a leader confirms linearizable reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -695,6 +875,112 @@ impl TaskState {
             "TASK_STATE_WAITING" => Some(Self::Waiting),
             "TASK_STATE_PAUSED" => Some(Self::Paused),
             "TASK_STATE_DONE" => Some(Self::Done),
+            _ => None,
+        }
+    }
+}
+/// What a node with a lower recovery number has to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Fate {
+    /// Nothing, or the node that answers cannot tell.
+    Unspecified = 0,
+    /// It keeps its data, and stops until it is given the plan.
+    Survivor = 1,
+    /// It sets its data aside, and rejoins empty.
+    Lost = 2,
+}
+impl Fate {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FATE_UNSPECIFIED",
+            Self::Survivor => "FATE_SURVIVOR",
+            Self::Lost => "FATE_LOST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "FATE_SURVIVOR" => Some(Self::Survivor),
+            "FATE_LOST" => Some(Self::Lost),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CopyHealth {
+    Unspecified = 0,
+    /// The store cannot be opened, or the log cannot be applied.
+    Unusable = 1,
+    /// Some keys cannot be read.
+    StoreDamaged = 2,
+    /// The log has lost records. The state before them can be read.
+    LogDamaged = 3,
+    Whole = 4,
+}
+impl CopyHealth {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "COPY_HEALTH_UNSPECIFIED",
+            Self::Unusable => "COPY_HEALTH_UNUSABLE",
+            Self::StoreDamaged => "COPY_HEALTH_STORE_DAMAGED",
+            Self::LogDamaged => "COPY_HEALTH_LOG_DAMAGED",
+            Self::Whole => "COPY_HEALTH_WHOLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "COPY_HEALTH_UNSPECIFIED" => Some(Self::Unspecified),
+            "COPY_HEALTH_UNUSABLE" => Some(Self::Unusable),
+            "COPY_HEALTH_STORE_DAMAGED" => Some(Self::StoreDamaged),
+            "COPY_HEALTH_LOG_DAMAGED" => Some(Self::LogDamaged),
+            "COPY_HEALTH_WHOLE" => Some(Self::Whole),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum GroupOutcome {
+    Unspecified = 0,
+    /// A quorum has survived.
+    Intact = 1,
+    /// It continues from its first copy.
+    Rebuilt = 2,
+    /// It has no usable copy.
+    Emptied = 3,
+}
+impl GroupOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "GROUP_OUTCOME_UNSPECIFIED",
+            Self::Intact => "GROUP_OUTCOME_INTACT",
+            Self::Rebuilt => "GROUP_OUTCOME_REBUILT",
+            Self::Emptied => "GROUP_OUTCOME_EMPTIED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "GROUP_OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+            "GROUP_OUTCOME_INTACT" => Some(Self::Intact),
+            "GROUP_OUTCOME_REBUILT" => Some(Self::Rebuilt),
+            "GROUP_OUTCOME_EMPTIED" => Some(Self::Emptied),
             _ => None,
         }
     }

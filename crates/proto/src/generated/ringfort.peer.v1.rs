@@ -29,6 +29,9 @@ pub struct Hello {
     /// The version of the sender's executable.
     #[prost(string, tag = "9")]
     pub version: ::prost::alloc::string::String,
+    /// The latest recovery that the sender has taken part in. Absent: none.
+    #[prost(message, optional, tag = "10")]
+    pub recovery: ::core::option::Option<super::super::cluster::v1::RecoveryId>,
 }
 /// The response to a hello.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -330,6 +330,7 @@ fn hello() -> Hello {
         channel: Channel::Requests.into(),
         to: 2,
         version: "0.1.0".to_owned(),
+        recovery: None,
     }
 }
 

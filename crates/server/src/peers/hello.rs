@@ -134,6 +134,7 @@ impl Hello {
             channel: self.channel.to_wire().into(),
             to: u32::from(self.to.0),
             version: self.version.clone(),
+            recovery: None,
         }
     }
 

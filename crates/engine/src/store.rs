@@ -455,6 +455,15 @@ pub trait StorageEngine: Send {
         0
     }
 
+    /// Returns the space of a store's deleted and replaced records to the disk, as soon as they are
+    /// flushed. Nothing is to do for an engine whose flushes write whole stores.
+    fn reclaim(&mut self, _group: GroupId) {}
+
+    /// Whether tables are being compacted, or wait for that.
+    fn is_compacting(&self) -> bool {
+        false
+    }
+
     /// Number of flushes that should run at the same time.
     fn flushes_max(&self) -> usize {
         1

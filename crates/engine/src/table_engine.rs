@@ -498,6 +498,14 @@ impl StorageEngine for TableEngine {
         self.loads.begun()
     }
 
+    fn reclaim(&mut self, group: GroupId) {
+        self.compact_all_when_flushed(group);
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.writes.has_compaction()
+    }
+
     fn flushes_max(&self) -> usize {
         FLUSHES_MAX
     }

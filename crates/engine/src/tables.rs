@@ -133,6 +133,15 @@ pub trait Tables: Send + Sync {
     /// See [`TableError`].
     fn compact(&self) -> Result<(), TableError>;
 
+    /// Like [`Tables::compact`], but merges all files, whether that is due or not. It returns the
+    /// space of all deleted and replaced rows. The default is for tables whose every step does that.
+    ///
+    /// # Errors
+    /// See [`TableError`].
+    fn compact_all(&self) -> Result<(), TableError> {
+        self.compact()
+    }
+
     /// Current figures. Cheap.
     fn stats(&self) -> TableStats;
 }

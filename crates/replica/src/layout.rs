@@ -119,6 +119,11 @@ pub(crate) const EXPIRY_ALL: (&[u8], &[u8]) = (&[EXPIRY], &[EXPIRY + 1]);
 /// Range of all forget keys.
 pub(crate) const FORGET_ALL: (&[u8], &[u8]) = (&[FORGET], &[FORGET + 1]);
 
+/// The deadline in an expiry key; `None` if it is malformed.
+pub(crate) fn expiry_due(key: &[u8]) -> Option<ShardTime> {
+    Some(ShardTime(u64::from_be_bytes(*key.strip_prefix(&[EXPIRY])?.first_chunk()?)))
+}
+
 /// Deadline and data key of an expiry key; `None` if it is malformed.
 pub(crate) fn parse_expiry_key(key: &[u8]) -> Option<(ShardTime, Bytes)> {
     let rest = key.strip_prefix(&[EXPIRY])?;

@@ -26,7 +26,7 @@
 //! - **Expiry is never early.** A replica's estimate of the shard's time never runs ahead of the time
 //!   stamps in its log, applied or not. This holds for every leader. A restarted process continues
 //!   from the saved clock, unless the machine was rebooted or the log has a newer time stamp
-//!   ([`ClockMark`]).
+//!   ([`ClockMark`]). Only an eviction ([`Replica::evict`]) removes a key before its deadline.
 //! - **Expired keys stay invisible.** Once a time stamp at or after a key's deadline is applied, no
 //!   read returns the key. For commands it exists until an entry removes it; the leader therefore puts
 //!   that removal in front of every command that touches an expired key.
@@ -61,8 +61,8 @@ mod staged;
 pub use fetch::{fetch_command, fetch_key, fetch_list};
 pub use interface::{ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 pub use machine::{
-    Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Reply,
+    Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Removed, Reply,
     stored_configuration,
 };
 pub use read::{ListPage, ListQuery, ReadResult};
-pub use replica::{ClockMark, CommandMemory, LargestPuts, ProbeOutcome, Replica};
+pub use replica::{ClockMark, CommandMemory, EvictionPlace, LargestPuts, ProbeOutcome, Replica};

@@ -135,11 +135,29 @@ impl TableEngine {
             store.drop_flushed(buffers);
             store.tables = Some((id, Arc::clone(&tables)));
         }
+        let compacts_all = std::mem::take(&mut store.compacts_all);
         self.recount();
         self.stats.flushes += 1;
         self.finished.push_back(Ok(CompletedFlush { group, generation, applied, bytes }));
-        self.compact(group, id, tables);
+        match compacts_all {
+            true => self.compact_all(group, id, tables),
+            false => self.compact(group, id, tables),
+        }
         Ok(())
+    }
+
+    /// Compacts all files of a store, after the next flush if there are changes in memory.
+    pub(super) fn compact_all_when_flushed(&mut self, group: GroupId) {
+        let Some(store) = self.stores.get_mut(&group) else { return };
+        store.compacts_all = store.buffered_records() > 0;
+        if let Some((id, tables)) = store.tables.clone().filter(|_| !store.compacts_all) {
+            self.compact_all(group, id, tables);
+        }
+    }
+
+    fn compact_all(&mut self, group: GroupId, id: TablesId, tables: Arc<dyn Tables>) {
+        let work = move || JobResult::Compacted(group, tables.compact_all());
+        self.writes.push(id, WriteKind::Compaction, work);
     }
 
     /// Starts a compaction if the tables need one.

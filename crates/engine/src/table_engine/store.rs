@@ -35,6 +35,8 @@ pub(super) struct Store {
     pub(super) flushing: Option<Flushing>,
     /// Number of flushes of this content that have ended.
     pub(super) flushes: u64,
+    /// The next flush is followed by a compaction of all files.
+    pub(super) compacts_all: bool,
     /// The tables could not be read: the store must not be used any more.
     pub(super) failed: Option<TableError>,
     hasher: Arc<KeyHasher>,
@@ -48,6 +50,7 @@ impl Store {
             active: Buffer::new(Arc::clone(&hasher)),
             frozen: Vec::new(),
             tables: None,
+            compacts_all: false,
             flushing: None,
             flushes: 0,
             failed: None,

@@ -57,6 +57,13 @@ impl Writes {
         self.changed = true;
     }
 
+    /// Whether a compaction waits or runs.
+    pub(super) fn has_compaction(&self) -> bool {
+        let queued = self.queued.iter().map(|queued| queued.kind);
+        let mut all = queued.chain(self.running.values().map(|(_, kind)| *kind));
+        all.any(|kind| kind == WriteKind::Compaction)
+    }
+
     /// The next write that no other one excludes.
     pub(super) fn next(&mut self, new_id: impl FnOnce() -> JobId) -> Option<Job> {
         if !self.changed {

@@ -222,6 +222,14 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.reads_begun()
     }
 
+    fn reclaim(&mut self, group: GroupId) {
+        self.engine.reclaim(group);
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.engine.is_compacting()
+    }
+
     fn flushes_max(&self) -> usize {
         self.engine.flushes_max()
     }

@@ -31,13 +31,26 @@ impl Machine {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<ExpiredKeys, MachineError> {
-        let (first, end) = layout::expiry_range(now);
+        let (_, end) = layout::expiry_range(now);
+        self.keys_before(engine, after, &end, count_max, bytes_max)
+    }
+
+    /// Like [`Machine::expired_keys`] for the keys whose expiry key is before `end`.
+    pub(crate) fn keys_before(
+        &mut self,
+        engine: &dyn StorageEngine,
+        after: Option<&[u8]>,
+        end: &[u8],
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<ExpiredKeys, MachineError> {
+        let (first, _) = layout::EXPIRY_ALL;
         // The smallest key after this one has a zero byte appended.
         let start = after.map_or(first.to_vec(), |after| [after, &[0]].concat());
         let mut due = ExpiredKeys::default();
         let mut malformed = false;
         let mut bytes = 0;
-        let range = Range { start: &start, end: Some(&end) };
+        let range = Range { start: &start, end: Some(end) };
         engine.scan(self.group, range, &mut |key, value| {
             match (layout::parse_expiry_key(key), value.try_into()) {
                 (Some((_, data_key)), Ok(version)) => {

@@ -76,6 +76,15 @@ pub struct ApplyOutput {
     pub entries: Vec<(Applied, usize)>,
 }
 
+/// What applied entries have removed. It is not a part of the state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Removed {
+    /// Bytes of keys and values that were deleted or replaced.
+    pub bytes: u64,
+    /// Keys that an Expire command removed before their deadline.
+    pub evicted_keys: u64,
+}
+
 /// Why an entry could not be applied. The state is that of the last batch. The replica must stop,
 /// because other replicas may have applied the entry.
 #[derive(Debug, thiserror::Error)]
@@ -126,6 +135,7 @@ pub struct Machine {
     next_forget: Option<ShardTime>,
     /// No key expires before this time. `None`: no key has a deadline.
     next_due: Option<ShardTime>,
+    removed: Removed,
 }
 
 /// The time of the entry that is being applied.
@@ -182,6 +192,7 @@ impl Machine {
             read_bytes: 0,
             next_forget: None,
             next_due: None,
+            removed: Removed::default(),
         };
         machine.next_due = machine.first_due(engine)?;
         machine.next_forget = machine.first_forget(engine)?;
@@ -234,6 +245,11 @@ impl Machine {
     #[must_use]
     pub fn next_due(&self) -> Option<ShardTime> {
         self.next_due
+    }
+
+    /// Takes what was removed since the last call.
+    pub fn take_removed(&mut self) -> Removed {
+        std::mem::take(&mut self.removed)
     }
 
     /// Applies committed entries and returns their number. It may be smaller than given, because

@@ -142,6 +142,8 @@ impl Machine {
     ) -> Result<(), MachineError> {
         let before = self.before(engine, data_key, false)?;
         if let Some(before) = before.filter(|before| before.head.version == version) {
+            let is_early = before.head.due.is_some_and(|due| due > self.meta.time);
+            self.removed.evicted_keys += u64::from(is_early);
             self.delete(data_key, &before);
         }
         Ok(())
@@ -155,6 +157,7 @@ impl Machine {
         self.meta.keys = self.meta.keys.saturating_sub(1);
         let bytes = key_and_value_bytes(data_key, before.value_len);
         self.meta.bytes = self.meta.bytes.saturating_sub(bytes);
+        self.removed.bytes += bytes;
         if let Some(due) = before.head.due {
             self.staged.delete(layout::expiry_key(due, data_key));
         }

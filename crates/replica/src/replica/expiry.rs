@@ -23,7 +23,8 @@
 //!
 //! A *round* removes all keys that have expired when it begins, in the order of their deadlines,
 //! with at most [`ExpiryState::PENDING_MAX`] entries at a time. The next round begins when all of
-//! them are applied, so it finds what the previous one missed.
+//! them are applied, so it finds what the previous one missed. An
+//! [eviction](super::eviction) is a round that goes further.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,7 +34,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_types::request::Operation;
 use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
 
-use super::Replica;
+use super::{EvictionPlace, Replica};
 use crate::fetch;
 use crate::machine::{ExpiredKeys, MachineError};
 use crate::read;
@@ -58,6 +59,8 @@ pub(super) struct ExpiryState {
     last_stamp: ShardTime,
     /// The rest of the current round.
     round: Option<ExpiryRound>,
+    /// The last key that the next round evicts.
+    evict: Option<EvictionPlace>,
     /// The engine reads the next deadlines from the disk.
     waits: bool,
     /// Number of fetches that have ended since the next deadlines were last in memory.
@@ -70,6 +73,8 @@ pub(super) struct ExpiryState {
 struct ExpiryRound {
     /// Keys with this deadline or an earlier one are removed.
     at: ShardTime,
+    /// So are those up to this one, which is later.
+    evict: Option<EvictionPlace>,
     /// The record to continue after.
     after: Option<Bytes>,
 }
@@ -84,6 +89,11 @@ impl ExpiryState {
         let may =
             !self.queued && !self.refused && !self.waits && self.pending.len() < Self::PENDING_MAX;
         may && self.round.is_some()
+    }
+
+    /// Extends the next round to a key.
+    pub(super) fn evict(&mut self, last: EvictionPlace) {
+        self.evict = self.evict.take().max(Some(last));
     }
 
     /// The queue was proposed.
@@ -168,8 +178,13 @@ impl Replica {
             }
             self.machine.find_next_due(engine)?;
         }
-        if is_idle && self.machine.next_due().is_some_and(|due| due <= self.clock.now(now)) {
-            self.expiry.round = Some(ExpiryRound { at: self.clock.now(now), after: None });
+        let at = self.clock.now(now);
+        let evict = self.expiry.evict.take_if(|_| is_idle);
+        if is_idle && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
+            // A round that waits for the disk begins again.
+            let evict = evict.max(self.expiry.round.take().and_then(|round| round.evict));
+            let evict = evict.filter(|last| last.due > at);
+            self.expiry.round = Some(ExpiryRound { at, evict, after: None });
         }
         self.continue_expiry(engine)?;
         let stamp = stamp_due && self.machine.next_due().is_some();
@@ -196,12 +211,17 @@ impl Replica {
             self.expiry.round = Some(round);
             return Ok(());
         }
-        let ExpiryRound { at, after } = round;
+        let ExpiryRound { at, evict, after } = round;
         let after = after.as_deref();
-        let ExpiredKeys { keys, behind } =
-            self.machine.expired_keys(engine, after, at, keys_max, bytes_max)?;
+        let ExpiredKeys { keys, behind } = match &evict {
+            None => self.machine.expired_keys(engine, after, at, keys_max, bytes_max)?,
+            Some(last) => {
+                let end = [&*last.record, &[0]].concat();
+                self.machine.keys_before(engine, after, &end, keys_max, bytes_max)?
+            }
+        };
         self.expires_full += u64::from(keys.len() == keys_max);
-        self.expiry.round = behind.map(|behind| ExpiryRound { at, after: Some(behind) });
+        self.expiry.round = behind.map(|behind| ExpiryRound { at, evict, after: Some(behind) });
         if !keys.is_empty() {
             self.enqueue_expire(&keys);
             self.expiry.queued = true;

@@ -30,11 +30,12 @@ use ringfort_types::{
 use crate::batches;
 use crate::command::PayloadBuilder;
 use crate::interface::{Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
-use crate::machine::{Machine, MachineError};
+use crate::machine::{Machine, MachineError, Removed};
 pub use clock::ClockMark;
 use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
 use deferred::DeferredCommands;
+pub use eviction::EvictionPlace;
 use expiry::ExpiryState;
 use idempotency::PendingIdempotencyKeys;
 use log_size::LogSize;
@@ -45,6 +46,7 @@ use snapshots::Snapshots;
 mod clock;
 mod command_memory;
 mod deferred;
+mod eviction;
 mod expiry;
 mod fetches;
 mod idempotency;
@@ -110,6 +112,7 @@ pub struct Replica {
     /// is empty.
     refusing: Option<ProposeError>,
     expiry: ExpiryState,
+    removed: Removed,
     stamped: Monotonic,
     now: Monotonic,
     /// Random number that clients do not know.
@@ -180,6 +183,7 @@ impl Replica {
             refused: Vec::new(),
             refusing: None,
             expiry: ExpiryState::default(),
+            removed: Removed::default(),
             stamped: now,
             now,
             seed: config.seed,
@@ -548,6 +552,7 @@ impl Replica {
     ) -> Result<usize, MachineError> {
         let mut applying = std::mem::take(&mut out.apply);
         let applied = self.machine.apply(engine, entries, &mut applying)?;
+        self.count_removed(self.raft.has_applied_to_current_term());
         out.applied_bytes += self.log_size.apply(&entries[..applied]);
         debug_assert!(
             self.clock.now(self.now) >= self.machine.time(),

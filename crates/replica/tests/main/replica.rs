@@ -556,6 +556,40 @@ fn expired_keys_are_removed_by_several_limited_entries() {
     assert_eq!(host.entries.len(), before + 10, "no key is expired twice");
 }
 
+#[test]
+fn eviction_removes_the_earliest_deadlines_and_spares_a_key_that_is_written_again() {
+    let mut host = fresh();
+    let hours = |count: u64| Duration::from_secs(count * 3600);
+    host.write(0, put("forever", "1"));
+    for (ticket, (name, count)) in (1..).zip([("d", 1), ("c", 2), ("a", 3), ("b", 3)]) {
+        host.write(ticket, put_ttl(name, hours(count)));
+    }
+    host.settle();
+    let order = host.replica.evictable(&host.engine, None, 10).unwrap();
+    assert_eq!(order.len(), 4);
+    assert_eq!(host.replica.evictable(&host.engine, Some(&order[0]), 2).unwrap(), order[1..3]);
+    // The put is in front of the Expire command, which was made from the applied state.
+    host.write(5, put("c", "2"));
+    for _ in 0..2 {
+        host.replica.evict(order[2].clone());
+        host.pass(Duration::from_millis(20));
+    }
+    let left = |host: &Host| {
+        let exists = |name: &&str| {
+            host.replica.get_applied(&host.engine, host.now, &key(name)).unwrap().is_some()
+        };
+        ["a", "b", "c", "d", "forever"].into_iter().filter(exists).collect::<Vec<_>>()
+    };
+    assert_eq!(left(&host), ["b", "c", "forever"]);
+    assert_eq!(host.replica.take_removed().evicted_keys, 2);
+    let mut replayed = Host::start(host.levels, host.hard_state, host.entries.clone(), host.now);
+    assert_eq!(left(&replayed), ["b", "c", "forever"]);
+    assert_eq!(replayed.replica.take_removed().evicted_keys, 0, "they were counted before");
+    host.pass(hours(4));
+    assert_eq!(left(&host), ["c", "forever"]);
+    assert_eq!(host.replica.take_removed().evicted_keys, 0, "expiry is no eviction");
+}
+
 /// Clients may read so much from the disk that the next deadlines are never in memory.
 #[test]
 fn keys_expire_although_other_reads_fill_the_cache() {

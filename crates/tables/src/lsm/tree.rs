@@ -144,10 +144,22 @@ impl LsmTree {
         self.has_leftovers.store(deleted.is_err(), Ordering::Release);
     }
 
-    fn compact_once(&self) -> Result<(), TableError> {
+    /// Does the compaction that `choose` returns, if any.
+    fn compact(&self, choose: fn(&AnyTree) -> Option<Due>) -> Result<(), TableError> {
+        match self.change(|| self.compact_once(choose)) {
+            // Nothing refers to the new files. The old ones are still used as far as they can be read.
+            Err(TableError::Disk(error)) if self.is_unchanged() => {
+                self.has_leftovers.store(true, Ordering::Release);
+                Err(TableError::Full(error))
+            }
+            result => result,
+        }
+    }
+
+    fn compact_once(&self, choose: fn(&AnyTree) -> Option<Due>) -> Result<(), TableError> {
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
         let before = files(&self.tree)?;
-        let Some(due) = guarded(|| Ok(Due::choose(&self.tree)))? else { return Ok(()) };
+        let Some(due) = guarded(|| Ok(choose(&self.tree)))? else { return Ok(()) };
         guarded(|| due.run(&self.tree))?;
         let after = files(&self.tree)?;
         replaced.retain(|file| directory::has_rows(self.directory.path(), *file));
@@ -224,14 +236,11 @@ impl Tables for LsmStore {
     }
 
     fn compact(&self) -> Result<(), TableError> {
-        match self.0.change(|| self.0.compact_once()) {
-            // Nothing refers to the new files. The old ones are still used as far as they can be read.
-            Err(TableError::Disk(error)) if self.0.is_unchanged() => {
-                self.0.has_leftovers.store(true, Ordering::Release);
-                Err(TableError::Full(error))
-            }
-            result => result,
-        }
+        self.0.compact(Due::choose)
+    }
+
+    fn compact_all(&self) -> Result<(), TableError> {
+        self.0.compact(|_| Some(Due::Everything))
     }
 
     fn stats(&self) -> TableStats {

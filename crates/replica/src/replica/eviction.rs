@@ -1,0 +1,127 @@
+//! Eviction: keys with a deadline are removed before it, to make room. The node decides how many.
+//!
+//! An eviction is an Expire command like that of expiry, which contains keys and versions and no time. Applying it therefore needs no
+//! setting, and a key that was written again meanwhile stays. The keys come from the records of deadlines, so a key without one is never
+//! evicted.
+
+use bytes::Bytes;
+use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_types::{Monotonic, ShardTime};
+
+use super::Replica;
+use crate::layout::{self, DATA_PREFIX_BYTES, Head};
+use crate::machine::{MachineError, Removed};
+
+/// The place of a key in the order in which its shard evicts: by deadline, then by key. It is the same on all replicas.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EvictionPlace {
+    pub(super) due: ShardTime,
+    /// The key of the record of the deadline.
+    pub(super) record: Bytes,
+}
+
+impl EvictionPlace {
+    /// Reads what [`Self::to_bytes`] has written. `None` if it is malformed.
+    #[must_use]
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        Some(Self { due: layout::expiry_due(bytes)?, record: Bytes::copy_from_slice(bytes) })
+    }
+
+    /// The form for other nodes.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        self.record.clone()
+    }
+
+    fn data_key(&self) -> Bytes {
+        layout::parse_expiry_key(&self.record).map(|(_, key)| key).unwrap_or_default()
+    }
+}
+
+impl Replica {
+    /// Whether some key may have a deadline.
+    #[must_use]
+    pub fn has_deadlines(&self) -> bool {
+        self.machine.next_due().is_some()
+    }
+
+    /// Whether [`Self::evictable`] would not wait for the disk. Otherwise the engine begins to read.
+    pub fn fetch_evictable(
+        &self,
+        engine: &mut dyn StorageEngine,
+        after: Option<&EvictionPlace>,
+        count_max: usize,
+    ) -> bool {
+        crate::fetch::fetch_due(engine, self.group, after.map(|after| &*after.record), count_max)
+    }
+
+    /// The first keys with a deadline in the applied state, or those after a place: at most `count_max`, which is not zero.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn evictable(
+        &self,
+        engine: &dyn StorageEngine,
+        after: Option<&EvictionPlace>,
+        count_max: usize,
+    ) -> Result<Vec<EvictionPlace>, MachineError> {
+        let (first, end) = layout::EXPIRY_ALL;
+        let start = after.map_or(first.to_vec(), |after| [&*after.record, &[0]].concat());
+        let mut places = Vec::new();
+        engine.scan(self.group, Range { start: &start, end: Some(end) }, &mut |record, _| {
+            places.push(EvictionPlace::parse(record));
+            if places.len() < count_max { ScanControl::Continue } else { ScanControl::Stop }
+        })?;
+        places.into_iter().collect::<Option<_>>().ok_or(MachineError::Malformed("expiry record"))
+    }
+
+    /// Milliseconds until a key expires; negative if it has. Unlike deadlines, they can be compared between shards.
+    #[must_use]
+    pub fn ms_left(&self, now: Monotonic, place: &EvictionPlace) -> i128 {
+        i128::from(place.due.0) - i128::from(self.clock.now(now).0)
+    }
+
+    /// Whether [`Self::evictable_bytes`] would not wait for the disk. Otherwise the engine begins to read.
+    pub fn fetch_evictable_bytes(
+        &self,
+        engine: &mut dyn StorageEngine,
+        of: &EvictionPlace,
+    ) -> bool {
+        engine.fetch(self.group, &of.data_key())
+    }
+
+    /// Bytes of a key and its value.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn evictable_bytes(
+        &self,
+        engine: &dyn StorageEngine,
+        of: &EvictionPlace,
+    ) -> Result<u64, MachineError> {
+        let data_key = of.data_key();
+        let stored = engine.get(self.group, &data_key)?;
+        let value = stored.and_then(|stored| Some(stored.len() - Head::decode(&stored)?.1));
+        Ok((data_key.len().saturating_sub(DATA_PREFIX_BYTES) + value.unwrap_or(0)) as u64)
+    }
+
+    /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.
+    pub fn evict(&mut self, last: EvictionPlace) {
+        // Without deadlines there may be no tick until much later.
+        if self.leads() && self.has_deadlines() {
+            self.expiry.evict(last);
+        }
+    }
+
+    /// Takes what was removed since the last call. Evicted keys count only on the leader, so that the replicas together count each once.
+    pub fn take_removed(&mut self) -> Removed {
+        std::mem::take(&mut self.removed)
+    }
+
+    /// Counts what the entries that were just applied have removed. `are_own`: this replica proposed them.
+    pub(super) fn count_removed(&mut self, are_own: bool) {
+        let Removed { bytes, evicted_keys } = self.machine.take_removed();
+        self.removed.bytes += bytes;
+        self.removed.evicted_keys += if are_own { evicted_keys } else { 0 };
+    }
+}

@@ -24,6 +24,7 @@ impl Frame {
             commands,
             command_answers,
             removed_replicas,
+            evictions,
         } = self;
         consensus.is_empty()
             && requests.is_empty()
@@ -39,11 +40,12 @@ impl Frame {
             && commands.is_empty()
             && command_answers.is_empty()
             && removed_replicas.is_empty()
+            && evictions.is_empty()
     }
 
     /// Passes each worker its part of the frame, in the original order. Workers without a part are skipped.
     ///
-    /// - Raft messages and requests go to the worker that owns their shard, and those of the catalog to worker 0.
+    /// - Raft messages, requests and evictions go to the worker that owns their shard, and those of the catalog to worker 0.
     /// - Responses go to the worker that sent the request.
     /// - Heartbeats and disk space go to every worker.
     /// - Everything else goes to worker 0.
@@ -76,6 +78,7 @@ impl Frame {
             commands,
             command_answers,
             removed_replicas,
+            evictions,
         } = self;
         let mut parts = vec![Self::default(); workers.into()];
         for message in consensus {
@@ -98,6 +101,9 @@ impl Frame {
         for removed in removed_replicas {
             let worker = owner(GroupId(removed.group), workers);
             parts[usize::from(worker)].removed_replicas.push(removed);
+        }
+        for eviction in evictions {
+            parts[usize::from(owner(GroupId(eviction.group), workers))].evictions.push(eviction);
         }
         for ack in heartbeat_acks {
             let worker = u16::try_from(ack.worker % u32::from(workers)).unwrap_or_default();

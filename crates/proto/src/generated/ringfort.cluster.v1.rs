@@ -171,7 +171,7 @@ pub struct Introduction {
     /// The cluster that the node belongs to. Empty: none.
     #[prost(bytes = "bytes", tag = "3")]
     pub cluster_id: ::prost::bytes::Bytes,
-    /// Addresses of other nodes without a cluster: at most 64.
+    /// Addresses of other nodes without a cluster, or of the members that the node is connected to: at most 64.
     #[prost(string, repeated, tag = "4")]
     pub known: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Identifies the process.

@@ -99,6 +99,8 @@ pub struct Frame {
     pub removed_replicas: ::prost::alloc::vec::Vec<
         super::super::cluster::v1::RemovedReplica,
     >,
+    #[prost(message, repeated, tag = "20")]
+    pub evictions: ::prost::alloc::vec::Vec<Eviction>,
 }
 /// One Raft message.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -957,6 +959,21 @@ pub struct DiskSpace {
     /// How much memory the sender may use in total. 0: unknown.
     #[prost(uint64, tag = "6")]
     pub memory_limit_bytes: u64,
+    /// Whether the sender makes room by evicting keys.
+    #[prost(enumeration = "EvictionState", tag = "10")]
+    pub eviction: i32,
+    /// The growth for which a put waits at the sender until some node has evicted keys. 0: none waits.
+    #[prost(uint64, tag = "11")]
+    pub wanted_bytes: u64,
+}
+/// A node with a replica asks the leader to evict keys, in the order of their deadlines.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Eviction {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The last one, as the key of the record of its deadline (docs/formats/command.md).
+    #[prost(bytes = "bytes", tag = "2")]
+    pub last: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LedGroup {
@@ -1093,6 +1110,42 @@ impl Outcome {
             "OUTCOME_NONE" => Some(Self::None),
             "OUTCOME_NOT_APPLIED" => Some(Self::NotApplied),
             "OUTCOME_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum EvictionState {
+    /// The sender does not evict.
+    Unspecified = 0,
+    /// Puts for which it lacks room should wait.
+    On = 1,
+    /// It would evict, but none of its keys has a deadline.
+    NoKeys = 2,
+    /// It would evict, but the feature level does not allow that yet.
+    AwaitsUpgrade = 3,
+}
+impl EvictionState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "EVICTION_STATE_UNSPECIFIED",
+            Self::On => "EVICTION_STATE_ON",
+            Self::NoKeys => "EVICTION_STATE_NO_KEYS",
+            Self::AwaitsUpgrade => "EVICTION_STATE_AWAITS_UPGRADE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EVICTION_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "EVICTION_STATE_ON" => Some(Self::On),
+            "EVICTION_STATE_NO_KEYS" => Some(Self::NoKeys),
+            "EVICTION_STATE_AWAITS_UPGRADE" => Some(Self::AwaitsUpgrade),
             _ => None,
         }
     }

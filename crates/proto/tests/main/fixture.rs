@@ -379,6 +379,11 @@ fn the_encoding_of_added_fields_never_changes() {
     let without_memory = Frame { disk_space: Some(space), ..Frame::default() };
     let bytes = [0x5a, 12, 0x08, 1, 0x10, 2, 0x18, 0xac, 2, 0x28, 0, 0x30, 0xac, 2];
     assert_eq!(without_memory.encode_to_vec(), bytes);
+    let space = DiskSpace { eviction: 1, wanted_bytes: 300, ..DiskSpace::default() };
+    let evictions = vec![ringfort_proto::peer::Eviction { group: 1, last: vec![2].into() }];
+    let evicts = Frame { disk_space: Some(space), evictions, ..Frame::default() };
+    let bytes = [0x5a, 5, 0x50, 1, 0x58, 0xac, 2, 0xa2, 1, 5, 0x08, 1, 0x12, 1, 2];
+    assert_eq!(evicts.encode_to_vec(), bytes);
     let led = LedGroup { group: 1, from: 4096, term: 3, ..LedGroup::default() };
     let leads = Frame { led_groups: vec![led], ..Frame::default() };
     assert_eq!(leads.encode_to_vec(), [0x52, 7, 0x08, 1, 0x10, 0x80, 0x20, 0x18, 3]);

@@ -37,6 +37,7 @@ pub(crate) fn changes_are_read_back_after_restarts_and_compactions(open: &Open) 
                 }
                 1 => tables.compact().unwrap(),
                 2 => compact_all(&*tables),
+                3 => tables.compact_all().unwrap(),
                 _ => continue,
             }
             assert_tables(&*tables, number, &model);

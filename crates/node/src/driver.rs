@@ -18,6 +18,7 @@ use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, RequestResult};
 use crate::control::{
     CatalogFile, ClusterMap, CommandId, CommandResult, GroupReport, MembershipChange,
 };
+use crate::health::{Meter, SlowNodes, Vitals};
 use crate::member::{Member, MemberEffect};
 use crate::outbox::Untaken;
 use crate::stages::Stages;
@@ -98,10 +99,14 @@ pub enum WorkerMessage {
     Map(Arc<ClusterMap>),
     /// A membership change of a shard that this worker owns.
     ChangeMembers(MembershipChange),
-    /// A request for the reports of the worker's groups.
+    /// A request for the reports of the worker's groups, and for its vitals.
     ReportRequest,
     /// The reports, for the first worker.
     Reports(Vec<(GroupId, Option<GroupReport>)>),
+    /// What a worker has measured, for the first worker.
+    Vitals(Vitals),
+    /// The slow nodes have changed.
+    SlowNodes(SlowNodes),
     /// Another node routed a request by a shard map of this epoch.
     PeerEpoch(NodeNumber, Epoch),
 }
@@ -145,6 +150,7 @@ pub struct Driver<W> {
     worker: Worker<W>,
     member: Option<Member>,
     catalog_file: CatalogFile,
+    meter: Meter,
     member_ticked: Monotonic,
     now: Monotonic,
     outputs: VecDeque<Output<W>>,
@@ -172,6 +178,7 @@ impl<W> Driver<W> {
             worker,
             member,
             catalog_file: CatalogFile::default(),
+            meter: Meter::default(),
             member_ticked: Monotonic::default(),
             now,
             outputs: VecDeque::new(),
@@ -216,6 +223,7 @@ impl<W> Driver<W> {
         waiter: impl FnOnce() -> W,
     ) -> Option<RequestResult> {
         self.now = self.now.max(now);
+        self.meter.handle_request();
         self.worker.request(now, context, request, waiter)
     }
 
@@ -237,14 +245,13 @@ impl<W> Driver<W> {
             Input::Unsent { to, channel, frame, why } => {
                 worker.handle_unsent(now, to, channel, *frame, why);
             }
-            Input::Connection(node, change) => match change {
-                Connection::Up => worker.handle_node_up(node),
-                Connection::RequestsDown => worker.handle_node_down(now, node),
-                Connection::RequestsUnreached => worker.handle_node_unreached(now, node),
-                Connection::ConsensusDown => worker.handle_consensus_down(node),
-                Connection::SnapshotsDown => worker.handle_bulk_down(node),
-            },
-            Input::Durable(source, id) => worker.handle_durable(source, id),
+            Input::Connection(node, change) => self.handle_connection(now, node, change),
+            Input::Durable(source, id) => {
+                if !source.is_bulk() {
+                    self.meter.handle_durable(self.now, id);
+                }
+                worker.handle_durable(source, id);
+            }
             Input::CompactionNeeded(groups) => worker.handle_compaction_needed(&groups),
             Input::Headroom(headroom) => worker.handle_headroom(headroom),
             Input::Disk(DiskOwner::Worker, completion) => worker.handle_disk(completion)?,
@@ -255,11 +262,28 @@ impl<W> Driver<W> {
             Input::FromWorker(message) => self.handle_worker_message(now, message),
             Input::Tick => {
                 worker.handle_tick(now);
+                self.meter.handle_tick(self.now);
                 self.tick_member(now);
             }
             Input::Stop => worker.handle_stop(now),
         }
         Ok(())
+    }
+
+    fn handle_connection(&mut self, now: Monotonic, node: NodeNumber, change: Connection) {
+        match (change, &mut self.member) {
+            (Connection::Up, Some(member)) => member.handle_connected(node),
+            (Connection::ConsensusDown, Some(member)) => member.handle_disconnected(now, node),
+            _ => {}
+        }
+        let worker = &mut self.worker;
+        match change {
+            Connection::Up => worker.handle_node_up(node),
+            Connection::RequestsDown => worker.handle_node_down(now, node),
+            Connection::RequestsUnreached => worker.handle_node_unreached(now, node),
+            Connection::ConsensusDown => worker.handle_consensus_down(node),
+            Connection::SnapshotsDown => worker.handle_bulk_down(node),
+        }
     }
 
     fn handle_worker_message(&mut self, now: Monotonic, message: WorkerMessage) {
@@ -272,7 +296,15 @@ impl<W> Driver<W> {
             WorkerMessage::ReportRequest => {
                 let reports = self.worker.take_reports();
                 self.outputs.push_back(Output::ToWorker(0, WorkerMessage::Reports(reports)));
+                let vitals = self.meter.take(self.worker.is_full());
+                self.outputs.push_back(Output::ToWorker(0, WorkerMessage::Vitals(vitals)));
             }
+            WorkerMessage::Vitals(vitals) => {
+                if let Some(member) = &mut self.member {
+                    member.handle_vitals(now, vitals);
+                }
+            }
+            WorkerMessage::SlowNodes(nodes) => self.worker.handle_slow_nodes(nodes),
             WorkerMessage::Reports(reports) => {
                 if let Some(member) = &mut self.member {
                     member.handle_reports(now, reports);
@@ -293,6 +325,7 @@ impl<W> Driver<W> {
         }
         self.member_ticked = now;
         member.handle_reports(now, self.worker.take_reports());
+        member.handle_vitals(now, self.meter.take(self.worker.is_full()));
         member.handle_tick(now);
         let others =
             (1..self.workers).map(|worker| Output::ToWorker(worker, WorkerMessage::ReportRequest));
@@ -327,6 +360,12 @@ impl<W> Driver<W> {
                         |worker| Output::ToWorker(worker, WorkerMessage::Map(Arc::clone(&map)));
                     self.outputs.extend((0..self.workers).map(message));
                 }
+                MemberEffect::SlowNodes(nodes) => {
+                    let message =
+                        |worker| Output::ToWorker(worker, WorkerMessage::SlowNodes(nodes.clone()));
+                    self.outputs.extend((0..self.workers).map(message));
+                }
+                MemberEffect::Message(message) => self.outputs.push_back(Output::Message(message)),
                 MemberEffect::SaveCatalog(bytes) => self.catalog_file.save(bytes),
                 MemberEffect::ChangeMembers(change) => {
                     let shard = change.group.shard().unwrap_or_default();
@@ -354,6 +393,9 @@ impl<W> Driver<W> {
             return Some(Output::Frame(to, channel, Box::new(frame)));
         }
         if let Some(submission) = self.worker.poll_submission() {
+            if !submission.source.is_bulk() {
+                self.meter.handle_submitted(self.now, submission.id);
+            }
             return Some(Output::Submit(submission));
         }
         if let Some(request) = self.worker.poll_disk() {

@@ -16,24 +16,20 @@ use bytes::Bytes;
 use ringfort_proto::peer::{self, Frame};
 use ringfort_types::request::{Condition, Operation};
 use ringfort_types::{
-    BootId, Code, Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber, RequestResult, Version,
+    BootId, Code, Epoch, GroupId, Monotonic, NodeCondition, NodeNumber, RequestResult, Version,
 };
 
+use crate::conditions::Conditions;
 use crate::control::{
     Addresses, CatalogCopy, ClusterMap, CommandId, CommandRequest, CommandResult, ControlEffect,
-    ControlPlane, Freshness, Gossip, GroupReport, MembershipChange, NodeName, PeerStatus,
-    ProposalId, ProposalOutcome, Record, RecordUpdate, Task, get_answer, get_command, get_tasks,
-    put_answer, put_command,
+    ControlPlane, Freshness, GroupReport, MembershipChange, NodeName, PeerStatus, ProposalId,
+    ProposalOutcome, Record, RecordUpdate, Task, Verdict, get_answer, get_command, put_answer,
+    put_command,
 };
+use crate::gossip::{GossipStats, Gossiper};
+use crate::health::{Health, SlowNodes, Vitals};
 use crate::worker::Worker;
 use crate::worker::catalog::record_key;
-
-/// The maximum number of warnings that a node announces.
-const WARNINGS_MAX: usize = 16;
-/// The maximum length of a warning, in characters.
-const WARNING_CHARS_MAX: usize = 600;
-/// The maximum length of an announced version or engine, in characters.
-const NAME_CHARS_MAX: usize = 64;
 
 /// What the host must do for a member.
 #[derive(Clone, Debug)]
@@ -53,6 +49,10 @@ pub enum MemberEffect {
     },
     /// A command that was submitted on this node has ended.
     CommandEnded(CommandId, CommandResult),
+    /// Pass the slow nodes to all workers.
+    SlowNodes(SlowNodes),
+    /// Show this to the operator.
+    Message(String),
     /// Report to the operator that another node sent invalid catalog records.
     CatalogError(String),
 }
@@ -62,14 +62,11 @@ pub enum MemberEffect {
 pub struct Member {
     me: NodeNumber,
     control: ControlPlane,
-    boot: BootId,
-    version: &'static str,
-    /// Warnings that all nodes show, one line each.
-    warnings: Vec<String>,
-    /// The storage engine of this node.
-    engine: &'static str,
-    /// Those that other nodes have announced.
-    engines: BTreeMap<NodeNumber, String>,
+    gossiper: Gossiper,
+    /// The first tick.
+    started: Option<Monotonic>,
+    /// The nodes whose connection for consensus is broken, and since when.
+    unconnected: BTreeMap<NodeNumber, Monotonic>,
     /// Records of the local catalog replica up to this version were passed to the control plane.
     applied: Version,
     leads_catalog: bool,
@@ -79,6 +76,7 @@ pub struct Member {
     /// On the catalog's leader: the oldest unanswered check of each node, and when it arrived.
     checks: BTreeMap<NodeNumber, (u64, Monotonic)>,
     frames: VecDeque<(NodeNumber, Frame)>,
+    about_groups: BTreeMap<NodeNumber, Frame>,
     effects: VecDeque<MemberEffect>,
 }
 
@@ -89,41 +87,106 @@ impl Member {
         Self {
             me,
             control,
-            boot,
-            version,
-            warnings: Vec::new(),
-            engine: "",
-            engines: BTreeMap::new(),
+            gossiper: Gossiper::new(me, boot, version),
+            started: None,
+            unconnected: BTreeMap::new(),
             applied: Version::ABSENT,
             leads_catalog: false,
             freshness: Freshness::new(boot),
             stays_fresh: false,
             checks: BTreeMap::new(),
             frames: VecDeque::new(),
+            about_groups: BTreeMap::new(),
             effects: VecDeque::new(),
         }
     }
 
     /// Sets the warnings of this node. All nodes show them.
     pub fn set_warnings(&mut self, warnings: &[String]) {
-        self.warnings = bounded(warnings);
+        self.gossiper.own.set_warnings(warnings);
     }
 
     /// Sets the name of this node's storage engine. All nodes show it.
     pub fn set_engine(&mut self, engine: &'static str) {
-        self.engine = engine;
+        self.gossiper.own.engine = engine;
     }
 
     /// The storage engine that another node has announced; empty if it has not.
     #[must_use]
     pub fn engine_of(&self, node: NodeNumber) -> &str {
-        self.engines.get(&node).map_or("", String::as_str)
+        self.gossiper.engine_of(node)
     }
 
     /// What another node last announced about itself. `None` if this process has not heard from it.
     #[must_use]
     pub fn peer_status(&self, node: NodeNumber) -> Option<&PeerStatus> {
         self.control.peer_status(node)
+    }
+
+    /// When the latest frame of another node arrived.
+    #[must_use]
+    pub fn heard(&self, node: NodeNumber) -> Option<Monotonic> {
+        self.control.heard(node)
+    }
+
+    /// The condition of each member in the order of their numbers, then of the latest nodes that have left. `is_connected` is false for a
+    /// node that the host cannot connect to.
+    #[must_use]
+    pub fn conditions(
+        &self,
+        now: Monotonic,
+        is_connected: impl Fn(NodeNumber) -> bool,
+    ) -> Vec<NodeCondition> {
+        let nodes = self.map().members().map(|member| member.number);
+        let since = |node| (node, self.unconnected.get(&node).copied().unwrap_or(now));
+        let unconnected = &nodes.filter(|node| !is_connected(*node)).map(since).collect();
+        let (control, monitor) = (&self.control, &self.gossiper.monitor);
+        let started = self.started.unwrap_or(now);
+        Conditions { now, me: self.me, started, control, monitor, unconnected }.all()
+    }
+
+    /// What the failure detector says about another node.
+    #[must_use]
+    pub fn verdict(&self, node: NodeNumber) -> Option<Verdict> {
+        self.control.verdict(node).map(|(verdict, _)| verdict)
+    }
+
+    /// The health of this node.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.gossiper.monitor.own()
+    }
+
+    /// Counters of gossip since the start.
+    #[must_use]
+    pub fn gossip_stats(&self) -> GossipStats {
+        self.gossiper.stats
+    }
+
+    /// Sets the wall clock, in milliseconds of Unix time. It is compared with those of other nodes, and shown with the states of nodes.
+    pub fn set_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
+        self.control.set_wall_clock(now, unix_ms);
+    }
+
+    /// Sets the free space of this node's disk. All nodes show it.
+    pub fn set_disk_free(&mut self, bytes: u64) {
+        self.gossiper.monitor.set_disk_free(bytes);
+    }
+
+    /// Handles what a worker has measured.
+    pub fn handle_vitals(&mut self, now: Monotonic, vitals: Vitals) {
+        self.gossiper.monitor.handle_vitals(now, vitals);
+    }
+
+    /// Handles a new connection to a node.
+    pub fn handle_connected(&mut self, node: NodeNumber) {
+        self.unconnected.remove(&node);
+        self.gossiper.handle_connected(node);
+    }
+
+    /// Handles the loss of the connection for consensus to a node, or a failure to establish it.
+    pub fn handle_disconnected(&mut self, now: Monotonic, node: NodeNumber) {
+        self.unconnected.entry(node).or_insert(now);
     }
 
     /// The current map.
@@ -136,14 +199,12 @@ impl Member {
     /// of malformed parts.
     pub fn handle_frame(&mut self, now: Monotonic, from: NodeNumber, frame: &mut Frame) -> u64 {
         let mut malformed = 0;
+        self.control.handle_heard(now, from);
+        self.gossiper.handle_heard(from);
         if let Some(gossip) = frame.gossip.take() {
-            self.engines.insert(from, printable(&gossip.engine));
             self.handle_check(now, from, gossip.check);
             self.freshness.handle_answer(gossip.checked, Epoch(gossip.epoch));
-            match decode_gossip(gossip) {
-                Some(gossip) => self.control.handle_gossip(now, from, gossip),
-                None => malformed += 1,
-            }
+            malformed += self.gossiper.handle_status(now, from, gossip, &mut self.control);
         }
         if let Some(delta) = frame.delta.take() {
             match delta.try_into() {
@@ -269,6 +330,10 @@ impl Member {
 
     /// Handles the passing of time. To be called about every 100 ms.
     pub fn handle_tick(&mut self, now: Monotonic) {
+        self.started.get_or_insert(now);
+        let slow_nodes = self.gossiper.handle_tick(now, &mut self.control);
+        self.effects.extend(slow_nodes.map(MemberEffect::SlowNodes));
+        self.effects.extend(self.gossiper.messages.drain(..).map(MemberEffect::Message));
         self.control.handle_tick(now);
     }
 
@@ -285,6 +350,9 @@ impl Member {
         while let Some(effect) = self.control.poll_effect() {
             self.execute(now, worker, effect);
         }
+        while let Some((to, status)) = self.gossiper.poll_status(now, &self.control) {
+            self.send(to, Frame { gossip: Some(status), ..Frame::default() });
+        }
         self.send_check(now);
         self.answer_checks(now, worker);
         self.freshness.handle_epoch(self.catalog().epoch());
@@ -295,7 +363,7 @@ impl Member {
         let Some(check) = self.freshness.poll_check(now, self.stays_fresh) else { return };
         let holders = self.map().catalog().replicas().iter().map(|replica| replica.id.node());
         for to in holders.filter(|to| *to != self.me).collect::<BTreeSet<_>>() {
-            let gossip = peer::Gossip { check, ..self.gossip(now, self.catalog().epoch()) };
+            let gossip = peer::Gossip { check, ..self.gossip(now, to, self.catalog().epoch()) };
             self.send(to, Frame { gossip: Some(gossip), ..Frame::default() });
         }
         self.handle_check(now, self.me, check);
@@ -327,7 +395,7 @@ impl Member {
             if to == self.me {
                 self.freshness.handle_answer(checked, epoch);
             } else {
-                let gossip = peer::Gossip { checked, ..self.gossip(now, epoch) };
+                let gossip = peer::Gossip { checked, ..self.gossip(now, to, epoch) };
                 self.send(to, Frame { gossip: Some(gossip), ..Frame::default() });
             }
         }
@@ -367,7 +435,11 @@ impl Member {
 
     fn execute<W>(&mut self, now: Monotonic, worker: &mut Worker<W>, effect: ControlEffect) {
         let effect = match effect {
-            ControlEffect::Map(map) => MemberEffect::Map(map),
+            ControlEffect::Map(map) => {
+                self.gossiper.handle_map(now, &mut self.control);
+                MemberEffect::Map(map)
+            }
+            ControlEffect::Message(message) => MemberEffect::Message(message),
             ControlEffect::SaveCatalog => {
                 MemberEffect::SaveCatalog(self.control.catalog().encode())
             }
@@ -379,15 +451,14 @@ impl Member {
                 MemberEffect::ChangeMembers(change)
             }
             ControlEffect::ChangeMembers { to, change } => {
-                let membership_changes = vec![(&change).into()];
-                return self.send(to, Frame { membership_changes, ..Frame::default() });
+                return self.frame_about_groups(to).membership_changes.push((&change).into());
             }
             ControlEffect::Propose { id, updates } => {
                 let operations: Option<Vec<_>> = updates.iter().map(operation).collect();
                 return worker.propose_catalog(now, id.0, &operations.unwrap_or_default());
             }
             ControlEffect::Gossip { to, epoch } => {
-                let gossip = Some(self.gossip(now, epoch));
+                let gossip = Some(self.gossip(now, to, epoch));
                 return self.send(to, Frame { gossip, ..Frame::default() });
             }
             ControlEffect::Delta { to, delta } => {
@@ -403,8 +474,7 @@ impl Member {
             }
             ControlEffect::CommandEnded { id, result } => MemberEffect::CommandEnded(id, result),
             ControlEffect::Report { to, report } => {
-                return self
-                    .send(to, Frame { reports: vec![(&report).into()], ..Frame::default() });
+                return self.frame_about_groups(to).reports.push((&report).into());
             }
         };
         self.effects.push_back(effect);
@@ -414,66 +484,24 @@ impl Member {
         self.frames.push_back((to, frame));
     }
 
-    fn gossip(&self, now: Monotonic, epoch: Epoch) -> peer::Gossip {
-        let own = self.control.addresses();
-        peer::Gossip {
-            epoch: epoch.0,
-            boot_id: Bytes::copy_from_slice(&self.boot.0.to_be_bytes()),
-            peer_address: own.map(|own| own.peer.clone()).unwrap_or_default(),
-            client_address: own.map(|own| own.client.clone()).unwrap_or_default(),
-            version: self.version.to_owned(),
-            warnings: self.warnings.clone(),
-            feature_level: FeatureLevel::NEWEST.0.into(),
-            sync_us: u64::try_from(self.control.sync().as_micros()).unwrap_or(u64::MAX),
-            leads_catalog: self.control.leads_catalog(),
-            tasks: match self.control.leads_catalog() {
-                true => self.control.tasks(now).iter().map(Into::into).collect(),
-                false => Vec::new(),
-            },
-            engine: self.engine.to_owned(),
-            ..peer::Gossip::default()
-        }
+    /// The frame that collects the reports and membership changes for a node. There is at most one of each for a group in a turn.
+    fn frame_about_groups(&mut self, to: NodeNumber) -> &mut Frame {
+        self.about_groups.entry(to).or_default()
+    }
+
+    fn gossip(&mut self, now: Monotonic, to: NodeNumber, epoch: Epoch) -> peer::Gossip {
+        peer::Gossip { epoch: epoch.0, ..self.gossiper.status(now, to, &self.control) }
     }
 
     /// Returns the next frame. It belongs on the consensus channel and may be lost.
     pub fn poll_frame(&mut self) -> Option<(NodeNumber, Frame)> {
-        self.frames.pop_front()
+        self.frames.pop_front().or_else(|| self.about_groups.pop_first())
     }
 
     /// Returns the next effect.
     pub fn poll_effect(&mut self) -> Option<MemberEffect> {
         self.effects.pop_front()
     }
-}
-
-/// Decodes gossip. Returns `None` if it is malformed. People see the version and the warnings, so unprintable
-/// characters are removed.
-fn decode_gossip(gossip: peer::Gossip) -> Option<Gossip> {
-    let boot = <[u8; 16]>::try_from(&*gossip.boot_id).ok()?;
-    Some(Gossip {
-        epoch: Epoch(gossip.epoch),
-        boot: BootId(u128::from_be_bytes(boot)),
-        addresses: Addresses::parse(gossip.peer_address, gossip.client_address),
-        version: printable(&gossip.version),
-        warnings: bounded(&gossip.warnings),
-        // Versions without this field have level 1.
-        level: FeatureLevel(u8::try_from(gossip.feature_level.max(1)).unwrap_or(u8::MAX)),
-        sync: Duration::from_micros(gossip.sync_us),
-        tasks: gossip.leads_catalog.then(|| get_tasks(gossip.tasks)),
-    })
-}
-
-/// A short name without spaces and unprintable characters.
-fn printable(name: &str) -> String {
-    name.chars().filter(char::is_ascii_graphic).take(NAME_CHARS_MAX).collect()
-}
-
-/// Limits the number and the length of warnings, and removes control characters.
-fn bounded(warnings: &[String]) -> Vec<String> {
-    let line = |line: &String| {
-        line.chars().filter(|char| !char.is_control()).take(WARNING_CHARS_MAX).collect()
-    };
-    warnings.iter().take(WARNINGS_MAX).map(line).collect()
 }
 
 fn operation(update: &RecordUpdate) -> Option<Operation> {

@@ -104,20 +104,22 @@ impl PeerDiskSpace {
         }
     }
 
-    /// Whether all expected nodes have announced their space within this time, and none is stopping.
-    pub(crate) fn all_stay(&self, now: Monotonic, within: Duration) -> bool {
+    /// The number of workers of each expected node but the ignored ones, if all of them have announced their space within this time, and
+    /// none is stopping.
+    pub(crate) fn workers_if_all_stay(
+        &self,
+        now: Monotonic,
+        within: Duration,
+        ignored: &BTreeSet<NodeNumber>,
+    ) -> Option<Vec<u32>> {
         let stays = |of: &Workers| of.of > 0 && !of.stops && now.since(of.heard) <= within;
-        self.nodes.values().all(stays)
+        let counted = self.nodes.iter().filter(|(node, _)| !ignored.contains(node));
+        counted.map(|(_, workers)| stays(workers).then_some(workers.of)).collect()
     }
 
     /// Whether an expected node is silent.
     pub(crate) fn is_silent(&self, node: NodeNumber) -> bool {
         self.nodes.get(&node).is_some_and(|workers| workers.silent)
-    }
-
-    /// The number of workers of each node; 0 if unknown.
-    pub(crate) fn workers(&self) -> impl Iterator<Item = u32> {
-        self.nodes.values().map(|workers| workers.of)
     }
 
     /// Counts an admitted growth.

@@ -141,7 +141,8 @@ async fn await_level(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
             return Ok(());
         }
         let supports = |number| {
-            let status = member.peer_status(number).filter(|status| is_recent(status.at));
+            let status =
+                member.peer_status(number).filter(|_| member.heard(number).is_some_and(is_recent));
             number == me || status.is_some_and(|status| status.level >= FeatureLevel::ACCOUNTS)
         };
         let others = member.map().members().filter(|node| !supports(node.number));
@@ -161,9 +162,7 @@ async fn await_level(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
 async fn await_all_nodes(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
     let (me, since) = (host.shared.info.number, clock::now());
     let look = move |member: &Member| {
-        let is_heard = |number| {
-            number == me || member.peer_status(number).is_some_and(|status| status.at > since)
-        };
+        let is_heard = |number| number == me || member.heard(number) > Some(since);
         let silent = member.map().members().filter(|node| !is_heard(node.number));
         let silent: Vec<_> = silent.map(|node| node.info.name.id.as_str()).collect();
         if silent.is_empty() {
@@ -259,7 +258,7 @@ fn receipt(
         if node.number == me || status.is_some_and(|status| status.epoch >= epoch) {
             receipt.enforced.push(id);
         } else {
-            is_final &= !is_recent(status.map_or(started, |status| status.at));
+            is_final &= !is_recent(member.heard(node.number).unwrap_or(started));
             receipt.unreachable.push(id);
         }
     }
@@ -299,7 +298,7 @@ async fn take_turn<T>(
     turn.map_err(|_| Refusal::not_applied(Code::Unavailable, detail))
 }
 
-/// Whether a node that last gossiped at this time can be reached.
+/// Whether a node that was last heard from at this time can be reached.
 pub(crate) fn is_recent(heard: Monotonic) -> bool {
     clock::now().since(heard) < SILENT_AFTER
 }

@@ -71,7 +71,10 @@ async fn await_level(host: &Host, context: &Context) -> Result<bool, Refusal> {
     let look = move |member: &Member| {
         let may_support = |number| match member.peer_status(number) {
             _ if number == me => true,
-            Some(status) => is_recent(status.at) && status.level >= FeatureLevel::SESSIONS,
+            Some(status) => {
+                member.heard(number).is_some_and(is_recent)
+                    && status.level >= FeatureLevel::SESSIONS
+            }
             None => is_recent(started),
         };
         match member.map().settings().feature_level >= FeatureLevel::SESSIONS {

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use ringfort_node::host::SourceId;
 use ringfort_node::{Driver, Input, Output, Space, WorkerMessage};
@@ -107,12 +107,13 @@ impl Turns {
         }
     }
 
-    /// Passes the slowest recent sync of the log and the warnings to the node's part in the catalog, which announces them.
+    /// Passes the slowest recent sync of the log, the wall clock and the warnings to the node's part in the catalog, which announces them.
     fn announce_status(&self) {
         let slowest = self.host.shared.log_stats.slowest_sync(clock::now());
         self.host.with_driver(|driver| {
             if let Some(member) = driver.member_mut() {
                 member.set_sync(slowest);
+                member.set_wall_clock(clock::now(), unix_ms());
                 member.set_warnings(&self.host.shared.warnings());
             }
         });
@@ -276,6 +277,7 @@ impl Turns {
                 (0, 0)
             }
         };
+        host.with_driver(|driver| driver.member_mut().map(|member| member.set_disk_free(free)));
         let (segment, workers) = (info.segment_bytes, host.shared.workers.len() as u64);
         let space = Space { free, total, segment, for_flushes, workers };
         let growth = space.growth_max();
@@ -294,4 +296,10 @@ impl Turns {
         // The log thread ends last; if it has ended, it needs no sizes any more.
         drop(host.shared.log.send(LogInput::Holdings { source, holdings }));
     }
+}
+
+/// The wall clock in milliseconds of Unix time.
+fn unix_ms() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
-use ringfort_node::host::{
-    EngineStats, LeaderHint, MemberState, Replica, ReplicaRole, ShardPlacement,
-};
+use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
 use ringfort_node::{Reach, ShardLead, ShardSummary};
 use ringfort_serving::clock;
 use ringfort_types::request::{
@@ -14,14 +12,14 @@ use ringfort_types::request::{
     TaskView,
 };
 use ringfort_types::{
-    Code, Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeNumber, Refusal, ReplicaId,
-    ShardId, Term, token_range_of_shard,
+    Code, Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeCondition, NodeNumber,
+    Refusal, ReplicaId, ShardId, Term, token_range_of_shard,
 };
 
 use crate::host::{Host, NodeWorker};
 
 /// A node that is connected but silent for longer may hang.
-const SILENT_MS: u64 = 5_000;
+const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 /// Longest time that a shard with enough replicas has no leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
@@ -39,6 +37,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterView, Refusal> {
     let mut without_memory = nodes_of_workers(host, NodeWorker::nodes_without_memory).await?;
     without_memory.extend(host.shared.memory.figures().is_full.then_some(info.number));
     let (others, led) = host.on_host(0, move |host| known(host, &members)).await?;
+    let conditions = conditions(host).await?;
     let is_up = |number| number == info.number || others.get(&number).is_none_or(Other::is_up);
     let mut shards = Vec::with_capacity(map.shards().len());
     for (shard, placement) in (0..).map(ShardId).zip(map.shards()) {
@@ -77,7 +76,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterView, Refusal> {
         replication_factor,
         answered_by: info.node_id.clone(),
         quorum: (catalog.len() > 1).then_some(quorum),
-        nodes: map.members().map(|member| node_view(host, member, &others)).collect(),
+        nodes: map.members().map(|member| node_view(host, member, &others, &conditions)).collect(),
         shards,
         warnings,
         tasks: tasks(host, &map).await?,
@@ -147,11 +146,20 @@ pub(crate) async fn tasks(host: &Host, map: &ClusterMap) -> Result<Vec<TaskView>
     Ok(tasks.await?.into_iter().filter(|task| !is_over(task)).map(view).collect())
 }
 
+/// The condition of each member, and of the latest nodes that have left.
+pub(crate) async fn conditions(host: &Host) -> Result<Vec<NodeCondition>, Refusal> {
+    let look = |host: &Host| {
+        let is_connected = |node| host.peers.is_up(node) != Some(false);
+        host.with_driver(|driver| Some(driver.member()?.conditions(clock::now(), is_connected)))
+    };
+    Ok(host.on_host(0, look).await?.unwrap_or_default())
+}
+
 /// What this node knows of another one.
 struct Other {
     /// Whether the link to it is up; `None`: none was tried yet.
     link: Option<bool>,
-    /// Milliseconds since its last gossip, which it sends every second.
+    /// Milliseconds since its last frame. It sends at least one every second.
     heard_ms: Option<u64>,
     epoch: Option<Epoch>,
     version: String,
@@ -171,7 +179,7 @@ fn known(host: &Host, map: &ClusterMap) -> (BTreeMap<NodeNumber, Other>, Option<
     let now = clock::now();
     let of = |number| {
         let said = peer_status(host, number);
-        let heard = said.as_ref().map(|said| now.since(said.at).as_millis());
+        let heard = heard(host, number).map(|at| now.since(at).as_millis());
         let other = Other {
             link: host.peers.is_up(number),
             heard_ms: heard.map(|millis| u64::try_from(millis).unwrap_or(u64::MAX)),
@@ -198,14 +206,18 @@ fn peer_status(host: &Host, node: NodeNumber) -> Option<PeerStatus> {
     host.with_driver(|driver| driver.member()?.peer_status(node).cloned())
 }
 
+/// When the latest frame of another node arrived.
+fn heard(host: &Host, node: NodeNumber) -> Option<Monotonic> {
+    host.with_driver(|driver| driver.member()?.heard(node))
+}
+
 /// The other nodes that are connected and not silent.
 fn nodes_up(host: &Host, now: Monotonic) -> BTreeSet<NodeNumber> {
     let members = host.shared.map();
     let numbers = members.members().map(|member| member.number);
     let speaks = |number: &NodeNumber| {
-        let said = peer_status(host, *number);
         host.peers.is_up(*number) != Some(false)
-            && said.is_some_and(|said| now.since(said.at) < Duration::from_millis(SILENT_MS))
+            && heard(host, *number).is_some_and(|at| now.since(at) < SILENT_AFTER)
     };
     numbers.filter(speaks).collect()
 }
@@ -228,17 +240,17 @@ fn warnings_of_nodes(
     warnings.collect()
 }
 
-fn node_view(host: &Host, member: &MapMember, others: &BTreeMap<NodeNumber, Other>) -> NodeView {
+fn node_view(
+    host: &Host,
+    member: &MapMember,
+    others: &BTreeMap<NodeNumber, Other>,
+    conditions: &[NodeCondition],
+) -> NodeView {
     let other = others.get(&member.number);
     debug_assert_eq!(other.is_none(), member.number == host.shared.info.number);
-    let silent = other.and_then(|other| other.heard_ms).is_some_and(|millis| millis > SILENT_MS);
-    let state = match (member.state, other) {
-        (_, Some(other)) if !other.is_up() => "down",
-        (MemberState::Draining, _) => "draining",
-        _ if silent => "suspect",
-        _ if member.is_joining => "joining",
-        _ => "active",
-    };
+    let condition = conditions.iter().find(|condition| condition.node == member.info.name.id);
+    // The conditions are a moment newer than the map.
+    let state = condition.map_or("left", |condition| condition.state);
     let own_epoch = || Some(host.shared.map().epoch());
     let own_engine = || host.shared.info.engine.name().to_owned();
     let own_version = || env!("CARGO_PKG_VERSION").to_owned();

@@ -4,6 +4,7 @@
 //! These types are plain data. This crate depends on no other crate of the project. A value is valid by construction: after a
 //! request was parsed, no code checks the length of its [`Key`] again.
 
+mod condition;
 mod consensus;
 mod duration;
 mod id;
@@ -20,6 +21,7 @@ pub mod text_file;
 mod time;
 mod warning;
 
+pub use condition::NodeCondition;
 pub use consensus::{Applied, Entry, GroupId, HardState, Index, Term};
 pub use duration::{DurationError, format_duration, parse_duration};
 pub use id::{

@@ -16,7 +16,7 @@
 //! The record therefore changes only after no process has answered there for some time. This gives a node that was
 //! killed the time to restart at its recorded address.
 //!
-//! Not included: a node announces only its own address, never those of others.
+//! Other nodes pass an announcement on as a rumor, so it also reaches nodes that the announcing one cannot connect to.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

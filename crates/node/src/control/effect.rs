@@ -87,6 +87,8 @@ pub enum ControlEffect {
         /// The answer.
         result: CommandResult,
     },
+    /// Show this to the operator.
+    Message(String),
     /// Report to the operator that another node sent invalid catalog records.
     CatalogError(String),
 }

@@ -21,6 +21,7 @@
 //! | `cluster_map` | nodes, shards and settings at one epoch, as the rest of the node uses them |
 //! | `effect` | what the control plane requires from its host and the workers |
 //! | `freshness` | how old the copy of the catalog may be |
+//! | `liveness`, `repair` | which nodes run, and when one that does not is given up |
 //! | `plane` | [`ControlPlane`]: gossip, the copy of the catalog, and the reconciler on the catalog's leader |
 //! | `reconciler` | moves the groups towards their desired placement and keeps their records up to date |
 //!
@@ -48,7 +49,7 @@
 //!
 //! # Not included
 //!
-//! No node is given up automatically: an operator removes or replaces one that is lost.
+//! No node is removed automatically. One that is lost remains a member without replicas until an operator removes it.
 
 mod addresses;
 mod catalog;
@@ -59,11 +60,13 @@ pub mod formation;
 mod formation_record;
 mod freshness;
 mod identity;
+mod liveness;
 mod membership_change;
 mod peers;
 mod plane;
 mod random;
 mod reconciler;
+mod repair;
 mod report;
 mod reporter;
 mod settings;
@@ -78,7 +81,8 @@ pub use catalog::{
 pub use cluster_map::{ClusterMap, MapError, MapMember};
 pub(crate) use commands::{get_answer, get_command, put_answer, put_command};
 pub(crate) use freshness::Freshness;
-pub(crate) use tasks::get_tasks;
+pub(crate) use liveness::DEAD_AFTER;
+pub(crate) use tasks::{SLOW_SYNC, get_tasks};
 
 pub use commands::{
     Command, CommandDone, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest,
@@ -92,6 +96,7 @@ pub use formation_record::{
 pub use identity::{
     CreatedGroups, IDENTITY_FORMAT, Identity, IdentityContent, IdentityError, SingleNode,
 };
+pub use liveness::Verdict;
 pub use membership_change::MembershipChange;
 pub use peers::{Gossip, PeerStatus};
 pub use plane::ControlPlane;

@@ -3,15 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeNumber};
+use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeNumber, Version};
 
+use super::commands::{Liveness, NodeLife};
 use super::formation_record::Addresses;
+use super::liveness::Signs;
 use super::tasks::Task;
 
-/// Interval at which each node gossips with all others.
+/// Interval at which a node sends its status to all others, if it has to.
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
 /// The same records are not sent to a node, or requested from it, again within this time.
 const SYNCHRONIZE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An empty node that has sent nothing for this long was stopped.
+const STOPPED_AFTER: Duration = Duration::from_millis(2_500);
 
 /// What a node announces about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +42,7 @@ pub struct Gossip {
 /// The latest gossip of another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// When it arrived.
+    /// When it arrived, from the node itself or as a rumor.
     pub at: Monotonic,
     /// The epoch of the node's map.
     pub epoch: Epoch,
@@ -64,7 +69,12 @@ pub(super) enum Synchronize {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peers {
     peers: BTreeMap<NodeNumber, Peer>,
+    pub(super) signs: Signs,
+    /// The failure detector spreads this node's status.
+    pub(super) has_detector: bool,
     next_gossip: Monotonic,
+    /// The version of the accounts in this node's copy of the catalog, and whether it is new.
+    accounts: (Option<Version>, bool),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,18 +92,44 @@ impl Peers {
         self.peers.get(&node)?.status.as_ref()
     }
 
-    /// Whether it is time to gossip with all nodes. Starts the next interval.
-    pub(super) fn is_gossip_due(&mut self, now: Monotonic) -> bool {
-        let is_due = self.next_gossip <= now;
+    /// What is known about a node of the cluster. `informed`: this node would have heard from every node that runs.
+    pub(super) fn life(
+        &self,
+        now: Monotonic,
+        me: NodeNumber,
+        informed: bool,
+        node: NodeNumber,
+    ) -> NodeLife {
+        if node == me {
+            let (level, version) = (Some(FeatureLevel::NEWEST), String::new());
+            return NodeLife { liveness: Liveness::Alive, is_heard: true, level, version };
+        }
+        let status = self.status(node);
+        NodeLife {
+            liveness: self.signs.liveness(now, node, informed),
+            is_heard: self.signs.heard_within(now, node, STOPPED_AFTER),
+            level: status.map(|status| status.level),
+            version: status.map(|status| status.version.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Whether it is time to send this node's status to all nodes. Starts the next interval.
+    ///
+    /// With a failure detector, only the catalog's leader does so regularly: it has the tasks, and the newest epoch first. Other nodes do
+    /// when the accounts have changed, because the node that changed them waits until all enforce them.
+    pub(super) fn is_gossip_due(&mut self, now: Monotonic, leads_catalog: bool) -> bool {
+        let is_needed = std::mem::take(&mut self.accounts.1) || leads_catalog || !self.has_detector;
+        let is_due = is_needed && self.next_gossip <= now;
         if is_due {
             self.next_gossip = now + GOSSIP_INTERVAL;
         }
         is_due
     }
 
-    /// Makes gossip due immediately.
-    pub(super) fn gossip_now(&mut self, now: Monotonic) {
+    /// Handles a change of the catalog, whose accounts have this version: gossip is due immediately.
+    pub(super) fn handle_catalog(&mut self, now: Monotonic, accounts: Option<Version>) {
         self.next_gossip = now;
+        self.accounts = (accounts, self.accounts.1 || accounts != self.accounts.0);
     }
 
     pub(super) fn handle_gossip(&mut self, now: Monotonic, from: NodeNumber, gossip: Gossip) {

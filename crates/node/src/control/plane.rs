@@ -8,27 +8,26 @@ use std::time::Duration;
 use ringfort_types::{BootId, Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber};
 
 use super::addresses::AnnouncedAddresses;
-use super::catalog::{CatalogCopy, CatalogDelta, DeltaError, Record};
+use super::catalog::{CatalogCopy, CatalogDelta, DeltaError, Record, RecordKey, RecordValue};
 use super::cluster_map::ClusterMap;
 use super::commands::{
-    Answered, CommandId, CommandRequest, CommandResult, Liveness, NodeLife, PendingCommands,
-    Situation, refuse_for_earlier_leader,
+    Answered, CommandId, CommandRequest, CommandResult, Liveness, PendingCommands, Situation,
+    refuse_for_earlier_leader,
 };
 use super::effect::{ControlEffect, ProposalId, ProposalOutcome};
 use super::formation_record::{Addresses, FormationRecord, NodeName};
+use super::liveness::Verdict;
 use super::peers::{Gossip, PeerStatus, Peers, Synchronize};
 use super::reconciler::{Reconciler, State};
+use super::repair::Absences;
 use super::report::GroupReport;
 use super::reporter::Reporter;
+use super::settings::millis;
 use super::tasks::{Observed, Task, Tasks};
 
-/// A node that has not gossiped for this long may have moved to another address.
+/// A node that has sent nothing for this long may have moved to another address.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 
-/// A node that has not gossiped for this long does not run, as far as commands are concerned.
-const DEAD_AFTER: Duration = Duration::from_secs(5);
-/// An empty node that has not gossiped for this long was stopped.
-const STOPPED_AFTER: Duration = Duration::from_millis(2_500);
 /// The tasks of another node are outdated after this time.
 const TASKS_KEPT: Duration = Duration::from_secs(5);
 /// How often the catalog's leader computes the tasks.
@@ -45,6 +44,7 @@ pub struct ControlPlane {
     own: Option<(BootId, Addresses)>,
     announced: AnnouncedAddresses,
     peers: Peers,
+    absences: Absences,
     reporter: Reporter,
     reconciler: Reconciler,
     /// Commands that were submitted on this node.
@@ -55,6 +55,8 @@ pub struct ControlPlane {
     known_tasks: (Monotonic, Vec<Task>),
     /// The slowest recent sync of this node's log.
     sync: Duration,
+    /// A reading of the wall clock in milliseconds of Unix time, and when it was taken. Times are only shown; nothing depends on them.
+    wall_clock: Option<(u64, Monotonic)>,
     /// The latest pass of the reconciler.
     reconciled_at: Monotonic,
     effects: VecDeque<ControlEffect>,
@@ -83,6 +85,7 @@ impl ControlPlane {
             own: None,
             announced: AnnouncedAddresses::default(),
             peers: Peers::default(),
+            absences: Absences::default(),
             reporter: Reporter::default(),
             reconciler: Reconciler::default(),
             pending: PendingCommands::default(),
@@ -90,6 +93,7 @@ impl ControlPlane {
             tasks: Tasks::default(),
             known_tasks: Default::default(),
             sync: Duration::ZERO,
+            wall_clock: None,
             reconciled_at: Monotonic::default(),
             effects,
         })
@@ -119,6 +123,51 @@ impl ControlPlane {
         self.peers.status(node)
     }
 
+    /// When the latest frame of another node arrived.
+    #[must_use]
+    pub fn heard(&self, node: NodeNumber) -> Option<Monotonic> {
+        self.peers.signs.heard(node)
+    }
+
+    /// What the failure detector says about another node, and since when.
+    #[must_use]
+    pub fn verdict(&self, node: NodeNumber) -> Option<(Verdict, Monotonic)> {
+        self.peers.signs.verdict(node)
+    }
+
+    /// How much longer another node may be down before its replicas are rebuilt. `None`: for ever.
+    #[must_use]
+    pub fn time_to_repair(&self, node: NodeNumber) -> Option<Duration> {
+        self.absences.time_left(&self.map, node)
+    }
+
+    /// A time in milliseconds of Unix time, if the wall clock is known.
+    #[must_use]
+    pub fn unix_ms(&self, time: Monotonic) -> Option<u64> {
+        let (unix_ms, at) = self.wall_clock?;
+        Some(unix_ms.saturating_add(millis(time.since(at))).saturating_sub(millis(at.since(time))))
+    }
+
+    /// Sets the wall clock, in milliseconds of Unix time.
+    pub fn set_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
+        self.wall_clock = Some((unix_ms, now));
+    }
+
+    /// Notes that a frame of another node has arrived.
+    pub fn handle_heard(&mut self, now: Monotonic, from: NodeNumber) {
+        self.peers.signs.handle_heard(now, from);
+    }
+
+    /// The failure detector spreads this node's status from now on.
+    pub fn handle_detector_started(&mut self) {
+        self.peers.has_detector = true;
+    }
+
+    /// Handles a change of what the failure detector says about another node.
+    pub fn handle_verdict(&mut self, now: Monotonic, node: NodeNumber, verdict: Verdict) {
+        self.peers.signs.handle_verdict(now, node, verdict);
+    }
+
     /// Sets the configured addresses of this process. They take precedence over the catalog's record.
     pub fn handle_own_addresses(&mut self, now: Monotonic, boot: BootId, addresses: Addresses) {
         self.own = Some((boot, addresses.clone()));
@@ -129,7 +178,10 @@ impl ControlPlane {
 
     /// Handles the passing of time. To be called about every 100 ms.
     pub fn handle_tick(&mut self, now: Monotonic) {
-        if self.peers.is_gossip_due(now) {
+        let (me, signs) = (self.me, &self.peers.signs);
+        let is_alive = |node| node == me || signs.liveness(now, node, true) == Liveness::Alive;
+        self.absences.handle_tick(now, &self.map, is_alive);
+        if self.peers.is_gossip_due(now, self.reconciler.leads()) {
             let epoch = self.catalog.epoch();
             let others = self.map.members().map(|member| member.number);
             let others = others.filter(|number| *number != self.me);
@@ -152,7 +204,7 @@ impl ControlPlane {
         // Only before it is sent: later a leader may have executed it.
         let informed = self.reconciler.is_informed(now);
         let (me, peers) = (self.me, &self.peers);
-        let nodes = &|number| life(now, me, peers, informed, number);
+        let nodes = &|number| peers.life(now, me, informed, number);
         let situation = Situation { catalog: &self.catalog, map: &self.map, nodes };
         let refused = refuse_for_earlier_leader(&situation, &request.command);
         let added = match refused {
@@ -218,15 +270,24 @@ impl ControlPlane {
         if !self.is_other_member(from) {
             return;
         }
-        if let Some(addresses) = gossip.addresses.clone() {
-            self.announce(now, from, gossip.boot, addresses);
-        }
+        self.handle_heard(now, from);
         let epoch = gossip.epoch;
         if let Some(tasks) = &gossip.tasks {
             self.known_tasks = (now, tasks.clone());
         }
-        self.peers.handle_gossip(now, from, gossip);
+        self.handle_rumor(now, from, gossip);
         self.handle_epoch(now, from, epoch);
+    }
+
+    /// Handles the gossip of a node, which another one may have passed on.
+    pub fn handle_rumor(&mut self, now: Monotonic, node: NodeNumber, gossip: Gossip) {
+        if !self.is_other_member(node) {
+            return;
+        }
+        if let Some(addresses) = gossip.addresses.clone() {
+            self.announce(now, node, gossip.boot, addresses);
+        }
+        self.peers.handle_gossip(now, node, gossip);
     }
 
     /// Handles the epoch of another node's map, from its gossip or from a request that it routed. If one of
@@ -334,9 +395,7 @@ impl ControlPlane {
     ) {
         let member = self.map.members().find(|member| member.info.name == *name);
         let Some(node) = member.map(|member| member.number) else { return };
-        let heard_at = self.peers.status(node).map(|status| status.at);
-        let is_silent = heard_at.is_none_or(|at| now.since(at) >= SILENT_AFTER);
-        if node != self.me && is_silent {
+        if node != self.me && !self.peers.signs.heard_within(now, node, SILENT_AFTER) {
             self.announce(now, node, boot, addresses);
         }
     }
@@ -376,8 +435,15 @@ impl ControlPlane {
         if let Some((boot, own)) = self.own.clone() {
             self.announced.announce(self.me, boot, own, &self.catalog);
         }
-        let was_open = !self.map.needs_identity();
+        let (was_open, was_vacated) = (!self.map.needs_identity(), self.map.vacated());
         self.update_map();
+        let vacated = self.map.vacated();
+        let new = vacated.difference(&was_vacated).filter(|node| **node != self.me);
+        for id in new.filter_map(|node| self.map.name_of(*node)) {
+            let message =
+                format!("node {id} has been down for too long: other nodes rebuild its replicas");
+            self.effects.push_back(ControlEffect::Message(message));
+        }
         if was_open && self.map.needs_identity() {
             let ended = self.pending.end_anonymous().into_iter();
             self.effects
@@ -385,7 +451,7 @@ impl ControlPlane {
         }
         self.effects.push_back(ControlEffect::SaveCatalog);
         // Nodes that hear of the new epoch and lack it receive a delta.
-        self.peers.gossip_now(now);
+        self.peers.handle_catalog(now, self.catalog.accounts().map(|(version, _)| version));
     }
 
     fn update_map(&mut self) {
@@ -427,15 +493,38 @@ impl ControlPlane {
         self.reconciled_at = now;
         let informed = self.reconciler.is_informed(now);
         let (me, peers) = (self.me, &self.peers);
+        let life = |number| peers.life(now, me, informed, number);
+        let liveness = |number| life(number).liveness;
+        let mut node_updates = self.announced.record_updates(&self.catalog);
+        node_updates.extend(self.absences.record_updates(&self.catalog, &self.map, liveness));
         let state = State {
             catalog: &self.catalog,
             map: &self.map,
             formation: &self.formation,
-            moved_nodes: self.announced.record_updates(&self.catalog),
-            life: &|number| life(now, me, peers, informed, number),
+            node_updates,
+            life: &life,
         };
+        let earlier = self.effects.len();
         let answered = self.reconciler.reconcile(now, state, &mut self.effects);
+        self.stamp_states(now, earlier);
         self.answer_commands(answered);
+    }
+
+    /// Adds the time to the records of nodes whose state changes, in the proposals after the first `earlier` effects.
+    fn stamp_states(&mut self, now: Monotonic, earlier: usize) {
+        let has_level = self.map.settings().feature_level >= FeatureLevel::GOSSIP;
+        let Some(unix_ms) = self.unix_ms(now).filter(|_| has_level) else { return };
+        for effect in self.effects.range_mut(earlier..) {
+            let ControlEffect::Propose { updates, .. } = effect else { continue };
+            for update in updates {
+                if let (RecordKey::Node(node), RecordValue::Node(new)) =
+                    (update.key, &mut update.value)
+                    && self.catalog.node(node).is_none_or(|(_, old)| old.state != new.state)
+                {
+                    new.since_unix_ms = unix_ms;
+                }
+            }
+        }
     }
 
     /// Sends the commands of this node to every node that may lead the catalog, and ends those that are too late.
@@ -478,39 +567,15 @@ impl ControlPlane {
             _ if number == me => own_sync,
             status => status.map(|status| status.sync).unwrap_or_default(),
         };
-        let is_silent =
-            |number| life(now, me, peers, informed, number).liveness == Liveness::Silent;
+        let is_silent = |number| peers.life(now, me, informed, number).liveness == Liveness::Silent;
         self.tasks.update(&Observed {
             now,
             map: &self.map,
             members: &self.map.living_members(is_silent),
             knows_leaders: informed,
             progress: &|group| self.reconciler.progress(now, group),
-            life: &|number| life(now, me, peers, informed, number),
+            life: &|number| peers.life(now, me, informed, number),
             sync: &sync,
         })
     }
-}
-
-/// What this node knows about a node of the cluster. `informed`: it would have heard from every node that runs.
-fn life(
-    now: Monotonic,
-    me: NodeNumber,
-    peers: &Peers,
-    informed: bool,
-    number: NodeNumber,
-) -> NodeLife {
-    let newest = Some(FeatureLevel::NEWEST);
-    let version = String::new();
-    if number == me {
-        return NodeLife { liveness: Liveness::Alive, is_heard: true, level: newest, version };
-    }
-    let Some(status) = peers.status(number) else {
-        let liveness = if informed { Liveness::Silent } else { Liveness::Unknown };
-        return NodeLife { liveness, is_heard: false, level: None, version };
-    };
-    let is_alive = now.since(status.at) < DEAD_AFTER;
-    let liveness = if is_alive { Liveness::Alive } else { Liveness::Silent };
-    let is_heard = now.since(status.at) < STOPPED_AFTER;
-    NodeLife { liveness, is_heard, level: Some(status.level), version: status.version.clone() }
 }

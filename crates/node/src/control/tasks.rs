@@ -8,9 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringfort_placement::{
-    Blocker, MemberState, Members, NextStep, Replica, ShardPlacement, next_step,
-};
+use ringfort_placement::{Blocker, MemberState, Members, NextStep, ShardPlacement, next_step};
 use ringfort_proto::cluster as pb;
 use ringfort_types::{GroupId, Monotonic, NodeId, NodeNumber, join_names};
 
@@ -21,7 +19,7 @@ use super::report::GroupProgress;
 /// A task waits if nothing has moved for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 /// A sync of the log that takes longer slows a move down.
-const SLOW_SYNC: Duration = Duration::from_millis(200);
+pub(crate) const SLOW_SYNC: Duration = Duration::from_millis(200);
 /// Messages name at most this many nodes.
 const NAMED_MAX: usize = 3;
 /// Texts of other nodes are cut after this many characters.
@@ -40,7 +38,7 @@ pub enum TaskKind {
     Remove,
     /// Shards get more or fewer replicas.
     Replicate,
-    /// Damaged replicas are replaced.
+    /// Damaged replicas, or those of a node that has been down for too long, are replaced.
     Repair,
     /// Replicas move to where they should be.
     Balance,
@@ -248,8 +246,9 @@ fn remaining<'a>(observed: &Observed<'a>) -> BTreeMap<Key, Remaining<'a>> {
         };
         tasks.entry((kind, Some(member.number))).or_default();
     }
+    let vacated = map.vacated();
     for (group, placement) in map.groups() {
-        for key in reasons(observed, placement) {
+        for key in reasons(map, &vacated, placement) {
             tasks.entry(key).or_default().groups.insert(group, placement);
         }
     }
@@ -257,8 +256,11 @@ fn remaining<'a>(observed: &Observed<'a>) -> BTreeMap<Key, Remaining<'a>> {
 }
 
 /// Why a group has to move.
-fn reasons(observed: &Observed<'_>, placement: &ShardPlacement) -> BTreeSet<Key> {
-    let map = observed.map;
+fn reasons(
+    map: &ClusterMap,
+    vacated: &BTreeSet<NodeNumber>,
+    placement: &ShardPlacement,
+) -> BTreeSet<Key> {
     let desired = placement.desired();
     let has_voter =
         |id: &NodeId| placement.voters().any(|voter| voter.node == *id && !voter.quarantined);
@@ -267,6 +269,9 @@ fn reasons(observed: &Observed<'_>, placement: &ShardPlacement) -> BTreeSet<Key>
         let number = replica.id.node();
         match map.member(number) {
             None => drop(reasons.insert((TaskKind::Remove, Some(number)))),
+            Some(_) if vacated.contains(&number) => {
+                reasons.insert((TaskKind::Repair, Some(number)));
+            }
             Some(_) if replica.quarantined => drop(reasons.insert((TaskKind::Repair, None))),
             Some(member) if member.state == MemberState::Draining => {
                 reasons.insert((TaskKind::Drain, Some(number)));
@@ -308,7 +313,7 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
     }
     let mut silent = BTreeSet::new();
     let mut involved = BTreeSet::new();
-    let mut blocked = None;
+    let (mut blocked, mut lacks_quorum) = (None, false);
     for (group, placement) in &left.groups {
         let name = group.shard().map_or("the catalog".into(), |shard| format!("shard {shard}"));
         let nodes = placement.replicas().iter().map(|replica| replica.id.node());
@@ -321,6 +326,7 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
         involved.extend(members);
         match next_step(placement, observed.members) {
             NextStep::Blocked(Blocker::Quorum) => {
+                lacks_quorum = true;
                 blocked = Some(format!("{name} has lost most of its replicas"));
             }
             _ if observed.knows_leaders
@@ -331,6 +337,10 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
             }
             _ => {}
         }
+    }
+    if !lacks_quorum {
+        // Nothing waits for nodes that are given up.
+        silent.retain(|number| !map.vacated().contains(number));
     }
     if !silent.is_empty() {
         let names: Vec<_> = silent.iter().take(NAMED_MAX).map(|number| id(*number)).collect();
@@ -345,6 +355,7 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
             ),
         );
     }
+    involved.retain(|number| life(*number).liveness != Liveness::Silent);
     let slowest = involved.iter().map(|number| ((observed.sync)(*number), *number)).max();
     if let Some((sync, number)) = slowest.filter(|(sync, _)| *sync >= SLOW_SYNC) {
         return (
@@ -364,11 +375,7 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
 
 /// Whether the balancer is paused and nothing of this task goes on regardless: missing replicas are still created.
 fn is_paused(observed: &Observed<'_>, left: &Remaining<'_>) -> bool {
-    let lacks_some = |placement: &ShardPlacement| {
-        let works =
-            |voter: &&Replica| !voter.quarantined && observed.members.get(&voter.node).is_some();
-        placement.voters().filter(works).count() < placement.desired().nodes().len()
-    };
+    let lacks_some = |placement| observed.map.lacks_replicas(placement);
     observed.map.settings().balancer.is_paused && !left.groups.values().copied().any(lacks_some)
 }
 

@@ -14,6 +14,7 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::Worker;
 use super::replicas::OpenReplica;
+use super::shed::Shedding;
 use super::spread::Spread;
 
 /// How often this worker announces the shards that it leads. Changes are announced at once. Repeating reaches nodes that missed an
@@ -43,6 +44,7 @@ pub(super) struct Leaders {
     /// When every shard with a replica here last had a leader. Quiesced groups count as led.
     pub(super) all_led: Option<Monotonic>,
     pub(super) spread: Spread,
+    pub(super) shedding: Shedding,
 }
 
 impl Leaders {

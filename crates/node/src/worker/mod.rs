@@ -65,6 +65,7 @@ mod removal;
 mod replicas;
 mod request_table;
 mod requests;
+mod shed;
 mod spread;
 mod stale;
 mod status;

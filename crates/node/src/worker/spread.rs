@@ -15,12 +15,12 @@
 //! The catalog is left out: it is a single group. If there are as many classes as shards, only shards of a draining node move. That takes
 //! nodes with many workers, in numbers with few common factors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringfort_placement::{LeaderTransfer, Members, ShardPlacement, leader_transfers};
+use ringfort_placement::{LeaderTransfer, MemberState, Members, ShardPlacement, leader_transfers};
 use ringfort_raft::ReplicationState;
-use ringfort_types::{Epoch, GroupId, Monotonic, ReplicaId, ShardId};
+use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use super::Worker;
 
@@ -40,6 +40,8 @@ struct Known {
     classes: u32,
     /// The leader of each shard that belongs to this worker by number, in order.
     leaders: Vec<(ShardId, ReplicaId)>,
+    /// Nodes that neither give nor receive: slow ones, and those that are given up.
+    excluded: BTreeSet<NodeNumber>,
 }
 
 /// What a worker keeps from one look to the next.
@@ -80,24 +82,36 @@ impl<W> Worker<W> {
     }
 
     /// The present leaders; `None` if a shard has no leader, a node is silent or stopping, or a disk is full, because a leader needs space
-    /// on its own.
+    /// on its own. Nodes that are given up do not count.
     fn known_if_calm(&self, now: Monotonic) -> Option<Known> {
-        let epoch = self.placement.map()?.epoch();
-        if !self.disk.peers.all_stay(now, HEARD_WITHIN) || !self.full_nodes().is_empty() {
+        let map = self.placement.map()?;
+        let given_up = map.members().filter(|member| member.is_given_up);
+        let mut excluded: BTreeSet<_> = given_up.map(|member| member.number).collect();
+        let mut workers = self.disk.peers.workers_if_all_stay(now, HEARD_WITHIN, &excluded)?;
+        if !self.full_nodes().is_empty() {
             return None;
         }
-        let workers: Vec<_> =
-            self.disk.peers.workers().chain([self.config.workers.into()]).collect();
+        workers.push(self.config.workers.into());
+        excluded.extend(&self.leaders.shedding.nodes.slow);
         let classes = classes(self.config.shards, &workers);
         let leaders =
             self.leaders(now).into_iter().map(|lead| Some((lead.shard, lead.hint.leader?)));
-        Some(Known { epoch, classes, leaders: leaders.collect::<Option<_>>()? })
+        Some(Known {
+            epoch: map.epoch(),
+            classes,
+            leaders: leaders.collect::<Option<_>>()?,
+            excluded,
+        })
     }
 
     /// The transfers that this node has to make, so that all nodes lead their share.
     fn own_transfers(&self, known: &Known) -> Vec<(GroupId, ReplicaId)> {
         let Some(map) = self.placement.map() else { return Vec::new() };
-        let transfers = transfers(map.shards(), &map.placement_members(), known);
+        let members = map.members_as(|member| match known.excluded.contains(&member.number) {
+            true => MemberState::Down,
+            false => member.state,
+        });
+        let transfers = transfers(map.shards(), &members, known);
         let own = map.member(self.config.node).map(|member| &member.info.name.id);
         let mine = transfers.into_iter().filter(|transfer| Some(&transfer.from) == own);
         mine.map(|transfer| (GroupId::of_shard(transfer.shard), transfer.replica)).collect()
@@ -105,7 +119,7 @@ impl<W> Worker<W> {
 
     /// Whether this node leads a group, and the other replica has all that is committed and can take over at once. A replica whose disk
     /// hangs still answers heartbeats, but lacks committed entries.
-    fn follows(&self, (group, transferee): (GroupId, ReplicaId)) -> bool {
+    pub(super) fn follows(&self, (group, transferee): (GroupId, ReplicaId)) -> bool {
         self.replicas.get(group).is_ok_and(|open| {
             let raft = open.replica.status().raft;
             let mut peers = raft.peers.iter().filter(|peer| peer.id == transferee);
@@ -143,8 +157,8 @@ fn transfers(shards: &[ShardPlacement], members: &Members, known: &Known) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use ringfort_placement::{Capacity, DesiredNodes, Member, MemberState, Replica, Role, Zone};
-    use ringfort_types::{NodeId, NodeNumber};
+    use ringfort_placement::{Capacity, DesiredNodes, Member, Replica, Role, Zone};
+    use ringfort_types::NodeId;
 
     use super::*;
 
@@ -170,7 +184,12 @@ mod tests {
                 for own in 0..*of {
                     let all = (0..).map(ShardId).zip(leaders.iter().map(|node| id(*node)));
                     let leaders_known = all.filter(|(shard, _)| shard.0 % of == own).collect();
-                    let known = Known { epoch: Epoch(1), classes, leaders: leaders_known };
+                    let known = Known {
+                        epoch: Epoch(1),
+                        classes,
+                        leaders: leaders_known,
+                        excluded: BTreeSet::new(),
+                    };
                     let mut due = transfers(&placements, &members, &known).into_iter();
                     if let Some(due) = due.find(|due| due.from == name(node)) {
                         leaders[due.shard.0 as usize] = due.replica.node().0.into();

@@ -17,6 +17,7 @@ impl<W> Worker<W> {
         self.tick_leads(now);
         self.tick_disk(now);
         self.tick_spread(now);
+        self.tick_shed(now);
         self.tick_map();
         self.tick_removal(now);
         self.outbox.retry();

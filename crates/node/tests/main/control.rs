@@ -423,6 +423,7 @@ impl World {
                 ControlEffect::SaveCatalog
                 | ControlEffect::Command { .. }
                 | ControlEffect::AnswerCommand { .. }
+                | ControlEffect::Message(_)
                 | ControlEffect::CommandEnded { .. } => continue,
             };
             self.messages.push((from, usize::from(to.0), message));

@@ -90,6 +90,8 @@ impl Members {
                     MemberEffect::SaveCatalog(_)
                     | MemberEffect::ChangeMembers(_)
                     | MemberEffect::CommandEnded(..)
+                    | MemberEffect::SlowNodes(_)
+                    | MemberEffect::Message(_)
                     | MemberEffect::ProbeAddress { .. } => {}
                 }
             }

@@ -142,18 +142,14 @@ impl CatalogCopy {
 
     /// All records, sorted by key.
     pub fn records(&self) -> impl Iterator<Item = Record> {
-        self.records.iter().map(|(key, (version, value))| Record {
-            key: *key,
-            version: *version,
-            value: value.clone(),
-        })
+        self.records.iter().map(record_of)
     }
 
     /// The changes since an epoch.
     #[must_use]
     pub fn delta_since(&self, since: Epoch) -> CatalogDelta {
-        let is_newer = |record: &Record| record.version.0 > since.0;
-        let records = self.records().filter(is_newer).collect();
+        let newer = self.records.iter().filter(|(_, (version, _))| version.0 > since.0);
+        let records = newer.map(record_of).collect();
         CatalogDelta { since, epoch: self.epoch, records }
     }
 
@@ -253,6 +249,10 @@ impl CatalogCopy {
             None => Err(DeltaError::Missing(RecordKey::Settings)),
         }
     }
+}
+
+fn record_of((key, (version, value)): (&RecordKey, &(Version, RecordValue))) -> Record {
+    Record { key: *key, version: *version, value: value.clone() }
 }
 
 /// The name by which placements refer to a node.

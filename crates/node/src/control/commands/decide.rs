@@ -6,7 +6,8 @@ use ringfort_placement::{
     DrainProblem, MemberState, Placement, Replica, ShardPlacement, drain_problem, removal_report,
 };
 use ringfort_types::{
-    Epoch, FeatureLevel, GroupId, NODE_NUMBER_MAX, NodeId, NodeNumber, ShardId, Version, join_names,
+    Epoch, FeatureLevel, GroupId, NODE_NUMBER_MAX, NodeId, NodeNumber, ShardId, Version,
+    format_duration, join_names,
 };
 
 use super::super::catalog::{
@@ -27,6 +28,9 @@ const SHARDS_NAMED_MAX: usize = 5;
 const SILENT_JOINING_MAX: usize = 16;
 /// The lowest limit for moves, in bytes per second. Below it a single chunk takes minutes.
 const MOVE_BYTES_MIN: u64 = 64 << 10;
+
+/// The shortest time until a repair, in milliseconds.
+const REPAIR_AFTER_MS_MIN: u64 = 1_000;
 
 /// What a decision is based on.
 pub(in super::super) struct Situation<'a> {
@@ -457,6 +461,31 @@ impl Situation<'_> {
         Ok(report.under_replicated)
     }
 
+    /// Why the time until a repair cannot be set to this value.
+    pub(super) fn check_repair(&self, after_ms: u64) -> Option<Decision> {
+        if (1..REPAIR_AFTER_MS_MIN).contains(&after_ms) {
+            let reason = format!(
+                "the time until a repair is 0 (never) or at least {REPAIR_AFTER_MS_MIN} ms; got {after_ms}"
+            );
+            return Some(invalid(reason).into());
+        }
+        if self.map.settings().feature_level >= FeatureLevel::GOSSIP {
+            return None;
+        }
+        let is_old = |member: &&MapMember| {
+            (self.nodes)(member.number).level.is_some_and(|level| level < FeatureLevel::GOSSIP)
+        };
+        Some(match self.map.members().find(is_old).map(|member| &member.info.name.id) {
+            Some(id) => conflict(format!(
+                "node {id} runs a version without automatic repair: upgrade it first"
+            ))
+            .into(),
+            None => Decision::Wait(conflict(
+                "not every node is known to support automatic repair: start those that are down",
+            )),
+        })
+    }
+
     fn set(&self, change: &SettingsChange) -> Result<Decision, CommandRefusal> {
         let Some((version, RecordValue::Settings(old))) = self.catalog.get(RecordKey::Settings)
         else {
@@ -500,6 +529,18 @@ impl Situation<'_> {
             texts.push(match moves {
                 0 => "nodes receive the default number of shards at the same time".into(),
                 _ => format!("a node receives at most {moves} shards at the same time"),
+            });
+        }
+        if let Some(after_ms) = change.repair_after_ms {
+            if let Some(decision) = self.check_repair(after_ms) {
+                return Ok(decision);
+            }
+            new.balancer.repair_after_ms = Some(after_ms);
+            texts.push(match new.balancer.repair_after().map(format_duration) {
+                None => "the replicas of a node that is down stay where they are".into(),
+                Some(after) => {
+                    format!("the replicas of a node that is down for {after} are rebuilt")
+                }
             });
         }
         let done = done(texts.join("; "));

@@ -4,13 +4,19 @@ use ringfort_placement::Replica;
 use ringfort_types::FeatureLevel;
 
 use super::decide::{Decision, Liveness, Situation, decide};
-use super::{Command, CommandRefusal, CommandRefusalKind};
+use super::{Command, CommandRefusal, CommandRefusalKind, SettingsChange};
 
 /// The refusal of a command while a node of an earlier version may lead the catalog, which would never answer it.
 pub(in super::super) fn refuse_for_earlier_leader(
     situation: &Situation<'_>,
     command: &Command,
 ) -> Option<CommandRefusal> {
+    // An earlier leader would skip the setting, and report success.
+    if let Command::Set(SettingsChange { repair_after_ms: Some(after_ms), .. }) = command
+        && let Some(Decision::Answer(Err(refusal))) = situation.check_repair(*after_ms)
+    {
+        return Some(refusal);
+    }
     let is_earlier = |replica: &Replica| {
         let life = (situation.nodes)(replica.id.node());
         life.liveness == Liveness::Alive

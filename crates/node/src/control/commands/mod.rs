@@ -22,7 +22,7 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 use super::catalog::AccountsRecord;
 use super::formation_record::NodeInfo;
 
-pub(super) use decide::{Liveness, NodeLife, Situation};
+pub(super) use decide::{Liveness, NodeLife, Situation, written};
 pub(super) use earlier_leader::refuse_for_earlier_leader;
 pub(super) use open::{Answered, OpenCommands};
 pub(super) use pending::PendingCommands;

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_placement::{Members, NextStep, Replica, ShardPlacement, Step, next_step};
+use ringfort_placement::{Members, NextStep, ShardPlacement, Step, next_step};
 use ringfort_raft::{Change, Learner};
 use ringfort_types::{NodeNumber, ReplicaId};
 
@@ -96,13 +96,6 @@ pub(super) fn next_action(view: &GroupView<'_>) -> Action {
 }
 
 impl GroupView<'_> {
-    /// Whether the group has fewer working voters than desired nodes.
-    pub(super) fn lacks_replicas(&self) -> bool {
-        let works =
-            |voter: &&Replica| !voter.quarantined && self.members.get(&voter.node).is_some();
-        self.placement.voters().filter(works).count() < self.placement.desired().nodes().len()
-    }
-
     /// The record as it should be according to the group's leader and the nodes that hold its replicas.
     fn observed_record(&self) -> GroupRecord {
         let mut observed = self.record.clone();

@@ -8,7 +8,7 @@
 //!                                                     └──▶ change the members    ──▶ leader of the group
 //! ```
 //!
-//! It also writes the first records of the catalog, the records of nodes that have moved, the feature level, the desired
+//! It also writes the first records of the catalog, the records of nodes that have moved or failed, the feature level, the desired
 //! nodes of all groups ([`targets`]), and what operators and joining nodes ask for ([`commands`](super::commands)).
 //!
 //! The reconciler stores nothing that the catalog and the reports do not contain. A new leader of the catalog
@@ -67,8 +67,8 @@ pub(super) struct State<'a> {
     pub(super) catalog: &'a CatalogCopy,
     pub(super) map: &'a ClusterMap,
     pub(super) formation: &'a FormationRecord,
-    /// New records of nodes that have moved.
-    pub(super) moved_nodes: Vec<RecordUpdate>,
+    /// New records of nodes that have moved, are given up, or have returned.
+    pub(super) node_updates: Vec<RecordUpdate>,
     /// What is known about each node.
     pub(super) life: &'a dyn Fn(NodeNumber) -> NodeLife,
 }
@@ -198,7 +198,7 @@ impl Reconciler {
             return Vec::new();
         }
         let State { catalog, map, life, .. } = state;
-        for update in state.moved_nodes {
+        for update in state.node_updates {
             effects.extend(self.proposals.begin(now, vec![update]));
         }
         if let Some(update) = next_level(catalog, map, life) {
@@ -275,7 +275,7 @@ impl Reconciler {
             };
             let action = next_action(&view);
             if matches!(action, Action::ReserveLearner { .. }) {
-                let is_repair = view.lacks_replicas();
+                let is_repair = map.lacks_replicas(placement);
                 if is_repair || !balancer.is_paused {
                     moving.push((!is_repair, group, action));
                 }

@@ -1,6 +1,8 @@
 //! What the catalog should contain: the feature level, and the desired nodes of each group.
 
-use ringfort_placement::{DesiredNodes, Members, Placement, target_catalog, target_placement};
+use ringfort_placement::{
+    DesiredNodes, MemberState, Members, Placement, target_catalog, target_placement,
+};
 use ringfort_types::{FeatureLevel, GroupId, NodeNumber, ShardId};
 
 use super::super::catalog::{
@@ -61,13 +63,16 @@ fn numbers(map: &ClusterMap, desired: &DesiredNodes) -> Vec<NodeNumber> {
 
 /// The records of joining nodes that hold everything that they should hold.
 pub(super) fn arrivals(catalog: &CatalogCopy, map: &ClusterMap) -> Vec<RecordUpdate> {
+    let active = map.members().filter(|member| member.state == MemberState::Active);
+    let has_enough = active.count() > map.settings().replication_factor.get();
     let has_arrived = |number: NodeNumber| {
         let groups = map.groups().filter_map(|(group, _)| Some(catalog.group(group)?.1));
         let mut desired = groups.filter(|record| record.desired.contains(&number)).peekable();
-        // A second node that waits for a third holds nothing yet.
-        desired.peek().is_some() && desired.all(|record| record.has_voter_on(number))
+        // A second node that waits for a third holds nothing yet. With more nodes than replicas, some never hold anything.
+        (has_enough || desired.peek().is_some())
+            && desired.all(|record| record.has_voter_on(number))
     };
-    let joining = map.members().filter(|member| member.is_joining);
+    let joining = map.members().filter(|member| member.is_joining && !member.is_given_up);
     let arrived = joining.filter(|member| has_arrived(member.number)).filter_map(|member| {
         let (version, record) = catalog.node(member.number)?;
         let record = NodeRecord { state: NodeState::ACTIVE, ..record.clone() };

@@ -1,0 +1,143 @@
+//! The condition of each node, for operators. It combines the node's record, the failure detector, the connection to the node, and what the
+//! node says about its health.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfort_placement::MemberState;
+use ringfort_types::{Monotonic, NodeCondition, NodeNumber, format_duration};
+
+use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
+use crate::health::Monitor;
+
+/// Only this many of the nodes that have left are shown, those with the highest numbers.
+const LEFT_SHOWN: usize = 16;
+
+/// What the conditions follow from.
+pub(crate) struct Conditions<'a> {
+    pub(crate) now: Monotonic,
+    pub(crate) me: NodeNumber,
+    /// When this process began to watch the other nodes.
+    pub(crate) started: Monotonic,
+    pub(crate) control: &'a ControlPlane,
+    pub(crate) monitor: &'a Monitor,
+    /// The nodes that this one cannot connect to, and since when.
+    pub(crate) unconnected: &'a BTreeMap<NodeNumber, Monotonic>,
+}
+
+/// A state, its reason, and since when it holds in milliseconds of Unix time.
+type State = (&'static str, String, Option<u64>);
+
+impl Conditions<'_> {
+    /// The members in the order of their numbers, then nodes that have left.
+    pub(crate) fn all(&self) -> Vec<NodeCondition> {
+        let map = self.control.map();
+        let left = map.left().iter().skip(map.left().len().saturating_sub(LEFT_SHOWN));
+        let left = left.map(|(number, name)| {
+            let reason = "it was removed or replaced".to_owned();
+            let mut condition = NodeCondition::new(name.id.removed(*number), "left", reason);
+            condition.since_unix_ms = self.recorded_since(*number);
+            condition
+        });
+        map.members().map(|member| self.of_member(member)).chain(left).collect()
+    }
+
+    fn of_member(&self, member: &MapMember) -> NodeCondition {
+        let number = member.number;
+        let failed = self
+            .failure(member)
+            .filter(|(state, ..)| *state == "down" || member.state != MemberState::Draining);
+        let (state, reason, since) = failed.unwrap_or_else(|| self.membership(member));
+        let mut condition = NodeCondition::new(member.info.name.id.clone(), state, reason);
+        condition.since_unix_ms = since;
+        let health =
+            if number == self.me { Some(self.monitor.own()) } else { self.monitor.of(number) };
+        if let Some(health) = health.filter(|_| state != "down") {
+            condition.problems = health.problems();
+            condition.requests_per_second = Some(health.requests_per_second);
+            condition.disk_free_bytes = health.disk_free_bytes;
+        }
+        condition
+    }
+
+    /// The state of a node that does not answer as it should.
+    fn failure(&self, member: &MapMember) -> Option<State> {
+        let (now, number) = (self.now, member.number);
+        if number == self.me {
+            return None;
+        }
+        let down =
+            |why: &str, since| Some(("down", format!("{why}; {}", self.repair(member)), since));
+        let suspect =
+            |why: &str, since| Some(("suspect", why.to_owned(), self.control.unix_ms(since)));
+        match (self.control.verdict(number), self.unconnected.get(&number).copied()) {
+            (Some((Verdict::Down, since)), unconnected) => down(
+                "it answers no probes",
+                self.control.unix_ms(since.min(unconnected.unwrap_or(since))),
+            ),
+            // By now the failure detector would have found it down.
+            (Some((Verdict::Alive, _)), Some(since)) if now.since(since) >= DEAD_AFTER => {
+                suspect("this node cannot connect to it, but other nodes reach it", since)
+            }
+            (_, Some(since)) => down("this node cannot connect to it", self.control.unix_ms(since)),
+            (Some((Verdict::Suspect, since)), None) => suspect("it has missed a probe", since),
+            (Some((Verdict::Alive, _)), None) => None,
+            (None, None) => {
+                let heard = self.control.heard(number).filter(|at| now.since(*at) > DEAD_AFTER)?;
+                suspect("it is connected, but sends nothing", heard)
+            }
+        }
+    }
+
+    /// The state of a node that answers.
+    fn membership(&self, member: &MapMember) -> State {
+        let recorded = self.recorded_since(member.number);
+        if member.state == MemberState::Draining {
+            return ("draining", "an operator moves its replicas to other nodes".into(), recorded);
+        }
+        if member.is_joining {
+            return ("joining", "it has not received its share of the data yet".into(), recorded);
+        }
+        let answers = self.control.verdict(member.number).map_or(self.started, |(_, since)| since);
+        let reason = match self.control.heard(member.number) {
+            None if member.number != self.me => "this node has not heard from it yet",
+            _ => "it answers",
+        };
+        ("active", reason.into(), recorded.max(self.control.unix_ms(answers)))
+    }
+
+    /// What happens to the replicas of a node that is down.
+    fn repair(&self, member: &MapMember) -> String {
+        let map = self.control.map();
+        let mut replicas = map.groups().flat_map(|(_, placement)| placement.replicas());
+        if !replicas.any(|replica| replica.id.node() == member.number) {
+            return "it holds no replicas: start it again, or remove it".into();
+        }
+        if member.state == MemberState::Draining || map.vacated().contains(&member.number) {
+            return "other nodes take over its replicas".into();
+        }
+        let is_usable = |other: &&MapMember| {
+            other.number != member.number
+                && other.state == MemberState::Active
+                && !other.is_given_up
+        };
+        if map.members().filter(is_usable).count() < map.settings().replication_factor.get() {
+            return "no other node can take its replicas: start it again, or add a node".into();
+        }
+        match self.control.time_to_repair(member.number) {
+            None => "its replicas stay until it returns or is removed".into(),
+            Some(Duration::ZERO) => "its replicas are rebuilt once the catalog has a leader".into(),
+            Some(left) => {
+                let seconds = left.as_secs() + 1;
+                let rounded = if seconds > 120 { seconds.div_ceil(60) * 60 } else { seconds };
+                let left = format_duration(Duration::from_secs(rounded));
+                format!("other nodes rebuild its replicas unless it returns within {left}")
+            }
+        }
+    }
+
+    fn recorded_since(&self, node: NodeNumber) -> Option<u64> {
+        let (_, record) = self.control.catalog().node(node)?;
+        (record.since_unix_ms > 0).then_some(record.since_unix_ms)
+    }
+}

@@ -1,0 +1,237 @@
+//! Connects the failure detector, the health of the node and its control plane: builds the statuses that leave, and hands on those that
+//! arrive.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use ringfort_proto::peer;
+use ringfort_types::{BootId, FeatureLevel, Monotonic, NodeNumber};
+
+use super::detector::Detector;
+use super::status::{OwnStatus, decode_status, printable};
+use crate::control::{ControlPlane, Verdict};
+use crate::health::{Health, Monitor, SlowNodes};
+
+/// A slow node sends its status to all others this often. They answer with theirs, with which it compares itself.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Counters of gossip since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GossipStats {
+    /// How often another node became suspect.
+    pub suspicions: u64,
+    /// How often another node was declared down.
+    pub failures: u64,
+    /// Statuses that this node has sent.
+    pub statuses_sent: u64,
+}
+
+/// The gossip of one process.
+#[derive(Debug)]
+pub(crate) struct Gossiper {
+    me: NodeNumber,
+    pub(crate) own: OwnStatus,
+    pub(crate) monitor: Monitor,
+    /// Present from feature level 4 on.
+    detector: Option<Detector>,
+    /// The storage engines that other nodes have announced.
+    engines: BTreeMap<NodeNumber, String>,
+    compare_due: Monotonic,
+    /// Slow nodes that wait for this node's status.
+    to_answer: Vec<NodeNumber>,
+    /// What the workers were told last.
+    slow_nodes: SlowNodes,
+    /// The own health that the operator was told last.
+    reported: Health,
+    pub(crate) stats: GossipStats,
+    /// For the operator.
+    pub(crate) messages: VecDeque<String>,
+}
+
+impl Gossiper {
+    pub(crate) fn new(me: NodeNumber, boot: BootId, version: &'static str) -> Self {
+        Self {
+            me,
+            own: OwnStatus::new(boot, version),
+            monitor: Monitor::default(),
+            detector: None,
+            engines: BTreeMap::new(),
+            compare_due: Monotonic::default(),
+            to_answer: Vec::new(),
+            slow_nodes: SlowNodes::default(),
+            reported: Health::default(),
+            stats: GossipStats::default(),
+            messages: VecDeque::new(),
+        }
+    }
+
+    /// The storage engine that another node has announced; empty if it has not.
+    pub(crate) fn engine_of(&self, node: NodeNumber) -> &str {
+        self.engines.get(&node).map_or("", String::as_str)
+    }
+
+    /// Handles a newer map. The failure detector starts when all nodes have one.
+    pub(crate) fn handle_map(&mut self, now: Monotonic, control: &mut ControlPlane) {
+        let map = control.map();
+        match &mut self.detector {
+            Some(detector) => detector.handle_map(map),
+            None if map.settings().feature_level >= FeatureLevel::GOSSIP => {
+                self.detector = Some(Detector::new(now, self.me, self.own.boot(), map));
+                control.handle_detector_started();
+            }
+            None => {}
+        }
+    }
+
+    /// Notes that a frame of a node has arrived.
+    pub(crate) fn handle_heard(&mut self, from: NodeNumber) {
+        if let Some(detector) = &mut self.detector {
+            detector.handle_heard(from);
+        }
+    }
+
+    /// Handles a new connection. The other node may have missed news.
+    pub(crate) fn handle_connected(&mut self, node: NodeNumber) {
+        if let Some(detector) = &mut self.detector {
+            detector.greet(node);
+        }
+    }
+
+    /// Handles a status that a node has sent itself. Returns the number of malformed parts.
+    pub(crate) fn handle_status(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        status: peer::Gossip,
+        control: &mut ControlPlane,
+    ) -> u64 {
+        let mut malformed = 0;
+        if status.unix_ms != 0 {
+            self.monitor.handle_clock(now, from, status.unix_ms);
+        }
+        let asks = status.health.is_some_and(|health| Health::from(health).is_slow());
+        // A status with a packet is a part of the detector's own traffic.
+        let asks = asks && status.packet.is_empty() && !self.monitor.own().is_slow();
+        if asks && !self.to_answer.contains(&from) {
+            self.to_answer.push(from);
+        }
+        let mut is_current = true;
+        if let Some(detector) = &mut self.detector {
+            is_current = detector.accept(from, &status);
+            malformed += u64::from(detector.handle_status(from, &status).is_err());
+        }
+        if is_current {
+            self.note(now, from, &status);
+            match decode_status(status) {
+                Some(status) => control.handle_gossip(now, from, status),
+                None => malformed += 1,
+            }
+        }
+        while let Some((node, rumor)) = self.detector.as_mut().and_then(Detector::poll_rumor) {
+            self.note(now, node, &rumor);
+            match decode_status(rumor) {
+                Some(rumor) => control.handle_rumor(now, node, rumor),
+                None => malformed += 1,
+            }
+        }
+        malformed
+    }
+
+    /// Handles the passing of time. Returns the slow nodes if they have changed.
+    pub(crate) fn handle_tick(
+        &mut self,
+        now: Monotonic,
+        control: &mut ControlPlane,
+    ) -> Option<SlowNodes> {
+        self.monitor.handle_tick(now, control.unix_ms(now));
+        let health = self.monitor.own();
+        self.report_health(health);
+        let detector = self.detector.as_mut()?;
+        if let Some(rumor) = self.own.poll_rumor(now, detector.generation(), control, health) {
+            detector.spread(rumor);
+        }
+        if health.is_slow() && now >= self.compare_due {
+            self.compare_due = now + COMPARE_INTERVAL;
+            control.map().members().for_each(|member| detector.greet(member.number));
+        }
+        detector.handle_tick(now);
+        while let Some((node, verdict)) = self.detector.as_mut().and_then(Detector::poll_verdict) {
+            self.report_verdict(node, verdict, control);
+            control.handle_verdict(now, node, verdict);
+        }
+        let is_alive = |node| {
+            control.map().member(node).is_some()
+                && matches!(control.verdict(node), Some((Verdict::Alive, _)))
+        };
+        let slow_nodes = self.monitor.slow_nodes(now, self.me, is_alive);
+        (slow_nodes != self.slow_nodes).then(|| {
+            self.slow_nodes.clone_from(&slow_nodes);
+            slow_nodes
+        })
+    }
+
+    /// This node's status for another node.
+    pub(crate) fn status(
+        &mut self,
+        now: Monotonic,
+        to: NodeNumber,
+        control: &ControlPlane,
+    ) -> peer::Gossip {
+        self.stats.statuses_sent += 1;
+        let mut status = self.own.encode(control, self.monitor.own());
+        status.unix_ms = control.unix_ms(now).unwrap_or_default();
+        if control.leads_catalog() {
+            status.leads_catalog = true;
+            status.tasks = control.tasks(now).iter().map(Into::into).collect();
+        }
+        if let Some(detector) = &self.detector {
+            detector.complete(to, &mut status);
+        }
+        status
+    }
+
+    /// The next status that the failure detector or a slow node needs.
+    pub(crate) fn poll_status(
+        &mut self,
+        now: Monotonic,
+        control: &ControlPlane,
+    ) -> Option<(NodeNumber, peer::Gossip)> {
+        let answer = self.to_answer.pop().map(|to| (to, bytes::Bytes::new()));
+        let (to, packet) = answer.or_else(|| self.detector.as_mut()?.poll_packet())?;
+        Some((to, peer::Gossip { packet, ..self.status(now, to, control) }))
+    }
+
+    fn note(&mut self, now: Monotonic, node: NodeNumber, status: &peer::Gossip) {
+        self.engines.insert(node, printable(&status.engine));
+        if let Some(health) = status.health {
+            self.monitor.handle_health(now, node, health.into());
+        }
+    }
+
+    fn report_verdict(&mut self, node: NodeNumber, verdict: Verdict, control: &ControlPlane) {
+        let Some(id) = control.map().name_of(node) else { return };
+        match (control.verdict(node), verdict) {
+            (_, Verdict::Suspect) => self.stats.suspicions += 1,
+            (_, Verdict::Down) => {
+                self.stats.failures += 1;
+                self.messages.push_back(format!("node {id} is down: it answers no probes"));
+            }
+            (Some((Verdict::Down, _)), Verdict::Alive) => {
+                self.messages.push_back(format!("node {id} answers again"));
+            }
+            (_, Verdict::Alive) => {}
+        }
+    }
+
+    /// Reports the problems of this node that are new. A full disk has a message of its own.
+    fn report_health(&mut self, health: Health) {
+        let health = Health { has_full_disk: false, ..health };
+        if health.without_figures() == self.reported.without_figures() {
+            return;
+        }
+        let known = std::mem::replace(&mut self.reported, health).problems();
+        let new = health.problems().into_iter();
+        let new = new.filter(|(name, _)| known.iter().all(|(known, _)| known != name));
+        self.messages.extend(new.map(|(_, text)| format!("this node has a problem: {text}")));
+    }
+}

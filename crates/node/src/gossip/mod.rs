@@ -1,0 +1,41 @@
+//! Gossip between nodes: who runs, and what each node says about itself. It never decides who belongs to the cluster or who holds what.
+//!
+//! ```text
+//!   every second     a ── ping ──▶ b              no answer in time: a ── ask ──▶ c, d, e ── ping ──▶ b
+//!                                                 still no answer:   b is suspect
+//!   every round      a ── news ──▶ three others   suspicions, refutations, rumors, its epoch
+//!
+//!   alive ── probe failed, or long silence ──▶ suspect ── not refuted in time ──▶ down
+//!     ▲ ◀────────────── refuted ──────────────────┘                                │
+//!     └──────────────────────── a later generation ────────────────────────────────┘
+//! ```
+//!
+//! The protocol is SWIM, as the `foca` crate implements it. Each of its packets travels inside the sender's *status*, the message `Gossip`.
+//! Every contact therefore also compares epochs and renews addresses, version and health. A *rumor* is a status that other nodes pass on.
+//!
+//! Below feature level 4 there is no failure detector, and each node sends its status to all others every second.
+//!
+//! # Invariants
+//!
+//! - Only nodes of the map are probed.
+//! - The latest process of a node gets the highest generation, without a clock and without stored state.
+//! - An older status of a process never replaces a newer one.
+//! - Time during which this node did not run counts against no other node.
+//!
+//! # Sources
+//!
+//! Das, Gupta and Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol" (DSN 2002).
+
+mod codec;
+mod detector;
+mod gossiper;
+mod process;
+mod rumors;
+mod runtime;
+mod status;
+#[cfg(test)]
+mod tests;
+
+pub use detector::GOSSIP_ROUND;
+pub use gossiper::GossipStats;
+pub(crate) use gossiper::Gossiper;

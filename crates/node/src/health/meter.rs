@@ -1,0 +1,177 @@
+//! Measures how long one worker waits for the log and for the processor.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringfort_log::SubmissionId;
+use ringfort_types::Monotonic;
+
+/// A write that takes this long is slow, and a tick that follows the last one after this time is late.
+const SLOW: Duration = Duration::from_millis(100);
+/// The disk is slow when the worker has waited this long for slow writes, without a fast one between them.
+const WAITED_MAX: Duration = Duration::from_millis(500);
+/// Slow writes are forgotten after this time without a write.
+const IDLE: Duration = Duration::from_secs(10);
+/// A late tick counts with at most this time: a single pause that is over says nothing about the future.
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// The processor is slow when late ticks have taken this much more time than the others.
+const LATE_MAX: Duration = Duration::from_millis(1_000);
+
+/// What a worker has measured since its last vitals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Vitals {
+    /// The longest wait for the log or the processor.
+    pub(crate) delay: Duration,
+    pub(crate) has_slow_disk: bool,
+    pub(crate) has_slow_processor: bool,
+    pub(crate) has_full_disk: bool,
+    pub(crate) requests: u64,
+}
+
+/// The measurements of one worker. Large writes are left out: they take long on any disk.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    /// How long the worker has run. A pause of the process counts little, so that it is not blamed on the disk.
+    time: Duration,
+    seen: Option<Monotonic>,
+    ticked: Option<Monotonic>,
+    /// Submissions that are not durable, and when they were made.
+    under_way: VecDeque<(SubmissionId, Duration)>,
+    /// When the latest submission became durable.
+    written: Duration,
+    waited: Duration,
+    late: Duration,
+    vitals: Vitals,
+}
+
+impl Meter {
+    pub(crate) fn handle_request(&mut self) {
+        self.vitals.requests += 1;
+    }
+
+    pub(crate) fn handle_submitted(&mut self, now: Monotonic, id: SubmissionId) {
+        self.advance(now);
+        if self.under_way.is_empty() && self.time - self.written >= IDLE {
+            self.waited = Duration::ZERO;
+        }
+        self.under_way.push_back((id, self.time));
+    }
+
+    /// This submission and all earlier ones are durable.
+    pub(crate) fn handle_durable(&mut self, now: Monotonic, id: SubmissionId) {
+        self.advance(now);
+        if self.under_way.front().is_some_and(|(oldest, _)| *oldest <= id) {
+            self.waited = self.note_oldest();
+            self.written = self.time;
+        }
+        while self.under_way.pop_front_if(|(oldest, _)| *oldest <= id).is_some() {}
+    }
+
+    pub(crate) fn handle_tick(&mut self, now: Monotonic) {
+        self.advance(now);
+        self.note_oldest();
+        let gap = self.ticked.replace(now).map_or(Duration::ZERO, |ticked| now.since(ticked));
+        if gap >= SLOW {
+            self.late = (self.late + gap.min(PAUSE_MAX)).min(LATE_MAX);
+            self.vitals.delay = self.vitals.delay.max(gap);
+            self.vitals.has_slow_processor |= self.late >= LATE_MAX;
+        } else {
+            self.late = self.late.saturating_sub(gap);
+        }
+    }
+
+    /// Takes what was measured since the last call.
+    pub(crate) fn take(&mut self, has_full_disk: bool) -> Vitals {
+        Vitals { has_full_disk, ..std::mem::take(&mut self.vitals) }
+    }
+
+    fn advance(&mut self, now: Monotonic) {
+        let step = self.seen.replace(now).map_or(Duration::ZERO, |seen| now.since(seen));
+        self.time += step.min(SLOW / 2);
+    }
+
+    /// Notes the age of the oldest write under way. Returns how long the worker has waited for slow writes if it is slow, or else zero.
+    fn note_oldest(&mut self) -> Duration {
+        let Some((_, submitted)) = self.under_way.front() else { return Duration::ZERO };
+        let age = self.time - *submitted;
+        self.vitals.delay = self.vitals.delay.max(age);
+        if age < SLOW {
+            return Duration::ZERO;
+        }
+        let waited = self.waited + (self.time - self.written.max(*submitted));
+        self.vitals.has_slow_disk |= waited >= WAITED_MAX;
+        waited
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A worker that ticks every 20 ms unless it is paused.
+    #[derive(Default)]
+    struct Bench {
+        meter: Meter,
+        now: Monotonic,
+        id: u64,
+    }
+
+    impl Bench {
+        fn pause(&mut self, millis: u64) {
+            self.now = self.now + Duration::from_millis(millis);
+            self.meter.handle_tick(self.now);
+        }
+
+        fn run(&mut self, millis: u64) {
+            (0..millis / 20).for_each(|_| self.pause(20));
+        }
+
+        fn write(&mut self, wait: impl FnOnce(&mut Self)) {
+            self.id += 1;
+            self.meter.handle_submitted(self.now, SubmissionId(self.id));
+            wait(self);
+            self.meter.handle_durable(self.now, SubmissionId(self.id));
+        }
+
+        fn found(&mut self) -> (bool, bool) {
+            let vitals = self.meter.take(false);
+            (vitals.has_slow_disk, vitals.has_slow_processor)
+        }
+    }
+
+    #[test]
+    fn a_disk_is_slow_after_a_stall_or_a_series_of_slow_writes() {
+        let mut bench = Bench::default();
+        for millis in [20, 400, 20, 400, 80, 400, 20] {
+            bench.write(|bench| bench.run(millis));
+        }
+        assert_eq!(bench.found(), (false, false), "single slow writes");
+        for _ in 0..3 {
+            bench.write(|bench| bench.run(200));
+            bench.run(1_000);
+        }
+        assert_eq!(bench.found(), (true, false));
+        bench.run(10_000);
+        bench.write(|bench| {
+            bench.run(480);
+            assert_eq!(bench.found(), (false, false));
+            bench.run(20);
+            assert_eq!(bench.found(), (true, false), "before the write has ended");
+        });
+    }
+
+    #[test]
+    fn only_repeated_pauses_count_and_not_against_the_disk() {
+        let mut bench = Bench::default();
+        for _ in 0..5 {
+            bench.run(1_000);
+            bench.write(|bench| bench.pause(5_000));
+        }
+        assert_eq!(bench.found(), (false, false));
+        for _ in 0..4 {
+            bench.write(|bench| bench.pause(300));
+            bench.run(40);
+        }
+        assert_eq!(bench.found(), (false, true));
+    }
+}

@@ -173,8 +173,32 @@ impl<'a> Draft<'a> {
                 (!drafted.held.contains(&node), drafted.rank[node], *shard)
             });
             let (floor, bound) = (self.nodes[node].share.floor(), self.nodes[node].share.bound());
+            // A node whose share is below one may hold nothing, and would count as new each time.
+            moved |= floor > 0 && self.reclaim(node);
             moved |= self.pull(node, &wanted, bound, DraftNode::is_over);
             moved |= self.pull(node, &wanted, floor, |node| node.count > node.share.floor());
+        }
+        moved
+    }
+
+    /// Gives a node back the shards that it still holds, in place of nodes that have not received them yet. Returns whether anything
+    /// moved.
+    fn reclaim(&mut self, to: Position) -> bool {
+        let mut moved = false;
+        for shard in 0..self.shards.len() {
+            let is_missed = self.holds(shard, to) && !self.shards[shard].desired.contains(&to);
+            let may_give = |from: Position| {
+                !self.holds(shard, from)
+                    && !self.nodes[from].is_newcomer
+                    && self.keeps_spread(shard, from, to)
+            };
+            if is_missed
+                && self.nodes[to].has_room()
+                && let Some(from) = self.best_source(shard, may_give)
+            {
+                self.exchange(shard, from, to);
+                moved = true;
+            }
         }
         moved
     }

@@ -8,8 +8,9 @@
 //! 3. **Fill** missing ones: in the zone with the fewest replicas, first a node that still holds the
 //!    shard, then the first node in the order of the ring that is below its bound.
 //! 4. **Spread** replicas over zones if they are closer together than necessary.
-//! 5. **Welcome** nodes that hold nothing: they take their fair share, first from nodes above their
-//!    bound, then from nodes above their mean, and first the shards that prefer them.
+//! 5. **Welcome** nodes that hold nothing: they take their fair share, first the shards that were
+//!    still to move away from them, then from nodes above their bound, then from nodes above their mean,
+//!    and first the shards that prefer them.
 //! 6. **Relieve** nodes that are still above their bound, through the [`chain`] of moves with the lowest
 //!    cost.
 //!

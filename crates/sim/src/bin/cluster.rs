@@ -9,16 +9,19 @@
 //! cargo run --release -p ringfort-sim --bin cluster -- --sum a.json b.json
 //! ```
 
+use std::fmt::Debug;
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::process::ExitCode;
+use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use ringfort_sim::cluster::{
-    Count, Figures, Outcome, RunOptions, Totals, mutants, run, try_mutant,
+    Count, Figures, Outcome, RunOptions, Totals, measure_gossip, measure_scale, mutants, run,
+    try_mutant,
 };
 
 const USAGE: &str = "\
@@ -31,13 +34,17 @@ usage: cluster [options]
   --seconds N        simulated seconds with faults for each seed (60)
   --jobs N           threads (1)
   --on-disk          all nodes have an engine on disk (default: the seed chooses)
+  --outages          nodes flap, stay away and move, and are repaired (default: the seed chooses)
   --full             run 5000 seeds of 720 s; fails also if rare events are missing
   --sum FILE...      add up the figures of several parts, and apply the rules of --full
   --commit NAME      the name of the build, for --json
   --json FILE        write the figures as a JSON object
   --twice            run each seed twice and compare the traces
   --mutant NAME      use this mutant (a part of its name)
-  --mutants          print how many seeds detect each mutant";
+  --mutants          print how many seeds detect each mutant
+  --gossip NODES     print how many rounds gossip takes in a cluster of 20 to 128 nodes, for each of --seeds
+  --scale NODES      print what a join, a loss and a rebalancing cost in a cluster of 4 to 64 nodes
+  --shards N         the shards for --scale (4096)";
 
 #[derive(Debug, Default)]
 struct Arguments {
@@ -52,6 +59,10 @@ struct Arguments {
     seconds: Option<u64>,
     jobs: u64,
     on_disk: bool,
+    outages: bool,
+    gossip: Option<usize>,
+    scale: Option<usize>,
+    shards: Option<u32>,
     json: Option<String>,
     twice: bool,
     mutant: Option<String>,
@@ -66,6 +77,11 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    match (arguments.gossip, arguments.scale) {
+        (Some(nodes), _) => return gossip(nodes, &arguments),
+        (_, Some(nodes)) => return scale(nodes, &arguments),
+        _ => {}
+    }
     // Panics are results, and are reported as such.
     std::panic::set_hook(Box::new(|panic| {
         if std::env::var_os("RUST_BACKTRACE").is_some() {
@@ -101,6 +117,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--seconds" => arguments.seconds = Some(number(&value()?)?),
             "--jobs" => arguments.jobs = number(&value()?)?,
             "--on-disk" => arguments.on_disk = true,
+            "--outages" => arguments.outages = true,
+            "--gossip" => arguments.gossip = Some(within(&value()?, 20..=128)?),
+            "--scale" => arguments.scale = Some(within(&value()?, 4..=64)?),
+            "--shards" => arguments.shards = Some(within(&value()?, 8..=4096)?),
             "--json" => arguments.json = Some(value()?),
             "--twice" => arguments.twice = true,
             "--mutant" => arguments.mutant = Some(value()?),
@@ -113,6 +133,14 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 
 fn number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text} is not a number"))
+}
+
+fn within<T: FromStr + PartialOrd + Debug>(
+    text: &str,
+    range: RangeInclusive<T>,
+) -> Result<T, String> {
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    number.ok_or(format!("{text} is not a number in {range:?}"))
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
@@ -139,6 +167,7 @@ impl Arguments {
             seconds: self.seconds(),
             mutant,
             on_disk: self.on_disk,
+            outages: self.outages,
             trace: self.trace,
         }
     }
@@ -170,8 +199,9 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let (seed, seconds) = (outcome.seed, arguments.seconds());
     println!("seed {seed}, at {} ms: {violation}", outcome.totals.of(Count::VirtualMillis));
     let on_disk = if arguments.on_disk { " --on-disk" } else { "" };
+    let outages = if arguments.outages { " --outages" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages} --trace"
     );
     true
 }
@@ -266,6 +296,36 @@ fn check_full(figures: &Figures) -> ExitCode {
         println!("incomplete: {what}");
     }
     ExitCode::FAILURE
+}
+
+fn gossip(nodes: usize, arguments: &Arguments) -> ExitCode {
+    for seed in arguments.seeds() {
+        let rounds = measure_gossip(seed, nodes).into_iter();
+        let rounds: Vec<_> = rounds.map(|(change, rounds)| format!("{change} {rounds}")).collect();
+        println!("seed {seed}, rounds until {nodes} nodes agree: {}", rounds.join(", "));
+    }
+    ExitCode::SUCCESS
+}
+
+fn scale(nodes: usize, arguments: &Arguments) -> ExitCode {
+    println!(
+        "phase        seconds  moves  frames/s  gossip/s  bytes/s  CPU µs/s  busiest  catalog bytes"
+    );
+    measure_scale(arguments.seed.unwrap_or(0), nodes, arguments.shards.unwrap_or(4096), |phase| {
+        println!(
+            "{:<12} {:>7} {:>6} {:>9} {:>9} {:>8} {:>9} {:>8} {:>14}",
+            phase.name,
+            phase.millis / 1_000,
+            phase.moves,
+            phase.frames,
+            phase.gossip_frames,
+            phase.bytes,
+            phase.processor_us,
+            phase.processor_us_max,
+            phase.catalog_bytes
+        );
+    });
+    ExitCode::SUCCESS
 }
 
 fn table(arguments: &Arguments) -> ExitCode {

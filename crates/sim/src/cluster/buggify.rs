@@ -96,7 +96,6 @@ impl Buggify {
     }
 
     /// Nothing is unusual.
-    #[cfg(test)]
     pub(super) fn none(seed: u64) -> Self {
         Self { random: Random::new(seed), any: false, chances: [0; Point::ALL.len()] }
     }

@@ -61,7 +61,6 @@ impl DiskEngines {
     }
 
     /// All engines are in memory.
-    #[cfg(test)]
     pub(super) fn none() -> Self {
         let random = Random::new(0);
         Self { random, nodes: 0, buffer_bytes: 0, cache_bytes: 0, late: 0, changes: false }

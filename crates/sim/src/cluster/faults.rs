@@ -397,6 +397,10 @@ impl Run {
                 machine.clock.set_drift(self.now, 0);
             }
             machine.stalled_until = [self.now; 2];
+            machine.sync_delay = 0;
+            if machine.held_until > self.now {
+                self.queue.push(self.now + 1, Event::Start { node });
+            }
             self.plan_turns(node);
             for client in 0..self.mix.clients {
                 self.clients.set_unreachable(client, node, false);

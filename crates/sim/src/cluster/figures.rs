@@ -25,6 +25,10 @@ pub const REQUIRED: &[Count] = &[
     Count::Moves,
     Count::SnapshotsOfMoves,
     Count::RemovedReturned,
+    Count::Flaps,
+    Count::OneWayCuts,
+    Count::AddressChanges,
+    Count::GivenUpNodes,
 ];
 
 /// Effects of lowered limits and of unusual host behaviour (see `buggify`). The full campaign has to contain each of

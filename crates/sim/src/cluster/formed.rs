@@ -35,7 +35,9 @@ impl Formed {
             feature_level: FeatureLevel::FIRST,
             balancer: BalancerSettings::default(),
         };
-        let founders = (0..nodes).map(|number| node_info(number, number)).collect();
+        // Ids of equal length are in the order of their numbers.
+        let first = if nodes > 10 { 100 } else { 0 };
+        let founders = (0..nodes).map(|number| node_info(first + number, number)).collect();
         let record = FormationRecord::new(ClusterId(0x51), settings, founders)
             .expect("founders have names of their own");
         let placement = record.placement();
@@ -44,6 +46,12 @@ impl Formed {
         let holders = holders.map(|shard| shard.voters().map(|voter| node(voter.id)).collect());
         let holders = holders.collect();
         Self { record, holders }
+    }
+
+    /// Sets how long a node may be down before its replicas are rebuilt.
+    pub(super) fn with_repair_after(mut self, millis: u64) -> Self {
+        self.record.settings.balancer.repair_after_ms = Some(millis);
+        self
     }
 }
 

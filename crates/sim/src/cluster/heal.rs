@@ -33,7 +33,7 @@ impl Run {
             false => run.all_up(),
         })?;
         self.serve_all(deadline)?;
-        self.run_until(deadline, Self::replicas_agree)?;
+        self.run_until(deadline, |run| run.opinions_agree().and_then(|()| run.replicas_agree()))?;
         let took = (self.now - began) / MILLI;
         self.totals.set(Count::HealMillis, took);
         self.totals.set(Count::HealMillisMax, took);
@@ -69,7 +69,12 @@ impl Run {
         self.machines[lost].is_gone = true;
         self.end_process(lost, false);
         self.totals.add(Count::NodesLost, 1);
-        self.serve_all(self.now + HEAL + ELECTIONS * self.mix.election())
+        let deadline = self.now + HEAL + ELECTIONS * self.mix.election();
+        self.write_script();
+        self.start_clients();
+        self.await_detection(lost)?;
+        self.await_clients(deadline)?;
+        self.await_repair(lost, deadline)
     }
 
     /// A node that leads a quiesced group.
@@ -88,6 +93,11 @@ impl Run {
     fn serve_all(&mut self, deadline: u64) -> Result<(), Violation> {
         self.write_script();
         self.start_clients();
+        self.await_clients(deadline)
+    }
+
+    /// Waits until the clients have made all planned calls.
+    fn await_clients(&mut self, deadline: u64) -> Result<(), Violation> {
         self.run_until(deadline, |run| {
             match run.clients.is_busy() || !run.clients.script.is_empty() {
                 true => Err(format!(

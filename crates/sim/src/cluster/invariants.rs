@@ -44,6 +44,10 @@ impl Run {
     /// Compares the replicas.
     pub(super) fn check_replicas(&mut self) -> Result<(), Violation> {
         self.queue.push(self.now + CHECK_INTERVAL, Event::Check);
+        if self.is_measured {
+            self.count_map_changes();
+            return Ok(());
+        }
         let hashed = self.choose_hashed();
         let mut led: BTreeMap<ShardId, (Index, bool)> = BTreeMap::new();
         for node in 0..self.machines.len() {

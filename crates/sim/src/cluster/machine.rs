@@ -44,6 +44,10 @@ pub(super) struct Machine {
     pub(super) quarantined: BTreeSet<(ShardId, ReplicaId)>,
     /// The factor by which this disk is slower than others.
     pub(super) disk_factor: u64,
+    /// Each sync takes this much longer.
+    pub(super) sync_delay: u64,
+    /// What its processes have used.
+    pub(super) usage: Usage,
     /// A stalled lane completes nothing before this time.
     pub(super) stalled_until: [u64; 2],
     /// Whether an operation of the lane is in progress.
@@ -54,6 +58,18 @@ pub(super) struct Machine {
     pub(super) timer: Option<u64>,
     /// The latest writes to the log since the start, oldest first.
     log_writes: VecDeque<Place>,
+}
+
+/// What the processes of a machine have used.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    /// Frames sent.
+    pub(super) frames: u64,
+    /// Those of them with gossip.
+    pub(super) gossip_frames: u64,
+    pub(super) bytes: u64,
+    /// Real processor time of the turns in nanoseconds, if it is measured.
+    pub(super) processor: u64,
 }
 
 /// A range of bytes in a file.
@@ -90,6 +106,8 @@ impl Machine {
             held_until: 0,
             quarantined: BTreeSet::new(),
             disk_factor,
+            sync_delay: 0,
+            usage: Usage::default(),
             stalled_until: [0; 2],
             busy: [false; 2],
             planned: Vec::new(),

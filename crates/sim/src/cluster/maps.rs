@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringfort_node::control::{ClusterMap, HeldReplica, MapMember};
 use ringfort_node::host::MemberState;
 use ringfort_placement::{DesiredNodes, Replica, ShardPlacement};
-use ringfort_types::{GroupId, ReplicaId};
+use ringfort_types::{GroupId, NodeNumber, ReplicaId};
 
 use super::Run;
 use super::report::Count;
@@ -35,6 +35,14 @@ impl Run {
             return;
         }
         if let Some(known) = known {
+            let (before, after) = (known.vacated(), newest.vacated());
+            self.totals.add(Count::GivenUpNodes, after.difference(&before).count() as u64);
+            let holds = |node: &&NodeNumber| {
+                let mut voters = newest.groups().flat_map(|(_, placed)| placed.voters());
+                newest.member(**node).is_some() && voters.any(|voter| voter.id.node() == **node)
+            };
+            self.totals
+                .add(Count::RepairsStopped, before.difference(&after).filter(holds).count() as u64);
             for ((_, before), (_, after)) in known.groups().zip(newest.groups()) {
                 let (held, holds) = (voters(before), voters(after));
                 self.totals.add(Count::Promoted, holds.difference(&held).count() as u64);

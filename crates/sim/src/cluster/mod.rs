@@ -9,16 +9,16 @@
 //!
 //! A run has two phases. In the first, *safety*, everything can fail that the seed's [`Mix`] allows: processes, power,
 //! links, disks, clocks. In half of the seeds an [`operator`] changes the cluster meanwhile: nodes join, are drained,
-//! removed and replaced, and settings change. In the second, *liveness*, all faults end. Within a bounded time every
+//! removed and replaced, and settings change. In a third, [`outages`] last so long that replicas are rebuilt. In the second, *liveness*, all faults end. Within a bounded time every
 //! shard then has to accept a write, every key has to be readable, and all nodes have to hold the same map. The
 //! replicas have to be where the map places them: none is quarantined, and those of one group have applied the same
-//! state. Last, one node is lost for good, and the others have to serve every shard that still has replicas. Removed
+//! state. Last, one node is lost for good: the others have to notice it, serve without it, and rebuild its replicas. Removed
 //! nodes return before that, and must not take part. The [checker](ringfort_check) verifies the history that the
 //! clients recorded.
 //!
 //! # Model
 //! - Time is virtual and jumps from one event to the next. Each machine has a monotonic clock with a random start and a
-//!   drift within the bound that leases allow for. It goes on while its process is paused. There is no wall clock.
+//!   drift within the bound that leases allow for. It goes on while its process is paused. Wall clocks are exact.
 //! - A process consists of threads. The seed chooses which thread takes the next turn, so log and workers interleave as
 //!   on a real machine.
 //! - A cluster starts from the record that its formation leaves. The catalog is a group like the others. Its changes
@@ -39,6 +39,7 @@
 //! # Sources
 //! Deterministic simulation as in FoundationDB and TigerBeetle (VOPR); swarm testing after Groce et al.
 
+mod addresses;
 mod broken_engine;
 mod buggify;
 mod calls;
@@ -52,6 +53,8 @@ mod engine_files;
 mod faults;
 mod figures;
 mod formed;
+#[cfg(test)]
+mod gossip_scenarios;
 mod heal;
 mod invariants;
 mod lease_attack;
@@ -64,10 +67,14 @@ mod mutants;
 mod network;
 mod node;
 mod operator;
+mod opinions;
+mod outages;
 mod queue;
 mod report;
+mod scale;
 #[cfg(test)]
 mod scenarios;
+mod script;
 mod session;
 mod threads;
 
@@ -91,11 +98,13 @@ use members::Members;
 use mix::{MILLI, Mix, SECOND};
 use network::Network;
 use operator::Operator;
+use outages::Outages;
 use queue::{Event, Queue};
 
 pub use figures::{Figures, POINTS, REQUIRED};
 pub use mutants::{Mutant, Trial, mutants, try_mutant};
 pub use report::{Count, Outcome, Totals, Violation};
+pub use scale::{Phase, measure_gossip, measure_scale};
 
 /// What to run.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +117,8 @@ pub struct RunOptions {
     pub mutant: Option<Mutant>,
     /// All nodes have an engine on disk. Otherwise the seed chooses.
     pub on_disk: bool,
+    /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
+    pub outages: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }
@@ -129,7 +140,10 @@ struct Run {
     members: Members,
     copies: Copies,
     operator: Operator,
+    outages: Outages,
     disk_engines: DiskEngines,
+    /// The processor time of each turn is measured, and the checks that look at all replicas are left out.
+    is_measured: bool,
     /// The longest time that one shard was without a leader, in total, in nanoseconds.
     leaderless: u64,
     /// The second phase has begun: no more faults.
@@ -158,9 +172,10 @@ impl Run {
         if options.mutant == Some(Mutant::Drift) {
             mix.drift *= 5;
         }
+        let outages = Outages::choose(options.seed, options.outages, &mut mix);
         let operator = Operator::choose(options.seed, mix.nodes);
         let disk_engines = DiskEngines::choose(&options);
-        Self::of(options, random, mix, buggify, operator, disk_engines)
+        Self { outages, ..Self::of(options, random, mix, buggify, operator, disk_engines) }
     }
 
     fn of(
@@ -177,7 +192,7 @@ impl Run {
             disk.skip_syncs(options.mutant == Some(Mutant::SkipSync));
             let clock = Clock::new(random.below(1_000 * SECOND), 0, 0);
             machines.push(Machine::new(
-                formed::node_info(node, node),
+                mix.formed.record.founders[node].clone(),
                 disk,
                 clock,
                 1 + random.below(3),
@@ -205,7 +220,9 @@ impl Run {
             members: Members::default(),
             copies: Copies::default(),
             operator,
+            outages: Outages::none(),
             disk_engines,
+            is_measured: false,
             leaderless: 0,
             healed: false,
             hash: 0,
@@ -233,6 +250,7 @@ impl Run {
             self.plan(fault);
         }
         self.plan_operator();
+        self.plan_outage();
         let until = self.options.seconds * SECOND;
         while self.now < until {
             self.step()?;
@@ -306,6 +324,12 @@ impl Run {
             Event::Undo(undo) => {
                 if !self.healed {
                     self.undo(undo);
+                }
+                Ok(())
+            }
+            Event::Outage(outage) => {
+                if !self.healed {
+                    self.handle_outage(outage);
                 }
                 Ok(())
             }

@@ -142,8 +142,14 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
     let mut trial = Trial { seeds: 0, caught: None };
     for seed in first..first.saturating_add(seeds_max) {
         trial.seeds += 1;
-        let outcome =
-            run(RunOptions { seed, seconds, mutant: Some(mutant), on_disk: false, trace: false });
+        let outcome = run(RunOptions {
+            seed,
+            seconds,
+            mutant: Some(mutant),
+            on_disk: false,
+            outages: false,
+            trace: false,
+        });
         if let Some(violation) = outcome.violation {
             trial.caught = Some((seed, violation));
             break;

@@ -184,6 +184,8 @@ pub(super) struct Outputs {
     pub(super) frames: Vec<(usize, NodeNumber, Channel, Frame)>,
     pub(super) replies: Vec<(usize, u64, Reply)>,
     pub(super) messages: Vec<String>,
+    /// Nodes whose process is to be looked for at an address.
+    pub(super) probes: Vec<(NodeNumber, String)>,
     /// The answers to commands, by their numbers.
     pub(super) commands: Vec<(u64, CommandResult)>,
     /// Errors that the member found in the catalog. There must be none.
@@ -401,7 +403,21 @@ impl ClusterNode {
 
     /// The node's map of the cluster. Its workers may still have an older one.
     pub(super) fn map(&self) -> &Arc<ClusterMap> {
-        self.drivers[0].member().expect("the first driver has the member").map()
+        self.member().map()
+    }
+
+    /// The node's part in the catalog.
+    pub(super) fn member(&self) -> &Member {
+        self.drivers[0].member().expect("the first driver has the member")
+    }
+
+    pub(super) fn member_mut(&mut self) -> &mut Member {
+        self.drivers[0].member_mut().expect("the first driver has the member")
+    }
+
+    /// Identifies this process.
+    pub(super) fn boot(&self) -> BootId {
+        boot_of(&self.options)
     }
 
     /// What the cluster does with its nodes, as this node shows it.
@@ -445,6 +461,10 @@ fn stopped(error: &dyn std::error::Error) -> Stopped {
     Stopped(text)
 }
 
+fn boot_of(options: &NodeOptions) -> BootId {
+    BootId(u128::from(options.seed) << 64 | u128::from(options.seed))
+}
+
 fn open_options(options: &NodeOptions, levels: Levels) -> OpenOptions {
     OpenOptions {
         shards: options.shards,
@@ -455,7 +475,7 @@ fn open_options(options: &NodeOptions, levels: Levels) -> OpenOptions {
             source: ringfort_log::SourceId(0),
             node: options.number,
             workers: options.workers,
-            boot: BootId(u128::from(options.seed) << 64 | u128::from(options.seed)),
+            boot: boot_of(options),
             shards: options.shards,
             requests_max: options.requests_max,
             retry_bytes_max: options.retry_bytes_max,

@@ -85,9 +85,8 @@ impl Operator {
     }
 
     /// An operator who does nothing without being told.
-    #[cfg(test)]
     pub(super) fn idle(nodes: usize) -> Self {
-        Self::of(Random::new(STREAM), 0, nodes, JOINS_MAX)
+        Self::of(Random::new(STREAM), 0, nodes, JOINS_MAX.max(nodes))
     }
 
     fn of(random: Random, every: u64, nodes: usize, joins: usize) -> Self {
@@ -134,7 +133,7 @@ impl Run {
         match act {
             Act::Choose => {
                 self.plan_operator();
-                if self.operator.is_busy() {
+                if self.operator.is_busy() || self.operator.every == 0 {
                     return Ok(());
                 }
                 if let Some(command) = self.choose_command() {

@@ -11,6 +11,7 @@ use super::faults::{Fault, Undo};
 use super::network::{Arrival, LinkId};
 use super::node::{ClientRequest, Reply, Thread};
 use super::operator::Act;
+use super::outages::Outage;
 
 /// An event. Events in a process name its boot and are ignored after it has ended.
 #[derive(Debug)]
@@ -51,6 +52,8 @@ pub(super) enum Event {
     Check,
     /// The operator acts.
     Operator(Act),
+    /// The timer of the outages.
+    Outage(Outage),
 }
 
 impl Event {
@@ -74,6 +77,7 @@ impl Event {
             Self::Undo(_) => mark(13, 0, 0),
             Self::Check => mark(14, 0, 0),
             Self::Operator(_) => mark(16, 0, 0),
+            Self::Outage(_) => mark(19, 0, 0),
             Self::Late { node, lane, .. } => mark(15, *node, usize::from(*lane == Lane::Log)),
         }
     }

@@ -183,6 +183,26 @@ counts! {
     Moves = "moves",
     /// Snapshots sent to replicas that were being added.
     SnapshotsOfMoves = "snapshots_during_moves",
+    /// Failures of nodes that fail again and again.
+    Flaps = "flaps",
+    /// Long cuts in one direction.
+    OneWayCuts = "one_way_cuts",
+    /// Nodes that restarted at another address.
+    AddressChanges = "address_changes",
+    /// Addresses that nodes found through their seeds.
+    Discoveries = "addresses_discovered",
+    /// Disks that were slow for a while.
+    SlowDisks = "slow_disks",
+    /// Times that a node suspected another one.
+    Suspicions = "suspicions",
+    /// Times that a node learned that another one is down.
+    DeclaredDown = "declared_down",
+    /// Nodes that were given up, so that their replicas were rebuilt.
+    GivenUpNodes = "nodes_given_up",
+    /// Those of them that returned before all their replicas were rebuilt.
+    RepairsStopped = "repairs_stopped",
+    /// Nodes lost for good whose replicas were all rebuilt without a command.
+    NodesRebuilt = "nodes_rebuilt",
     /// Connections cut.
     Cuts = "connections_cut",
     /// Frames delivered.

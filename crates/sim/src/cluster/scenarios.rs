@@ -1,132 +1,20 @@
 //! Scripted changes of a cluster under load: failures that other systems had. No other faults occur.
 
-use std::sync::Arc;
-
 use ringfort_node::control::{Command, SettingsChange, TaskKind, TaskState};
 use ringfort_node::host::{MemberState, ReplicationFactor};
 use ringfort_raft::ReplicationState;
-use ringfort_types::{FeatureLevel, GroupId, NodeId};
+use ringfort_types::GroupId;
 
-use super::buggify::Buggify;
-use super::disk_engines::DiskEngines;
-use super::faults::Fault;
-use super::formed::{Formed, node_info};
-use super::mix::{MILLI, Mix, SECOND};
+use super::Run;
+use super::mix::{MILLI, SECOND};
 use super::node::ClusterNode;
-use super::operator::Operator;
-use super::report::{Count, Violation};
-use super::{Run, RunOptions};
-use crate::{PowerLoss, Random, SimDisk};
-
-/// The longest time for any step.
-const PATIENCE: u64 = 60 * SECOND;
-
-/// A cluster of founders in which nothing fails by itself, with clients.
-fn cluster(seed: u64, nodes: usize, replicas: usize, shards: u32) -> Run {
-    let mut random = Random::new(seed);
-    let chosen = Mix::choose(&mut random);
-    let mix = Mix {
-        nodes,
-        shards,
-        formed: Arc::new(Formed::new(nodes, replicas, shards, &chosen.settings)),
-        snapshot_bytes_per_second: 0,
-        drift: 0,
-        loss: 0,
-        doubled: 0,
-        overtaken: 0,
-        late_turns: 0,
-        crashed_starts: 0,
-        clients: 4,
-        rate: 30,
-        every: [0; Fault::ALL.len()],
-        ..chosen
-    };
-    let options = RunOptions { seed, seconds: 0, mutant: None, on_disk: false, trace: false };
-    let mut run = Run::of(
-        options,
-        random,
-        mix,
-        Buggify::none(seed),
-        Operator::idle(nodes),
-        DiskEngines::none(),
-    );
-    run.plan_start();
-    run
-}
-
-fn id(node: usize) -> NodeId {
-    node_info(node, node).name.id
-}
+use super::report::Count;
+use super::script::{PATIENCE, cluster, id};
+use crate::{PowerLoss, SimDisk};
 
 fn replicas(factor: u8) -> Command {
     let replication_factor = ReplicationFactor::new(factor).ok();
     Command::Set(SettingsChange { replication_factor, ..SettingsChange::default() })
-}
-
-impl Run {
-    fn pass(&mut self, time: u64) {
-        let until = self.now + time;
-        while self.now < until {
-            self.must_step();
-        }
-    }
-
-    fn must_step(&mut self) {
-        self.step().unwrap_or_else(|violation| panic!("{violation}"));
-    }
-
-    fn until(&mut self, condition: impl Fn(&Self) -> Result<(), String>) {
-        let reached: Result<(), Violation> = self.run_until(self.now + PATIENCE, condition);
-        reached.unwrap_or_else(|violation| panic!("{violation}"));
-    }
-
-    /// Waits until all replicas are where they should be, and know the same members.
-    fn until_settled(&mut self) {
-        self.until(Self::replicas_agree);
-    }
-
-    /// Executes a command. Returns why it is refused, if it is.
-    fn command(&mut self, command: Command) -> Result<(), String> {
-        self.ask(command);
-        while self.operator.is_busy() {
-            self.must_step();
-        }
-        self.operator.refusal.take().map_or(Ok(()), |refusal| Err(refusal.reason))
-    }
-
-    fn join_as(&mut self, name: usize, replaces: Option<usize>) -> Result<usize, String> {
-        let node = self.new_node(name);
-        let (replaces, level) = (replaces.map(id), FeatureLevel::NEWEST);
-        self.command(Command::Join { node, replaces, level })?;
-        Ok(self.machines.len() - 1)
-    }
-
-    /// Takes a machine down until [`Self::power_on`].
-    fn power_off(&mut self, node: usize) {
-        self.end_process(node, true);
-        self.machines[node].is_gone = true;
-    }
-
-    fn power_on(&mut self, node: usize) {
-        self.machines[node].is_gone = false;
-        self.start_process(node).unwrap_or_else(|violation| panic!("{violation}"));
-    }
-
-    fn holds_nothing(&self, node: usize) -> Result<(), String> {
-        let map = self.newest.map().ok_or("no map is known")?;
-        let mut replicas = map.groups().flat_map(|(_, placed)| placed.replicas());
-        match replicas.find(|replica| usize::from(replica.id.node().0) == node) {
-            Some(replica) => Err(format!("{replica:?} is there")),
-            None => Ok(()),
-        }
-    }
-
-    /// Ends the clients' load and checks what they have seen.
-    fn check(mut self) {
-        self.heal().unwrap_or_else(|violation| panic!("{violation}"));
-        self.check_history().unwrap_or_else(|violation| panic!("{violation}"));
-        assert!(self.clients.history.len() > 100, "the clients did little");
-    }
 }
 
 /// It has forgotten what it voted for and acknowledged since the backup.

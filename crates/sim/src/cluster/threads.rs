@@ -9,7 +9,7 @@ use ringfort_proto::{FRAME_BYTES_MAX, decode_frame, put_frame, take_frame};
 use ringfort_raft::Guards;
 use ringfort_types::NodeNumber;
 
-use super::mix::{MILLI, about};
+use super::mix::{MILLI, SECOND, about};
 use super::mutants::Mutant;
 use super::network::{Arrival, Carries, LinkId, Network};
 use super::node::{ClusterNode, NodeOptions, Outputs, Thread};
@@ -22,6 +22,8 @@ use crate::Stopped;
 const HOUSEKEEPING_TICKS: u64 = 25;
 /// The free space of a disk without a limit, in bytes.
 const FREE: u64 = 1 << 40;
+/// When each run begins, in milliseconds of Unix time.
+const BEGIN_UNIX_MS: u64 = 1_800_000_000_000;
 
 impl Run {
     pub(super) fn start_process(&mut self, node: usize) -> Result<(), Violation> {
@@ -94,7 +96,9 @@ impl Run {
         }
     }
 
-    fn began(&mut self, node: usize, process: ClusterNode, findings: &[String]) {
+    fn began(&mut self, node: usize, mut process: ClusterNode, findings: &[String]) {
+        let now = self.machines[node].clock.at(self.now);
+        process.member_mut().set_wall_clock(now, self.unix_ms());
         self.totals.add(Count::Starts, 1);
         self.totals.add(Count::StoresConverted, process.converted as u64);
         let cached =
@@ -122,6 +126,11 @@ impl Run {
         self.queue.push(self.now + 1, Event::Turn { node, boot, thread: Thread::Log });
         self.plan_turns(node);
         self.flush_others(node);
+    }
+
+    /// The true time in milliseconds of Unix time.
+    pub(super) fn unix_ms(&self) -> u64 {
+        BEGIN_UNIX_MS + self.now / MILLI
     }
 
     /// A failed start is repeated, as a supervisor does.
@@ -155,6 +164,9 @@ impl Run {
         self.totals.count_shards(&process.shards());
         self.totals.count_process(&process.log_stats(), &process.worker_stats());
         self.totals.count_member(process);
+        let gossip = process.member().gossip_stats();
+        self.totals.add(Count::Suspicions, gossip.suspicions);
+        self.totals.add(Count::DeclaredDown, gossip.failures);
         self.totals.add(Count::FramesLost, process.frames_dropped);
     }
 
@@ -237,7 +249,9 @@ impl Run {
             return Ok(());
         };
         let mut out = Outputs::default();
+        let began = self.is_measured.then(processor_time);
         let result = process.turn(thread, intake, machine.clock.at(self.now), &mut out);
+        machine.usage.processor += began.map_or(0, |began| processor_time() - began);
         machine.formed |= process.has_groups();
         while let Some(operation) = process.deletions.poll() {
             if machine.disk.execute(&operation).is_err() {
@@ -266,6 +280,9 @@ impl Run {
             if let Some(process) = &mut self.machines[node].process {
                 process.handle_unsent(worker, to, channel, frame, why);
             }
+        }
+        for (probed, address) in out.probes {
+            self.probe_address(node, probed, &address);
         }
         if let Some(finding) = out.findings.pop() {
             let what = format!("node {node}: {finding}");
@@ -304,7 +321,7 @@ impl Run {
         };
         let takes = match &request.operation {
             DiskOperation::SyncData(_) | DiskOperation::SyncDirectory => {
-                about(&mut self.random, self.mix.sync * machine.disk_factor)
+                about(&mut self.random, self.mix.sync * machine.disk_factor) + machine.sync_delay
             }
             DiskOperation::WriteAt { bytes, .. } => 10_000 + 2 * bytes.len() as u64,
             _ => 20_000,
@@ -382,6 +399,10 @@ impl Run {
             .map_err(|error| Violation { name: "frames_can_be_sent", what: error.to_string() })?;
         let bytes = bytes.freeze();
         self.update_hash_with(&bytes);
+        let usage = &mut self.machines[from].usage;
+        usage.frames += 1;
+        usage.gossip_frames += u64::from(frame.gossip.is_some());
+        usage.bytes += bytes.len() as u64;
         let to = usize::from(to.0);
         let link = match channel {
             Channel::Requests if bytes.len() <= self.mix.along_bytes_max => {
@@ -441,7 +462,10 @@ impl Run {
     pub(super) fn connect(&mut self, link: LinkId) {
         let (from, to) = self.network.ends(link);
         let up = self.knows(from, to) && self.knows(to, from);
-        let arrivals = match up {
+        if up && !self.has_address(from, to) {
+            self.ask_seeds(from, to);
+        }
+        let arrivals = match up && self.has_address(from, to) {
             true => self.network.connect(self.now, link, &self.mix),
             false => None,
         };
@@ -489,6 +513,12 @@ impl Run {
             _ => {}
         }
     }
+}
+
+/// The real processor time of this thread in nanoseconds. It is reported, and never influences a run.
+fn processor_time() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.tv_sec.cast_unsigned() * SECOND + time.tv_nsec.cast_unsigned()
 }
 
 /// Whether a process stopped because of an injected disk fault.

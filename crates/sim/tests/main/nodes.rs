@@ -20,7 +20,14 @@ const ON_DISK: [u64; 4] = [5, 7, 14, 15];
 const FRESH: u64 = 8;
 
 fn options(seed: u64) -> RunOptions {
-    RunOptions { seed, seconds: SECONDS, mutant: None, on_disk: false, trace: false }
+    RunOptions {
+        seed,
+        seconds: SECONDS,
+        mutant: None,
+        on_disk: false,
+        outages: false,
+        trace: false,
+    }
 }
 
 /// Prints the counts. The test harness hides the output of `println!` for a passing test, so this writes directly.
@@ -37,11 +44,12 @@ fn run_seed(seed: u64) -> Outcome {
 
 fn run_with(options: RunOptions) -> Outcome {
     let outcome = run(options);
-    let RunOptions { seed, on_disk, .. } = options;
+    let RunOptions { seed, on_disk, outages, .. } = options;
     if let Some(violation) = &outcome.violation {
         let on_disk = if on_disk { " --on-disk" } else { "" };
+        let outages = if outages { " --outages" } else { "" };
         panic!(
-            "{violation}\n  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {SECONDS}{on_disk} --trace"
+            "{violation}\n  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {SECONDS}{on_disk}{outages} --trace"
         );
     }
     outcome

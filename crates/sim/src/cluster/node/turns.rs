@@ -124,8 +124,7 @@ impl ClusterNode {
                         u64::from(worker == 0 && matches!(message, WorkerMessage::Map(_)));
                     self.inboxes[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
                 }
-                // Nodes never change their addresses here.
-                Output::ProbeAddress(..) => {}
+                Output::ProbeAddress(node, address) => out.probes.push((node, address)),
                 Output::Message(message) => out.messages.push(message),
                 Output::CatalogError(finding) => out.findings.push(finding),
                 Output::CommandEnded(id, result) => {

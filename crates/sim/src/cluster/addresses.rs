@@ -1,0 +1,51 @@
+//! The addresses of machines. A node dials the address in its map, and finds others through its seeds only while it lacks a majority.
+
+use ringfort_node::control::Addresses;
+use ringfort_types::NodeNumber;
+
+use super::node::ClusterNode;
+use super::report::Count;
+use super::{Run, number};
+
+impl Run {
+    /// Whether a node's map has the address at which another one listens.
+    pub(super) fn has_address(&self, node: usize, other: usize) -> bool {
+        let process = self.machines[node].process.as_ref();
+        let known = process.and_then(|process| process.map().member(number(other)));
+        known.is_some_and(|known| known.info.peer == self.machines[other].info.peer)
+    }
+
+    /// A node has dialled another one at an old address. It may find the new one by a name that lists all nodes.
+    pub(super) fn ask_seeds(&mut self, node: usize, other: usize) {
+        let machine = &self.machines[node];
+        let Some(process) = machine.process.as_ref().filter(|_| !machine.paused) else { return };
+        let members = || process.map().members().map(|member| usize::from(member.number.0));
+        let reached = members().filter(|to| *to == node || self.network.is_up(node, *to)).count();
+        let is_cut =
+            self.network.is_partitioned(node, other) || self.network.is_partitioned(other, node);
+        if 2 * reached > members().count() || is_cut || !self.random.one_in(4) {
+            return;
+        }
+        let Some(boot) = self.machines[other].process.as_ref().map(ClusterNode::boot) else {
+            return;
+        };
+        let info = self.machines[other].info.clone();
+        let now = self.machines[node].clock.at(self.now);
+        if let Some(process) = &mut self.machines[node].process {
+            let addresses = Addresses { peer: info.peer, client: info.client };
+            process.member_mut().handle_discovered(now, &info.name, boot, addresses);
+            self.totals.add(Count::Discoveries, 1);
+        }
+    }
+
+    /// Tells a node which process of another one answers at an address.
+    pub(super) fn probe_address(&mut self, node: usize, probed: NodeNumber, address: &str) {
+        let machine = self.machines.get(usize::from(probed.0));
+        let there = machine.filter(|machine| machine.info.peer == address);
+        let answered = there.and_then(|machine| machine.process.as_ref()).map(ClusterNode::boot);
+        let now = self.machines[node].clock.at(self.now);
+        if let Some(process) = &mut self.machines[node].process {
+            process.member_mut().handle_probed(now, probed, address, answered);
+        }
+    }
+}

@@ -32,6 +32,28 @@ pub struct ClusterOverview {
     /// Figures of the storage engine of the responding node. `None`: the engine has no tables on disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tables: Option<EngineTables>,
+    /// Recoveries from a lost majority, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recoveries: Vec<ClusterRecovery>,
+}
+
+/// A recovery from a lost majority, by `ringfort cluster recover`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterRecovery {
+    /// The recovery number, from 1.
+    pub number: u32,
+    /// When it was decided, in seconds since 1970.
+    pub unix_seconds: u64,
+    /// The nodes whose data it kept.
+    pub survivors: Vec<String>,
+    /// The nodes that it removed.
+    pub lost_nodes: Vec<String>,
+    /// Shards that may have lost their latest writes.
+    pub rebuilt_shards: Vec<u32>,
+    /// Shards that lost all keys.
+    pub emptied_shards: Vec<u32>,
 }
 
 /// Figures of a storage engine with tables on disk, since its start.

@@ -54,7 +54,7 @@ mod writes;
 
 pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
 pub use builder::Builder;
-pub use changes::{ClusterOverview, ClusterSettings, ClusterTask, EngineTables};
+pub use changes::{ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, EngineTables};
 pub use client::{Client, Options};
 pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
 pub use endpoint::{Endpoint, EndpointError};

@@ -8,9 +8,26 @@ use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
     List, OperationResult, Page, ReadyCheck, Write,
 };
-use ringfort_types::{ClusterId, Key, Monotonic, Outcome, Refusal, SessionId};
+use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, Refusal, SessionId, ShardId};
 
 use crate::upstream::Upstream;
+
+/// A recovery from a lost majority.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryView {
+    /// The recovery number, from 1.
+    pub number: u32,
+    /// When it was decided, in seconds since 1970.
+    pub unix_seconds: u64,
+    /// The nodes whose data it kept.
+    pub survivors: Vec<NodeId>,
+    /// The nodes that it removed.
+    pub lost: Vec<NodeId>,
+    /// Shards that may have lost their latest writes.
+    pub rebuilt: Vec<ShardId>,
+    /// Shards that lost all keys.
+    pub emptied: Vec<ShardId>,
+}
 
 /// The kinds of requests, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -117,6 +134,11 @@ pub trait Backend: 'static {
 
     /// The cluster as this node knows it.
     fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterView, Refusal>>;
+
+    /// The recoveries of the cluster, the oldest first.
+    fn recoveries(&self) -> impl Future<Output = Result<Vec<RecoveryView>, Refusal>> {
+        std::future::ready(Ok(Vec::new()))
+    }
 
     /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the change is recorded; its progress
     /// is in [`Backend::cluster`]. A dry run changes nothing and answers the same.

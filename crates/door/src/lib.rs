@@ -9,7 +9,7 @@ mod rules;
 mod upstream;
 
 pub use access::Permission;
-pub use backend::{Backend, MetricsFormat, Observation, OperationKind};
+pub use backend::{Backend, MetricsFormat, Observation, OperationKind, RecoveryView};
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpDoor, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,

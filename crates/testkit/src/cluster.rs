@@ -120,6 +120,15 @@ impl Cluster {
         stopped.into_iter().try_for_each(|node| self.await_ready(node))
     }
 
+    /// Starts a node and waits until it is ready.
+    ///
+    /// # Errors
+    /// See [`Self::start_all`].
+    pub fn start_node(&mut self, node: usize) -> Result<()> {
+        self.spawn(node)?;
+        self.await_ready(node)
+    }
+
     /// Starts a node without waiting.
     ///
     /// # Errors

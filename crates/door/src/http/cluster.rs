@@ -18,9 +18,9 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::{json, query};
-use crate::Backend;
 use crate::rules::cluster::{parse_node, shard_in};
 use crate::rules::operation::refuse_key;
+use crate::{Backend, RecoveryView};
 
 /// Answers a request that reads about the cluster.
 pub(crate) async fn read<B: Backend>(
@@ -57,6 +57,7 @@ pub(crate) async fn read<B: Backend>(
             settings: (&view.settings).into(),
             engines: view.nodes.iter().filter_map(engine).collect(),
             tables: view.tables.as_ref().map(Into::into),
+            recoveries: backend.recoveries().await?.iter().map(Into::into).collect(),
         }),
     };
     Ok(Reply::json(document))
@@ -113,6 +114,31 @@ struct ClusterDocument<'a> {
     engines: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tables: Option<TablesDocument<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    recoveries: Vec<RecoveryDocument>,
+}
+
+#[derive(Serialize)]
+struct RecoveryDocument {
+    number: u32,
+    unix_seconds: u64,
+    survivors: Vec<String>,
+    lost_nodes: Vec<String>,
+    rebuilt_shards: Vec<u32>,
+    emptied_shards: Vec<u32>,
+}
+
+impl From<&RecoveryView> for RecoveryDocument {
+    fn from(recovery: &RecoveryView) -> Self {
+        Self {
+            number: recovery.number,
+            unix_seconds: recovery.unix_seconds,
+            survivors: recovery.survivors.iter().map(NodeId::to_string).collect(),
+            lost_nodes: recovery.lost.iter().map(NodeId::to_string).collect(),
+            rebuilt_shards: recovery.rebuilt.iter().map(|shard| shard.0).collect(),
+            emptied_shards: recovery.emptied.iter().map(|shard| shard.0).collect(),
+        }
+    }
 }
 
 /// Figures of the engine of the node that answers.

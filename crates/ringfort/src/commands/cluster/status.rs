@@ -3,7 +3,7 @@
 //! ```text
 //!   healthy, degraded or unavailable, and why
 //!   what is moving, how far it is, and what it waits for
-//!   the cluster in a line; another one where it has fewer nodes than configured copies, and one for tables on disk
+//!   the cluster in a line; another one where it has fewer nodes than configured copies, one for tables on disk, and one for the latest recovery
 //!   every node
 //!   the shards with something wrong, the worst first, at most SHARDS_SHOWN
 //!   warnings
@@ -12,7 +12,8 @@
 use std::collections::BTreeMap;
 
 use ringfort_client::{
-    Cluster, ClusterOverview, EngineTables, NodeStatus, Readiness, ReplicaStatus, ShardStatus,
+    Cluster, ClusterOverview, ClusterRecovery, EngineTables, NodeStatus, Readiness, ReplicaStatus,
+    ShardStatus,
 };
 use serde_json::json;
 
@@ -51,6 +52,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         "settings": overview.settings,
         "engines": overview.engines,
         "tables": overview.tables,
+        "recoveries": overview.recoveries,
     })
 }
 
@@ -74,6 +76,9 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
     if let Some(tables) = &overview.tables {
         text += &format!("tables of {}: {}\n", cluster.answered_by, tables_text(tables));
     }
+    if let Some(recovery) = overview.recoveries.last() {
+        text += &format!("{}\n", recovery_text(recovery));
+    }
     text += &format!("\n{}", nodes(overview));
     let shown = |shard| Some((wrong(cluster, shard)?, shard));
     let mut wrong: Vec<_> = cluster.shards.iter().filter_map(shown).collect();
@@ -91,6 +96,17 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
     }
     text += &output::more(warnings.len(), WARNINGS_SHOWN, "-o json");
     text
+}
+
+fn recovery_text(recovery: &ClusterRecovery) -> String {
+    format!(
+        "recovery {} at {}: lost nodes {}; {} shards may have lost writes, {} lost all keys",
+        recovery.number,
+        output::date(i64::try_from(recovery.unix_seconds).unwrap_or(i64::MAX)),
+        output::list(&recovery.lost_nodes),
+        recovery.rebuilt_shards.len(),
+        recovery.emptied_shards.len(),
+    )
 }
 
 /// What shards hold together.

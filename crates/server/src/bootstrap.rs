@@ -42,7 +42,7 @@ pub(crate) struct Membership {
 impl Membership {
     /// What the node tells other nodes about itself.
     pub(crate) fn own(&self) -> Own {
-        own(&self.identity.name, self.boot, Some(self.record.cluster_id), self.number)
+        own(&self.identity, self.boot, Some(self.record.cluster_id), self.number)
     }
 
     /// The groups that the node has held since the cluster was formed. A node that joined later has none.
@@ -92,7 +92,7 @@ pub(crate) fn bootstrap(
     let identity = if identity.formation.formed.is_some() {
         identity
     } else {
-        let own = own(&identity.name, boot, None, NodeNumber(0));
+        let own = own(&identity, boot, None, NodeNumber(0));
         let forming = Forming {
             config: formation.clone(),
             shell: shell.clone(),
@@ -120,8 +120,15 @@ pub(crate) fn bootstrap(
     Ok(Some(Membership { identity, record, number, formation, shell, boot, tls }))
 }
 
-fn own(name: &NodeName, boot_id: BootId, cluster: Option<ClusterId>, number: NodeNumber) -> Own {
+fn own(
+    identity: &IdentityContent,
+    boot_id: BootId,
+    cluster: Option<ClusterId>,
+    number: NodeNumber,
+) -> Own {
+    let name = &identity.name;
     Own {
+        recovery: identity.recovery,
         cluster,
         node_id: name.id.clone(),
         incarnation: name.incarnation,

@@ -19,7 +19,8 @@ use ringfort_node::control::formation::{
     JoinRequest, RequestId,
 };
 use ringfort_node::control::{
-    Addresses, CATALOG_FILE, FormationMessage, FormationRecord, IdentityContent, NodeInfo, NodeName,
+    Addresses, CATALOG_FILE, CatalogCopy, FormationMessage, FormationRecord, IdentityContent,
+    NodeInfo, NodeName,
 };
 use ringfort_proto::cluster as wire;
 use ringfort_proto::decode_message;
@@ -178,6 +179,11 @@ impl FormationHost {
                 }
                 Some(FormationEffect::Admit { to, node, request }) => self.admit(to, node, request),
                 Some(FormationEffect::SaveCatalog(bytes)) => {
+                    // It becomes durable together with the membership. A catalog that cannot be read is reported when the node opens.
+                    let catalog = CatalogCopy::decode(&bytes).ok();
+                    if let Some(recovery) = catalog.as_ref().and_then(|of| of.recoveries().last()) {
+                        self.identity.borrow_mut().recovery = recovery.id;
+                    }
                     let disk = &mut *self.disk.borrow_mut();
                     let saved = atomic_file::replace(disk, CATALOG_FILE, CATALOG_FILE_NEW, bytes);
                     if let Err(error) = saved {

@@ -147,6 +147,7 @@ mod tests {
             boot_id: BootId(3),
             number: NodeNumber(1),
             version: String::new(),
+            recovery: Default::default(),
         };
         let peers = PeerConnections::of(Directory { peers: BTreeMap::new(), own });
         let (raft, requests) = (Channel::Consensus, Channel::Requests);

@@ -148,6 +148,7 @@ fn is_unknown_to_only_leader(host: &Host, hello: &Hello) -> bool {
     let decides_alone = voters.next().is_some_and(|voter| voter.id.node() == own.number);
     hello.channel != Channel::Formation
         && hello.cluster == Some(own.cluster_id)
+        && hello.recovery == host.peers.directory().own.recovery
         && decides_alone
         && voters.next().is_none()
         && map.name_of(hello.number).is_none()

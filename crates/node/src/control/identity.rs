@@ -7,12 +7,15 @@ use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_types::{ClusterId, FeatureLevel, Incarnation, NODE_NUMBER_MAX, NodeId, NodeNumber};
 use serde::{Deserialize, Serialize};
 
+use super::catalog::RecoveryId;
 use super::formation::{FormationState, Grant};
 use super::formation_record::{FormationRecord, NodeInfo, NodeName, RecordError};
 use super::settings::{BalancerSettings, ClusterSettings, ReadsBy, millis};
 
-/// The newest format: that of a node that joined an existing cluster.
-pub const IDENTITY_FORMAT: u32 = 4;
+/// The newest format: that of a node whose cluster was recovered.
+pub const IDENTITY_FORMAT: u32 = 5;
+/// The format of a node that joined an existing cluster.
+const JOINED_FORMAT: u32 = 4;
 /// The format of founders, and of nodes without a cluster. Earlier versions read it.
 const FOUNDER_FORMAT: u32 = 3;
 
@@ -43,6 +46,10 @@ pub struct IdentityContent {
     pub formation: FormationState,
     /// The groups that were created in the log.
     pub created_groups: CreatedGroups,
+    /// The latest recovery of the cluster that the node has taken part in, or that was before it joined.
+    pub recovery: RecoveryId,
+    /// The next start has to execute the plan of that recovery.
+    pub is_plan_pending: bool,
 }
 
 /// The content of format 1 or 2: a single node.
@@ -135,8 +142,19 @@ struct File {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     number: Option<u16>,
     founded: CreatedGroups,
+    /// Since format 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovery: Option<RecoveryFile>,
     #[serde(skip_serializing_if = "Option::is_none")]
     checksum: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecoveryFile {
+    number: u32,
+    random: String,
+    pending: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -178,7 +196,8 @@ impl IdentityContent {
     #[must_use]
     pub fn new(name: NodeName, log_salt: u64) -> Self {
         let (formation, created_groups) = (FormationState::default(), CreatedGroups::default());
-        Self { name, log_salt, formation, created_groups }
+        let (recovery, is_plan_pending) = (RecoveryId::default(), false);
+        Self { name, log_salt, formation, created_groups, recovery, is_plan_pending }
     }
 
     /// Encodes the content of the file.
@@ -196,8 +215,18 @@ impl IdentityContent {
 
     fn file(&self) -> File {
         let formation = &self.formation;
+        let recovery = (self.recovery.number > 0).then(|| RecoveryFile {
+            number: self.recovery.number,
+            random: format!("{:016x}", self.recovery.random),
+            pending: self.is_plan_pending,
+        });
         File {
-            format: if formation.joined.is_some() { IDENTITY_FORMAT } else { FOUNDER_FORMAT },
+            format: match (&recovery, formation.joined) {
+                (Some(_), _) => IDENTITY_FORMAT,
+                (None, Some(_)) => JOINED_FORMAT,
+                (None, None) => FOUNDER_FORMAT,
+            },
+            recovery,
             node_id: self.name.id.to_string(),
             incarnation: self.name.incarnation.to_string(),
             log_salt: format!("{:016x}", self.log_salt),
@@ -225,7 +254,7 @@ impl Identity {
         match format {
             0 => Err(IdentityError::Field("format")),
             1 | 2 => decode_earlier(bytes).map(Self::Earlier),
-            FOUNDER_FORMAT | IDENTITY_FORMAT => decode_current(bytes).map(Self::Current),
+            FOUNDER_FORMAT..=IDENTITY_FORMAT => decode_current(bytes).map(Self::Current),
             newer => Err(IdentityError::Newer(newer)),
         }
     }
@@ -246,7 +275,7 @@ impl SingleNode {
         };
         let formation = FormationState { grant: None, formed: Some(record), joined: None };
         let created_groups = if self.formed { CreatedGroups::Shards } else { CreatedGroups::None };
-        IdentityContent { name, log_salt: self.log_salt, formation, created_groups }
+        IdentityContent { formation, created_groups, ..IdentityContent::new(name, self.log_salt) }
     }
 }
 
@@ -305,11 +334,22 @@ fn decode_current(bytes: &[u8]) -> Result<IdentityContent, IdentityError> {
         return Err(IdentityError::Field("number"));
     }
     let joined = file.number.map(NodeNumber);
+    let recovery = file.recovery.as_ref().map(get_recovery).transpose()?;
     Ok(IdentityContent {
+        recovery: recovery.unwrap_or_default(),
+        is_plan_pending: file.recovery.is_some_and(|recovery| recovery.pending),
         name: get_name(&file.node_id, &file.incarnation)?,
         log_salt: get_salt(&file.log_salt)?,
         formation: FormationState { grant, formed, joined },
         created_groups: file.founded,
+    })
+}
+
+fn get_recovery(file: &RecoveryFile) -> Result<RecoveryId, IdentityError> {
+    let random = u64::from_str_radix(&file.random, 16);
+    Ok(RecoveryId {
+        number: file.number,
+        random: random.map_err(|_| IdentityError::Field("recovery"))?,
     })
 }
 

@@ -135,8 +135,8 @@ fn a_flipped_bit_is_never_taken_for_an_identity() {
 
 #[test]
 fn a_newer_format_is_told_from_damage() {
-    let error = Identity::decode(br#"{"format": 5, "what": "ever"}"#).unwrap_err();
-    assert!(matches!(error, IdentityError::Newer(5)), "{error}");
+    let error = Identity::decode(br#"{"format": 6, "what": "ever"}"#).unwrap_err();
+    assert!(matches!(error, IdentityError::Newer(6)), "{error}");
 }
 
 /// Earlier versions read format 3 only. They must not start a node that they would take for a founder, and have to start
@@ -150,4 +150,15 @@ fn only_a_node_that_joined_has_format_4() {
     assert_eq!(format(&joined()), (false, true));
     assert_eq!(format(&content()), (true, false));
     assert_eq!(format(&IdentityContent::new(name(), 7)), (true, false));
+}
+
+/// Earlier versions would take the lost nodes for members.
+#[test]
+fn a_node_of_a_recovered_cluster_has_format_5() {
+    let recovery = RecoveryId { number: 2, random: 0xabc };
+    let content = IdentityContent { recovery, is_plan_pending: true, ..joined() };
+    let fixture = include_str!("../../fixtures/identity-v5.json");
+    assert_eq!(content.encode(), fixture.as_bytes());
+    assert_eq!(Identity::decode(fixture.as_bytes()).unwrap(), Identity::Current(content));
+    assert!(fixture.contains("\"format\": 5"));
 }

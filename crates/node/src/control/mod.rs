@@ -73,10 +73,11 @@ mod settings;
 mod tasks;
 mod wire;
 
+pub(crate) use catalog::node_number;
 pub use catalog::{
     AccountsRecord, CATALOG_FILE, CacheError, CatalogCopy, CatalogDelta, CatalogFile, DeltaError,
     FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record,
-    RecordKey, RecordValue, ReplicaRecord,
+    RecordKey, RecordValue, RecoveryId, RecoveryRecord, ReplicaRecord,
 };
 pub use cluster_map::{ClusterMap, MapError, MapMember};
 pub(crate) use commands::{get_answer, get_command, put_answer, put_command};

@@ -14,7 +14,7 @@ use ringfort_types::{
 
 use super::catalog::{
     AccountsRecord, CatalogDelta, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord,
-    Record, RecordKey, RecordValue, ReplicaRecord,
+    Record, RecordKey, RecordValue, RecoveryRecord, ReplicaRecord,
 };
 use super::formation::{
     Admission, FormationRequest, FormationResponse, Grant, Introduction, Refusal, RefusalCode,
@@ -58,6 +58,7 @@ impl RecordValue {
                     .encode_to_vec()
             }
             Self::Accounts(record) => pb::AccountsRecord::from(record).encode_to_vec(),
+            Self::Recovery(record) => record.to_wire().encode_to_vec(),
             Self::Group(group) => put_group(group).encode_to_vec(),
         };
         bytes.into()
@@ -81,6 +82,10 @@ impl RecordValue {
             }
             RecordKey::Accounts => {
                 Self::Accounts(decode::<pb::AccountsRecord>(bytes, "accounts")?.into())
+            }
+            RecordKey::Recovery(_) => {
+                let record = RecoveryRecord::from_wire(decode(bytes, "recovery")?);
+                Self::Recovery(record.ok_or(wrong("recovery"))?)
             }
             RecordKey::Group(_) => Self::Group(get_group(decode(bytes, "group")?)?),
         })

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringfort_node::control::RecoveryId;
 use ringfort_proto::peer::Refused;
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 
@@ -22,6 +23,8 @@ pub(crate) struct Own {
     pub(crate) number: NodeNumber,
     /// Version of the executable.
     pub(crate) version: String,
+    /// The latest recovery that it has taken part in.
+    pub(crate) recovery: RecoveryId,
 }
 
 /// Another node of the cluster.
@@ -113,6 +116,15 @@ impl Directory {
                 "{} belongs to cluster {cluster}, {} to {theirs}",
                 own.node_id, hello.node_id
             )));
+        }
+        if hello.recovery != own.recovery {
+            let (ours, theirs) = (own.recovery.number, hello.recovery.number);
+            let (we, they) = (&own.node_id, &hello.node_id);
+            return Err(RefusalCode::OtherRecovery.because(if ours == theirs {
+                format!("{we} and {they} belong to separate recoveries with the number {ours}: stop the nodes of one of them, and empty their directories")
+            } else {
+                format!("{we} has the recovery number {ours}, {they} has {theirs}")
+            }));
         }
         let Some(known) = self.peers.get(&hello.number) else {
             let (number, id) = (hello.number, &hello.node_id);

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ringfort_node::control::RecoveryId;
 use ringfort_proto::peer::{self as wire, Refused};
 use ringfort_proto::{DecodeError, PROTOCOL, id_of_wire, id_to_wire, number_of_wire};
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
@@ -59,6 +60,8 @@ impl Channel {
 pub(crate) enum RefusalCode {
     /// The two belong to different clusters, or one has none yet.
     WrongCluster,
+    /// The two have not taken part in the same recoveries of their cluster.
+    OtherRecovery,
     /// Another node was meant.
     WrongNode,
     /// No node of the cluster has this number and id.
@@ -83,6 +86,7 @@ impl RefusalCode {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::WrongCluster => "wrong_cluster",
+            Self::OtherRecovery => "other_recovery",
             Self::WrongNode => "wrong_node",
             Self::UnknownNode => "unknown_node",
             Self::OtherIncarnation => "other_incarnation",
@@ -120,6 +124,8 @@ pub(crate) struct Hello {
     pub(crate) to: NodeNumber,
     /// Version of the sender's executable.
     pub(crate) version: String,
+    /// The latest recovery that the sender has taken part in.
+    pub(crate) recovery: RecoveryId,
 }
 
 impl Hello {
@@ -134,7 +140,7 @@ impl Hello {
             channel: self.channel.to_wire().into(),
             to: u32::from(self.to.0),
             version: self.version.clone(),
-            recovery: None,
+            recovery: (self.recovery.number > 0).then(|| self.recovery.into()),
         }
     }
 
@@ -166,6 +172,7 @@ impl Hello {
                 .ok_or_else(|| malformed(format!("there is no channel {}", hello.channel)))?,
             to: number_of_wire("to", hello.to).map_err(field)?,
             version: clean(&hello.version),
+            recovery: hello.recovery.unwrap_or_default().into(),
         })
     }
 }

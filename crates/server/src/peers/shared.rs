@@ -190,6 +190,7 @@ impl Shared {
             channel,
             to,
             version: own.version.clone(),
+            recovery: own.recovery,
         }
     }
 

@@ -12,6 +12,7 @@ use super::record::{
     AccountsRecord, GroupRecord, NodeRecord, NodeState, Record, RecordKey, RecordValue,
     initial_records,
 };
+use super::recovery_record::RecoveryRecord;
 
 /// The epoch of a copy that contains only what follows from the formation record.
 pub const FORMATION_EPOCH: Epoch = Epoch(1);
@@ -140,6 +141,14 @@ impl CatalogCopy {
         }
     }
 
+    /// The recoveries from a lost majority, the oldest first.
+    pub fn recoveries(&self) -> impl Iterator<Item = &RecoveryRecord> {
+        self.records.range(RecordKey::Recovery(0)..).filter_map(|(_, (_, value))| match value {
+            RecordValue::Recovery(record) => Some(record),
+            _ => None,
+        })
+    }
+
     /// All records, sorted by key.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.records.iter().map(record_of)
@@ -202,6 +211,7 @@ impl CatalogCopy {
                 }
                 (RecordKey::Settings, RecordValue::Settings(_))
                 | (RecordKey::Accounts, RecordValue::Accounts(_))
+                | (RecordKey::Recovery(_), RecordValue::Recovery(_))
                 | (RecordKey::Counter, RecordValue::Counter(_)) => {}
                 _ => return Err(DeltaError::Kind(*key)),
             }

@@ -7,6 +7,7 @@
 //!   catalog         the group of the catalog itself, with the same content
 //!   counter         the counter of the next replica id
 //!   accounts        users, roles and signing keys, once there are any
+//!   recovery/0001   a recovery from a lost majority
 //! ```
 //!
 //! The catalog is a Raft group like any other, and these are its keys. Its revision is the *epoch* of the
@@ -26,6 +27,7 @@ mod copy;
 mod file;
 mod file_format;
 mod record;
+mod recovery_record;
 
 pub use copy::{CatalogCopy, CatalogDelta, DeltaError, FORMATION_EPOCH};
 pub use file::CatalogFile;
@@ -34,5 +36,7 @@ pub use record::{
     AccountsRecord, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record,
     RecordKey, RecordValue, ReplicaRecord,
 };
+pub use recovery_record::{RecoveryId, RecoveryRecord};
 
 pub(super) use record::initial_records;
+pub(crate) use recovery_record::node_number;

@@ -9,6 +9,7 @@ use ringfort_types::{GroupId, NODE_NUMBER_MAX, NodeId, NodeNumber, ReplicaId, Sh
 
 use super::super::formation_record::{FormationRecord, NodeInfo};
 use super::super::settings::ClusterSettings;
+use super::recovery_record::RecoveryRecord;
 
 /// The counter of the first replica that is added after the formation.
 const FIRST_COUNTER: u64 = 2;
@@ -26,6 +27,8 @@ pub enum RecordKey {
     Group(GroupId),
     /// Users, roles and signing keys.
     Accounts,
+    /// A recovery from a lost majority, by its number.
+    Recovery(u32),
 }
 
 /// The value of a record.
@@ -41,6 +44,8 @@ pub enum RecordValue {
     Group(GroupRecord),
     /// Users, roles and signing keys.
     Accounts(AccountsRecord),
+    /// A recovery from a lost majority.
+    Recovery(RecoveryRecord),
 }
 
 /// Users, roles and signing keys in the catalog.
@@ -165,6 +170,7 @@ impl fmt::Display for RecordKey {
             Self::Settings => f.write_str("settings"),
             Self::Counter => f.write_str("counter"),
             Self::Accounts => f.write_str("accounts"),
+            Self::Recovery(number) => write!(f, "recovery/{number:04}"),
             Self::Node(number) => write!(f, "node/{:04}", number.0),
             Self::Group(group) => match group.shard() {
                 Some(shard) => write!(f, "shard/{:05}", shard.0),
@@ -187,6 +193,7 @@ impl RecordKey {
                 let number = digits.parse().ok().filter(|number| *number <= NODE_NUMBER_MAX);
                 Self::Node(NodeNumber(number?))
             }
+            Some(("recovery", digits)) => Self::Recovery(digits.parse().ok()?),
             Some(("shard", digits)) => {
                 let shard = digits.parse().ok().filter(|shard| *shard < u32::MAX);
                 Self::Group(GroupId::of_shard(ShardId(shard?)))

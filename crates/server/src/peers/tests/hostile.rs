@@ -35,6 +35,7 @@ async fn greeted(node: &Node) -> TcpStream {
         channel: Channel::Requests,
         to: TWO,
         version: own.version,
+        recovery: own.recovery,
     };
     write_message(&mut stream, &hello.to_wire().encode_to_vec()).await.unwrap();
     let answer = read_message(&mut stream, 4096).await.unwrap();

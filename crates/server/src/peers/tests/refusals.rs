@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ringfort_node::control::RecoveryId;
 use ringfort_proto::peer as wire;
 use ringfort_types::{ClusterId, Incarnation, NodeId, NodeNumber};
 
@@ -22,6 +23,7 @@ async fn dialled(two: &Node, as_own: Own, to: u16) -> DialError {
         channel: Channel::Consensus,
         to: NodeNumber(to),
         version: as_own.version,
+        recovery: as_own.recovery,
     };
     let dial = Dial {
         address: &two.address.to_string(),
@@ -32,6 +34,10 @@ async fn dialled(two: &Node, as_own: Own, to: u16) -> DialError {
     dial.run().await.map(|_| ()).expect_err("it is refused")
 }
 
+fn recovered(number: u16) -> Own {
+    Own { recovery: RecoveryId { number: 1, random: 5 }, ..own(number) }
+}
+
 #[test]
 fn strangers_are_refused_with_the_reason() {
     run(async {
@@ -39,6 +45,7 @@ fn strangers_are_refused_with_the_reason() {
         let id = |id| NodeId::parse(id).unwrap();
         let cases = [
             (Own { cluster: Some(ClusterId(78)), ..own(1) }, 2, "wrong_cluster", "n2 belongs to"),
+            (recovered(1), 2, "other_recovery", "n2 has the recovery number 0, n1 has 1"),
             (Own { cluster: None, ..own(1) }, 2, "wrong_cluster", "n1 to none"),
             (own(1), 3, "wrong_node", "node 3 was meant, but n2 (node 2)"),
             (own(4), 2, "unknown_node", "no node 4 in its map"),
@@ -67,6 +74,7 @@ fn a_node_that_is_not_the_one_dialled_gets_no_frame() {
         let cases = [
             Own { incarnation: Incarnation(5), ..own(2) },
             Own { cluster: Some(ClusterId(78)), ..own(2) },
+            recovered(2),
             Own { node_id: NodeId::parse("n7").unwrap(), ..own(2) },
         ];
         for impostor in cases {

@@ -156,6 +156,7 @@ pub(super) fn own(number: u16) -> Own {
         boot_id: BootId(u128::from(number) + 1000),
         number: NodeNumber(number),
         version: "0.0.0".into(),
+        recovery: Default::default(),
     }
 }
 

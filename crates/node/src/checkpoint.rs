@@ -42,6 +42,11 @@ impl Checkpoints {
         }
     }
 
+    /// Whether no flush is wanted or under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.wanted.is_empty() && self.under_way.is_empty()
+    }
+
     /// Whether a flush may start, if at most `most` may be under way.
     pub(crate) fn is_due(&self, now: Monotonic, most: usize) -> bool {
         self.under_way.len() < most && !self.wanted.is_empty() && now >= self.not_before

@@ -111,6 +111,7 @@ mod conditions;
 pub mod control;
 mod conversion;
 mod driver;
+mod eviction;
 mod forward;
 mod fullness;
 mod gossip;
@@ -136,6 +137,7 @@ pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
+pub use eviction::{Candidate, Candidates, EvictionState, EvictionSurvey, Evictor, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
 pub use fullness::{Fullness, FullnessWatch};
 pub use gossip::{GOSSIP_ROUND, GossipStats};

@@ -30,6 +30,15 @@ struct State {
     why: Option<DiskError>,
 }
 
+/// Why the log gets no segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LogShortage {
+    /// The disk or a quota is full.
+    Space,
+    /// Less data would not help.
+    Other,
+}
+
 /// The last measurement of a worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskFigures {
@@ -67,6 +76,13 @@ impl DiskSpace {
     /// Whether puts are refused.
     pub(crate) fn is_full(&self) -> bool {
         self.state().watch.reported() != Fullness::HasSpace
+    }
+
+    /// Why the log gets no segment; `None` if it does.
+    pub(crate) fn log_shortage(&self) -> Option<LogShortage> {
+        let state = self.state();
+        let shortage = if state.is_out_of_room() { LogShortage::Space } else { LogShortage::Other };
+        state.why.is_some().then_some(shortage)
     }
 
     /// For metrics.

@@ -30,7 +30,7 @@
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
 //! | the state of a worker's thread | `host` |
-//! | its users | `view`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `turns` |
+//! | its users | `view`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `eviction`, `turns` |
 //! | threads and start-up | `recovery`, `worker_thread`, `worker_spawner`, `server` |
 
 mod account_changes;
@@ -49,6 +49,7 @@ mod disk_warnings;
 mod dns;
 mod engine_jobs;
 mod engines;
+mod eviction;
 mod fatal;
 mod formation;
 mod formation_status;
@@ -92,7 +93,7 @@ pub use memory::memory_limit;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
     AuthOptions, ClientTlsOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions,
-    NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions,
+    NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions, WhenFull,
 };
 pub use peers::{PeerTlsFiles, TlsError};
 pub use ringfort_serving::certificates::Certificates;

@@ -170,11 +170,23 @@ impl EngineKind {
     }
 }
 
+/// What a node does when its memory or its disk is full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WhenFull {
+    /// Puts are refused.
+    #[default]
+    Refuse,
+    /// Keys with a time to live are removed from all replicas, those with the earliest deadlines first.
+    Evict,
+}
+
 /// The log and the engine.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
     /// Holds the applied data.
     pub engine: EngineKind,
+    /// What happens when this node is full.
+    pub when_full: WhenFull,
     /// Bytes of one segment of the log. Larger: fewer files; smaller: space is freed sooner. Each segment begins with the state
     /// of every shard: a start refuses segments that are too small for `cluster.shards`.
     pub segment_bytes: u64,
@@ -193,6 +205,7 @@ impl Default for StorageOptions {
     fn default() -> Self {
         Self {
             engine: EngineKind::default(),
+            when_full: WhenFull::default(),
             segment_bytes: 64 << 20,
             log_bytes: 256 << 20,
             cache_bytes: 0,

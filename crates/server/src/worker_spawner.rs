@@ -79,6 +79,7 @@ impl WorkerSpawner<'_> {
                 tls: membership.tls.clone(),
                 peer_options: peer_options.clone(),
                 stop_timeout: options.server.stop_timeout,
+                when_full: options.storage.when_full,
                 phases: self.phases.clone(),
             };
             workers.push(start.spawn().map_err(system("a thread"))?);

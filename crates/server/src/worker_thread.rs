@@ -22,9 +22,11 @@ use crate::background::Job;
 use crate::bootstrap::Membership;
 use crate::disk::FileDisk;
 use crate::engine_jobs::EngineJobs;
+use crate::eviction;
 use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, Shared};
+use crate::options::WhenFull;
 use crate::peer_connections::PeerConnections;
 use crate::peer_events::PeerEvents;
 use crate::peers::{Own, PeerLinks, PeerOptions, PeerTls};
@@ -57,6 +59,7 @@ pub(crate) struct WorkerStart {
     pub(crate) tls: Option<Arc<PeerTls>>,
     pub(crate) peer_options: PeerOptions,
     pub(crate) stop_timeout: Duration,
+    pub(crate) when_full: WhenFull,
     pub(crate) phases: watch::Receiver<Phase>,
 }
 
@@ -136,6 +139,9 @@ impl WorkerStart {
         }
         if host.number == 0 {
             tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
+        }
+        if host.number == 0 && self.when_full == WhenFull::Evict {
+            tokio::task::spawn_local(eviction::run(Rc::clone(&host)));
         }
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
         drop(phases.wait_for(|phase| *phase >= Phase::HandingOver).await);

@@ -22,6 +22,7 @@ mod connections;
 mod crash;
 mod disk;
 mod engines;
+mod eviction;
 mod grpc;
 mod guide;
 mod lifecycle;

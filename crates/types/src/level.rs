@@ -24,6 +24,8 @@ impl FeatureLevel {
     pub const SESSIONS: Self = Self::ACCOUNTS;
     /// Nodes probe each other and spread what they find, and the replicas of a dead node are rebuilt without a command.
     pub const GOSSIP: Self = Self(4);
+    /// A full node can have the leaders of its shards evict keys.
+    pub const EVICTION: Self = Self::GOSSIP;
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self::GOSSIP;
 }

@@ -12,6 +12,7 @@ use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_types::{Code, GroupId, Monotonic, NodeNumber};
 
 use super::Worker;
+use super::eviction::Eviction;
 use super::memory::{FullMemory, MemoryAdmission};
 use crate::peer_space::PeerDiskSpace;
 
@@ -41,6 +42,7 @@ pub(super) struct DiskAdmission {
     refused: bool,
     pub(super) peers: PeerDiskSpace,
     pub(super) memory: MemoryAdmission,
+    pub(super) eviction: Eviction,
     /// When the free space is announced next.
     announce_due: Monotonic,
     /// The node is stopping.
@@ -56,6 +58,7 @@ impl Default for DiskAdmission {
             refused: false,
             peers: PeerDiskSpace::default(),
             memory: MemoryAdmission::default(),
+            eviction: Eviction::default(),
             announce_due: Monotonic::default(),
             stops: false,
         }
@@ -68,6 +71,16 @@ impl DiskAdmission {
         self.headroom
     }
 
+    /// Whether the log takes no more entries.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.headroom == Headroom::Exhausted
+    }
+
+    /// Makes the next tick announce the free space.
+    pub(super) fn announce_soon(&mut self) {
+        self.announce_due = Monotonic::default();
+    }
+
     /// How much shards may grow on this node.
     fn own(&self) -> u64 {
         if self.headroom == Headroom::Ample { self.growth_max } else { 0 }
@@ -78,8 +91,9 @@ impl DiskAdmission {
         let is_full = |of: &Self| (of.own() == 0, of.memory.announced() == 0);
         let before = is_full(self);
         change(self);
-        if before != is_full(self) {
-            self.announce_due = Monotonic::default();
+        // A node that evicts has little room at any time, which leaders soon use up.
+        if before != is_full(self) || self.eviction.is_short {
+            self.announce_soon();
         }
     }
 
@@ -190,13 +204,15 @@ impl DiskAdmission {
         // Earlier versions know only this figure.
         let bytes = self.own().min(memory);
         let memory_bytes = (memory < u64::MAX).then_some(memory);
-        Some(peer::DiskSpace {
+        let mut space = peer::DiskSpace {
             bytes,
             stops: self.stops,
             memory_bytes,
             memory_limit_bytes: self.memory.limit(),
             ..peer::DiskSpace::default()
-        })
+        };
+        self.eviction.announce(now, &mut space);
+        Some(space)
     }
 }
 
@@ -225,7 +241,7 @@ impl<W> Worker<W> {
     /// flight.
     pub(super) fn announce_stop(&mut self, now: Monotonic) {
         self.disk.stops = true;
-        self.disk.announce_due = Monotonic::default();
+        self.disk.announce_soon();
         self.tick_disk(now);
     }
 
@@ -255,6 +271,7 @@ impl<W> Worker<W> {
             self.stats.frames_malformed += 1;
         }
         self.disk.memory.handle_limit(from, space.memory_limit_bytes);
+        self.disk.eviction.handle_announced(now, from, space);
         self.disk.peers.handle_stop(from, space.stops);
     }
 

@@ -11,6 +11,8 @@
 //! A shard's log is replicated in order: a small write after thirty large ones would wait for all of them, and so would each follower's
 //! disk. While a large write waits here, it delays no other write, and if its deadline passes it was certainly not executed.
 //!
+//! Puts also wait here while a node [evicts](super::eviction) keys to make room for them.
+//!
 //! Operations on one key keep their order: those on the key of a waiting write wait for it. If that write is refused, so are the waiting
 //! ones on the same key.
 
@@ -22,7 +24,7 @@ use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_types::request::{Batch, Context, Identity, Operation, Request, Write};
 use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, RequestResult};
 
-use super::requests::{Place, refused};
+use super::requests::{Place, growth_of, refused};
 use super::{Waiter, Worker};
 use crate::pending::Kind;
 
@@ -124,12 +126,15 @@ impl<W> LargeWrites<W> {
 
 impl<W> Worker<W> {
     /// Whether a command has to wait before it enters its shard's log.
-    pub(super) fn has_to_wait(&mut self, command: &Command<'_>) -> bool {
+    pub(super) fn has_to_wait(&mut self, now: Monotonic, command: &Command<'_>) -> bool {
         let touched = |operation: &Operation| {
             let key = (command.group, operation.key().clone());
             self.large.keys.contains_key(&key)
         };
         if !self.large.keys.is_empty() && command.operations.iter().any(touched) {
+            return true;
+        }
+        if self.holds_for_room(now, command.group, growth_of(command.operations)) {
             return true;
         }
         let is_large = value_bytes(command.operations) > self.config.limits.bulk_write_bytes;
@@ -185,7 +190,11 @@ impl<W> Worker<W> {
     /// Enqueues waiting commands in order of arrival, as far as the limit allows.
     pub(super) fn poll_large(&mut self, now: Monotonic) {
         self.redirect_large(now);
-        while !self.large.queue.is_empty() && self.has_capacity() {
+        while let Some(first) = self.large.queue.front() {
+            let (group, growth) = (first.group, growth_of(&first.operations));
+            if self.holds_for_room(now, group, growth) || !self.has_capacity() {
+                break;
+            }
             if let Some(next) = self.large.remove(0) {
                 self.enqueue_waiting(now, next);
             }
@@ -289,10 +298,18 @@ impl<W> Worker<W> {
     /// Refuses waiting commands whose deadline has passed.
     pub(super) fn expire_large(&mut self, now: Monotonic) {
         let late = self.large.take(|waiting| waiting.context.deadline <= now + ANSWER_TIME);
-        self.stats.timeouts += late.len() as u64;
-        let detail = "the request's time passed while it waited for other large writes";
+        let (code, detail) = if self.disk.eviction.has_waiting(now) {
+            self.stats.refused += late.len() as u64;
+            (
+                Code::Overloaded,
+                "a node is full, and the eviction of keys has not made room in time; repeat the request a little later",
+            )
+        } else {
+            self.stats.timeouts += late.len() as u64;
+            (Code::Timeout, "the request's time passed while it waited for other large writes")
+        };
         let refuse = |waiting: Waiting<W>| -> (Waiter<W>, RequestResult) {
-            (waiting.waiter, Err(refused(waiting.kind, Code::Timeout, detail)))
+            (waiting.waiter, Err(refused(waiting.kind, code, detail)))
         };
         self.answer_all(late.into_iter().map(refuse).collect::<Vec<_>>());
     }

@@ -53,6 +53,11 @@ impl MemoryAdmission {
         self.share.growth_max
     }
 
+    /// Whether all data is in memory.
+    pub(super) fn holds_data(&self) -> bool {
+        self.share.memory.holds_data
+    }
+
     /// What other nodes are told of it. Without the data, memory is soon free again: this node accepts entries a little later then, and its
     /// leaders need not refuse puts.
     pub(super) fn announced(&self) -> u64 {

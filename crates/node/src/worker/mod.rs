@@ -46,8 +46,10 @@ use crate::snapshot_rate::SnapshotRateLimiter;
 mod admission;
 mod answers;
 mod batch;
+mod candidates;
 pub(crate) mod catalog;
 mod closed;
+mod eviction;
 mod fetch;
 mod flush;
 mod hand_over;
@@ -159,6 +161,8 @@ pub struct WorkerStats {
     pub snapshots_installed: u64,
     /// Snapshots from other replicas that were refused because their bytes were damaged.
     pub snapshots_refused: u64,
+    /// Keys that were evicted from shards while this worker led them.
+    pub keys_evicted: u64,
     /// Requests refused by admission.
     pub refused: u64,
     /// Requests that timed out.

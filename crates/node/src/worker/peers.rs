@@ -31,6 +31,9 @@ impl<W> Worker<W> {
         if let Some(space) = &frame.disk_space {
             self.handle_peer_space(now, from, space);
         }
+        for eviction in &frame.evictions {
+            self.handle_eviction(from, eviction);
+        }
         for request in frame.requests {
             self.handle_request(now, from, request);
         }

@@ -56,6 +56,8 @@ pub(super) struct OpenReplica {
     pub(super) flushing: Option<(Generation, u64)>,
     /// The size of the data in the newest generation, in bytes.
     pub(super) flushed_bytes: u64,
+    /// Bytes of keys and values that were removed or replaced since the store was last written again to return their space.
+    pub(super) removed_bytes: u64,
     /// A snapshot from another replica that is in the store and not yet recorded in the log.
     pub(super) installing: Option<Installing>,
     /// It lost entries, and other replicas have to send them again. Its store is flushed once they have arrived.
@@ -162,6 +164,7 @@ impl Replicas {
         let healing = replica.has_lost_entries();
         let open = OpenReplica {
             flushed_bytes: replica.size().bytes,
+            removed_bytes: 0,
             replica,
             last_generation: generation,
             flushing: None,

@@ -213,7 +213,7 @@ impl<W> Worker<W> {
         self.enqueue(now, &command, waiter)
     }
 
-    /// Adds a command to its replica's queue, or makes it wait for large writes before it.
+    /// Adds a command to its replica's queue, or makes it wait for room or for large writes before it.
     ///
     /// # Errors
     /// The command was refused, and will not be executed.
@@ -228,7 +228,7 @@ impl<W> Worker<W> {
         {
             return Err(self.overloaded(command.kind == Kind::Write));
         }
-        if self.has_to_wait(command) {
+        if self.has_to_wait(now, command) {
             return self.wait_as_large(now, command, waiter);
         }
         self.enqueue_now(now, now, command, waiter)
@@ -270,7 +270,11 @@ impl<W> Worker<W> {
         if (full.is_some() || retry_full) && !open.replica.remembers(engine, identity, operations) {
             if let Some(full) = full {
                 self.disk.refuse(now, growth, full);
-                return Err(refused(kind, self.disk.code(full), self.disk.detail(full)));
+                return Err(refused(
+                    kind,
+                    self.disk.code(full),
+                    self.full_detail(full, group, growth),
+                ));
             }
             let detail = match identity {
                 CommandIdentity::Session(_) => {
@@ -311,7 +315,7 @@ impl<W> Worker<W> {
 }
 
 /// Bytes that a command's puts add to a store.
-fn growth_of(operations: &[Operation]) -> u64 {
+pub(super) fn growth_of(operations: &[Operation]) -> u64 {
     let of = |operation: &Operation| match operation {
         Operation::Put { key, value, .. } => growth((key.as_bytes().len() + value.len()) as u64),
         Operation::Get { .. } | Operation::Delete { .. } => 0,

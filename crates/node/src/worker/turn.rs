@@ -183,6 +183,9 @@ impl<W> Worker<W> {
                     true => open.replica.poll_batching(engine, now, out),
                     false => open.replica.poll(engine, now, out).map(|()| false),
                 };
+                let removed = open.replica.take_removed();
+                open.removed_bytes += removed.bytes;
+                self.stats.keys_evicted += removed.evicted_keys;
                 let is_held = matches!(polled, Ok(true)) && !open.held;
                 open.held |= is_held;
                 (polled, is_held, open.replica.leader(), open.replica.has_more_to_apply())

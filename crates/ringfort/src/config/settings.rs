@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfort_client::Endpoint;
 use ringfort_server::{
     AuthOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions,
-    ProcessOptions, RaftOptions, Reads, StorageOptions,
+    ProcessOptions, RaftOptions, Reads, StorageOptions, WhenFull,
 };
 
 use super::role::Role;
@@ -55,6 +55,10 @@ pub(crate) const JWT_ALGORITHMS: [&str; 9] =
 /// The names of the storage engines.
 pub(crate) const ENGINES: [(&str, EngineKind); 3] =
     [("memory", EngineKind::Memory), ("lsm", EngineKind::Lsm), ("rocksdb", EngineKind::RocksDb)];
+
+/// The names of what a full node can do.
+pub(crate) const WHEN_FULL: [(&str, WhenFull); 2] =
+    [("refuse", WhenFull::Refuse), ("evict", WhenFull::Evict)];
 
 /// The names of the ways in which linearizable reads are made safe.
 pub(crate) const READS: [(&str, Reads); 2] =

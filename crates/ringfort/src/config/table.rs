@@ -8,7 +8,7 @@ use ringfort_server::DnsSeed;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
 
-use super::settings::{ENGINES, JWT_ALGORITHMS, READS, Settings};
+use super::settings::{ENGINES, JWT_ALGORITHMS, READS, Settings, WHEN_FULL};
 use super::urls;
 use super::value::{Value, Wrong, format_size, is_host_and_port};
 use crate::logging::{Filter, Format, Output};
@@ -142,6 +142,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         key: "storage.engine",
         set: set!(storage.engine, |value| choice(value, &ENGINES)?),
         show: |s| json!(name_of(s.storage.engine, &ENGINES)),
+    },
+    Setting {
+        key: "storage.when_full",
+        set: set!(storage.when_full, |value| choice(value, &WHEN_FULL)?),
+        show: |s| json!(name_of(s.storage.when_full, &WHEN_FULL)),
     },
     Setting {
         key: "storage.segment_bytes",

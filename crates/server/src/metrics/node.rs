@@ -124,6 +124,8 @@ impl NodeMetrics {
         ] {
             counter(encoder, name, help, value)?;
         }
+        let help = "Keys removed before their deadline to make room, in shards that this node led";
+        counter(encoder, "ringfort_keys_evicted", help, sum(|s| s.keys_evicted))?;
         counter(encoder, "ringfort_engine_flushes", "Flushes that ended well", sum(|s| s.flushes))?;
         counter(
             encoder,

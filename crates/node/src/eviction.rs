@@ -1,0 +1,307 @@
+//! The policy of eviction: how much a node evicts, and which keys. See RFD 18.
+//!
+//! ```text
+//!   ├─ data and everything else ─────────────────────┬─ room ─────┬─ reserve ─┤
+//!                                                    └─ margin ───┘
+//! ```
+//!
+//! Puts need *room*. A node evicts as soon as it has less than a *margin*, so that they seldom have to wait.
+//!
+//! Freed space shows late: the allocator keeps memory, and files shrink only when they are written again. What has left the data since room
+//! became short therefore counts as room. That credit is given up only if puts wait, and the space has had time to show.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfort_replica::EvictionPlace;
+use ringfort_types::{GroupId, Monotonic};
+
+use crate::memory::Memory;
+use crate::space::Space;
+
+/// What a key with a deadline takes besides its own bytes and its value, roughly.
+pub(crate) const KEY_OVERHEAD_BYTES: u64 = 128;
+
+/// The margin of the memory, as a fraction of its reserve.
+const MEMORY_MARGIN_SHARE: u64 = 2;
+/// The margin of the disk, as a fraction of the stores. A smaller one would have them written again more often.
+const DISK_MARGIN_SHARE: u64 = 8;
+/// Freed space shows within this time, once no store is being written.
+const SHOWS_AFTER: Duration = Duration::from_secs(2);
+/// The same while stores are being written, or fail to be.
+const SHOWS_AFTER_MAX: Duration = Duration::from_secs(30);
+
+/// Whether a node makes room for puts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EvictionState {
+    /// It does not evict.
+    #[default]
+    Off,
+    /// It evicts when room is short, and puts wait for that.
+    On,
+    /// It would evict, but none of its keys has a deadline.
+    NoKeys,
+    /// It would evict, but some node runs an earlier version.
+    AwaitsUpgrade,
+}
+
+/// What a worker knows, or all workers together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EvictionSurvey {
+    /// Bytes of keys and values, with an overhead for each key. Unlike the size of stores, it falls as soon as a key is removed.
+    pub data: u64,
+    /// The growth that a put needs which has lately waited for room, here or on another node. 0: none has.
+    pub wanted: u64,
+    /// Stores are being flushed or compacted.
+    pub is_writing: bool,
+    /// The feature level does not allow eviction yet.
+    pub awaits_upgrade: bool,
+}
+
+impl EvictionSurvey {
+    /// Adds the survey of another worker.
+    pub fn add(&mut self, other: Self) {
+        self.data += other.data;
+        self.wanted = self.wanted.max(other.wanted);
+        self.is_writing |= other.is_writing;
+        self.awaits_upgrade |= other.awaits_upgrade;
+    }
+}
+
+/// The room of memory or disk, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    /// By how much the node's shards may grow.
+    pub free: u64,
+    /// How much of that eviction keeps free.
+    pub margin: u64,
+}
+
+impl Room {
+    /// The room in memory. It has no limit with an engine on disk, where eviction would free none.
+    #[must_use]
+    pub fn of_memory(memory: Memory, survey: &EvictionSurvey) -> Self {
+        if !memory.holds_data {
+            return Self { free: u64::MAX, margin: 0 };
+        }
+        let free = memory.share().growth_max.saturating_mul(memory.workers);
+        Self::new(free, memory.reserve() / MEMORY_MARGIN_SHARE, memory.workers, survey)
+    }
+
+    /// The room on a disk with stores of this size.
+    #[must_use]
+    pub fn of_disk(space: &Space, stored: u64, survey: &EvictionSurvey) -> Self {
+        let free = space.growth_max().saturating_mul(space.workers);
+        Self::new(free, (stored / DISK_MARGIN_SHARE).max(space.segment), space.workers, survey)
+    }
+
+    /// A put that waits has to fit into the share of one worker.
+    fn new(free: u64, margin: u64, workers: u64, survey: &EvictionSurvey) -> Self {
+        Self { free, margin: margin.max(survey.wanted.saturating_mul(workers).saturating_mul(2)) }
+    }
+
+    /// Whether less than the margin is free.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.free < self.margin
+    }
+
+    /// Whether room may soon be short.
+    #[must_use]
+    pub fn is_near(&self) -> bool {
+        self.free / 2 < self.margin
+    }
+}
+
+/// A key that can be evicted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// Milliseconds until it expires.
+    pub ms_left: i128,
+    /// What its eviction takes from [`EvictionSurvey::data`]. An estimate with engines on disk.
+    pub bytes: u64,
+    /// Its shard.
+    pub group: GroupId,
+    /// Its place there.
+    pub place: EvictionPlace,
+}
+
+/// The keys of a worker that expire first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Candidates {
+    /// In the order of their deadlines.
+    pub keys: Vec<Candidate>,
+    /// There may be more, which expire no earlier than the last of these.
+    pub is_cut: bool,
+}
+
+/// Decides how much one node evicts.
+#[derive(Debug, Default)]
+pub struct Evictor {
+    memory: Credit,
+    disk: Credit,
+    /// When keys were last chosen.
+    evicted_at: Option<Monotonic>,
+}
+
+/// Data that was removed while room was short.
+#[derive(Debug, Default)]
+struct Credit {
+    /// The largest size of the data since `since`.
+    peak: u64,
+    since: Monotonic,
+}
+
+impl Evictor {
+    /// Returns how many bytes of data have to be evicted now. Those that were chosen before and still exist are included.
+    pub fn need(
+        &mut self,
+        now: Monotonic,
+        survey: &EvictionSurvey,
+        memory: Room,
+        disk: Room,
+    ) -> u64 {
+        let of_memory = self.memory.need(now, survey, memory, SHOWS_AFTER);
+        of_memory.max(self.disk.need(now, survey, disk, shows_after(survey)))
+    }
+
+    /// Chooses the keys that expire first, up to `need` bytes, from the candidates of all workers. Returns the last key of each shard, and
+    /// whether puts should wait for room.
+    pub fn choose(
+        &mut self,
+        now: Monotonic,
+        survey: &EvictionSurvey,
+        need: u64,
+        all: Vec<Candidates>,
+    ) -> (BTreeMap<GroupId, EvictionPlace>, EvictionState) {
+        // A key that a worker has not listed may expire before any later one.
+        let cut = all.iter().filter(|of| of.is_cut);
+        let horizon = cut.map(|of| of.keys.last().map_or(i128::MIN, |last| last.ms_left)).min();
+        let mut keys: Vec<_> = all.into_iter().flat_map(|of| of.keys).collect();
+        keys.sort_by_key(|key| key.ms_left);
+        let (mut chosen, mut bytes) = (BTreeMap::new(), 0);
+        for key in keys {
+            if bytes >= need || horizon.is_some_and(|horizon| key.ms_left > horizon) {
+                break;
+            }
+            bytes += key.bytes;
+            chosen.insert(key.group, key.place);
+        }
+        if !chosen.is_empty() {
+            self.evicted_at = Some(now);
+        }
+        let may_show = self.evicted_at.is_some_and(|at| now.since(at) < shows_after(survey));
+        let helps = need == 0 || horizon.is_some() || may_show;
+        (chosen, if helps { EvictionState::On } else { EvictionState::NoKeys })
+    }
+}
+
+fn shows_after(survey: &EvictionSurvey) -> Duration {
+    if survey.is_writing { SHOWS_AFTER_MAX } else { SHOWS_AFTER }
+}
+
+impl Credit {
+    fn need(
+        &mut self,
+        now: Monotonic,
+        survey: &EvictionSurvey,
+        room: Room,
+        shows_after: Duration,
+    ) -> u64 {
+        let is_blocked = survey.wanted > 0 && room.free < room.margin / 2;
+        if !room.is_short() || (is_blocked && now.since(self.since) >= shows_after) {
+            (self.peak, self.since) = (survey.data, now);
+        }
+        self.peak = self.peak.max(survey.data);
+        room.margin.saturating_sub(room.free).saturating_sub(self.peak - survey.data)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AMPLE: Room = Room { free: u64::MAX, margin: 0 };
+
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic(0) + Duration::from_secs(100 + seconds)
+    }
+
+    fn survey(data: u64, wanted: u64) -> EvictionSurvey {
+        EvictionSurvey { data, wanted, ..EvictionSurvey::default() }
+    }
+
+    fn room(free: u64) -> Room {
+        Room { free, margin: 100 }
+    }
+
+    #[test]
+    fn space_that_does_not_show_is_not_evicted_again() {
+        let mut evictor = Evictor::default();
+        let mut need =
+            |seconds, data, free| evictor.need(at(seconds), &survey(data, 0), room(free), AMPLE);
+        assert_eq!(need(0, 1000, 100), 0);
+        assert_eq!(need(1, 1030, 70), 30);
+        assert_eq!(need(2, 1020, 70), 20, "a part is applied");
+        assert_eq!(need(600, 1000, 70), 0, "the allocator keeps the memory");
+        assert_eq!(need(601, 1010, 70), 10, "new keys reuse it, and replace as many");
+        assert_eq!(need(602, 930, 0), 0, "no put waits");
+    }
+
+    #[test]
+    fn waiting_puts_evict_more_once_the_space_has_had_time_to_show() {
+        let mut evictor = Evictor::default();
+        let mut need = |seconds, data, is_writing| {
+            let survey = EvictionSurvey { is_writing, ..survey(data, 1) };
+            evictor.need(at(seconds), &survey, AMPLE, room(0))
+        };
+        assert_eq!(need(0, 1000, false), 100);
+        assert_eq!(need(1, 900, false), 0);
+        assert_eq!(need(29, 900, true), 0);
+        assert_eq!(need(29, 900, false), 100);
+        assert_eq!(need(58, 800, true), 0);
+        assert_eq!(need(59, 800, true), 100, "flushes may fail for ever");
+    }
+
+    fn place(ms: u8) -> EvictionPlace {
+        EvictionPlace::parse(&[2, 0, 0, 0, 0, 0, 0, 0, ms]).unwrap()
+    }
+
+    fn candidates(keys: &[(u32, u8)], is_cut: bool) -> Candidates {
+        let key = |(group, ms): &(u32, u8)| Candidate {
+            ms_left: (*ms).into(),
+            bytes: 10,
+            group: GroupId(*group),
+            place: place(*ms),
+        };
+        Candidates { keys: keys.iter().map(key).collect(), is_cut }
+    }
+
+    #[test]
+    fn the_earliest_deadlines_of_all_workers_are_chosen() {
+        let choose = |need, is_cut| {
+            let all = vec![
+                candidates(&[(1, 1), (3, 2), (1, 5)], is_cut),
+                candidates(&[(2, 3), (2, 4), (4, 9)], false),
+            ];
+            let (chosen, _) = Evictor::default().choose(at(0), &survey(0, 0), need, all);
+            chosen.into_iter().map(|(group, place)| (group.0, place)).collect::<Vec<_>>()
+        };
+        assert_eq!(choose(21, false), [(1, place(1)), (2, place(3)), (3, place(2))]);
+        assert_eq!(choose(1000, false).len(), 4);
+        assert_eq!(choose(1000, true), [(1, place(5)), (2, place(4)), (3, place(2))]);
+    }
+
+    #[test]
+    fn puts_are_refused_once_the_space_of_the_last_key_has_had_time_to_show() {
+        let mut evictor = Evictor::default();
+        let mut state = |seconds, keys, is_cut| {
+            evictor.choose(at(seconds), &survey(0, 1), 50, vec![candidates(keys, is_cut)]).1
+        };
+        assert_eq!(state(0, &[], false), EvictionState::NoKeys);
+        assert_eq!(state(0, &[], true), EvictionState::On, "they are being read");
+        assert_eq!(state(1, &[(1, 1)], false), EvictionState::On);
+        assert_eq!(state(2, &[], false), EvictionState::On);
+        assert_eq!(state(3, &[], false), EvictionState::NoKeys);
+    }
+}

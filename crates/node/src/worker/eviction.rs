@@ -1,0 +1,238 @@
+//! A worker's part in [eviction](crate::eviction): it asks leaders to evict, returns the space of removed keys, and knows whether a put
+//! without room should wait.
+//!
+//! The node that is short of room chooses the keys from its own replicas, whether they lead or not. A request names the last key to evict,
+//! so it can be lost, repeated, or made by several nodes, without evicting more.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfort_proto::peer::{self, Channel};
+use ringfort_raft::Configuration;
+use ringfort_replica::EvictionPlace;
+use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+
+use super::Worker;
+use super::admission::Full;
+use super::memory::FullMemory;
+use super::replicas::OpenReplica;
+use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
+
+/// A put that has waited is remembered for this long. That covers the time between two announcements.
+const WANTED_FOR: Duration = Duration::from_millis(1500);
+/// While the disk is short of room, a store is written again once this fraction of its size was removed.
+const RECLAIM_SHARE: u64 = 16;
+/// The same while puts wait.
+const RECLAIM_SHARE_URGENT: u64 = 64;
+
+/// What a worker knows about the eviction of all nodes.
+#[derive(Debug, Default)]
+pub(super) struct Eviction {
+    own: EvictionState,
+    /// This node is short of room.
+    pub(super) is_short: bool,
+    /// The other nodes whose state is not `Off`.
+    peers: BTreeMap<NodeNumber, EvictionState>,
+    wanted_here: Wanted,
+    wanted_elsewhere: Wanted,
+    /// Searches for candidates in a row that had to wait for the disk.
+    pub(super) fetches: u32,
+}
+
+/// The largest growth that a put has lately waited for.
+#[derive(Clone, Copy, Debug, Default)]
+struct Wanted {
+    bytes: u64,
+    at: Monotonic,
+}
+
+impl Wanted {
+    fn get(self, now: Monotonic) -> u64 {
+        if now.since(self.at) < WANTED_FOR { self.bytes } else { 0 }
+    }
+
+    fn note(&mut self, now: Monotonic, bytes: u64) {
+        if bytes >= self.get(now) {
+            *self = Self { bytes, at: now };
+        }
+    }
+}
+
+impl Eviction {
+    /// Whether any node is set to evict.
+    fn is_anywhere(&self) -> bool {
+        self.own != EvictionState::Off || !self.peers.is_empty()
+    }
+
+    /// Whether a put has lately waited for room on this worker.
+    pub(super) fn has_waiting(&self, now: Monotonic) -> bool {
+        self.wanted_here.get(now) > 0
+    }
+
+    /// Adds this worker's part to an announcement.
+    pub(super) fn announce(&self, now: Monotonic, space: &mut peer::DiskSpace) {
+        space.wanted_bytes = self.wanted_here.get(now);
+        space.set_eviction(match self.own {
+            EvictionState::Off => peer::EvictionState::Unspecified,
+            EvictionState::On => peer::EvictionState::On,
+            EvictionState::NoKeys => peer::EvictionState::NoKeys,
+            EvictionState::AwaitsUpgrade => peer::EvictionState::AwaitsUpgrade,
+        });
+    }
+
+    pub(super) fn handle_announced(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        space: &peer::DiskSpace,
+    ) {
+        self.wanted_elsewhere.note(now, space.wanted_bytes);
+        match space.eviction() {
+            peer::EvictionState::Unspecified => self.peers.remove(&from),
+            peer::EvictionState::On => self.peers.insert(from, EvictionState::On),
+            peer::EvictionState::NoKeys => self.peers.insert(from, EvictionState::NoKeys),
+            peer::EvictionState::AwaitsUpgrade => {
+                self.peers.insert(from, EvictionState::AwaitsUpgrade)
+            }
+        };
+    }
+
+    fn of_peer(&self, node: NodeNumber) -> EvictionState {
+        self.peers.get(&node).copied().unwrap_or_default()
+    }
+}
+
+impl<W> Worker<W> {
+    /// What this worker knows that decides how much the node evicts.
+    #[must_use]
+    pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {
+        let open = self.replicas.groups().iter().filter_map(|group| self.replicas.get(*group).ok());
+        let sizes = open.map(|open| open.replica.size());
+        let eviction = &self.disk.eviction;
+        EvictionSurvey {
+            data: sizes.map(|size| size.bytes + size.keys * KEY_OVERHEAD_BYTES).sum(),
+            wanted: eviction.wanted_here.get(now).max(eviction.wanted_elsewhere.get(now)),
+            is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
+            awaits_upgrade: self.replicas.settings.levels.active < FeatureLevel::EVICTION,
+        }
+    }
+
+    /// Sets whether this node evicts, and whether it is short of room.
+    pub fn set_eviction(&mut self, state: EvictionState, is_short: bool) {
+        if std::mem::replace(&mut self.disk.eviction.own, state) != state {
+            self.disk.announce_soon();
+        }
+        self.disk.eviction.is_short = is_short;
+    }
+
+    /// Has the leader of a group evict its keys up to and including this one. The request may be lost.
+    pub fn evict(&mut self, group: GroupId, last: EvictionPlace) {
+        let Ok(open) = self.replicas.get_mut(group) else { return };
+        match open.replica.leader().leader.map(ReplicaId::node) {
+            Some(leader) if leader != self.config.node => {
+                let request = peer::Eviction { group: group.0, last: last.to_bytes() };
+                self.outbox.frame(leader, Channel::Consensus).evictions.push(request);
+            }
+            _ => open.replica.evict(last),
+        }
+    }
+
+    /// Handles the request of another node to evict. It counts whatever this node's own setting is, if that node has a replica.
+    pub(super) fn handle_eviction(&mut self, from: NodeNumber, request: &peer::Eviction) {
+        let group = GroupId(request.group);
+        let Some(last) = EvictionPlace::parse(&request.last).filter(|_| group.shard().is_some())
+        else {
+            self.stats.frames_malformed += 1;
+            return;
+        };
+        let Ok(open) = self.replicas.get_mut(group) else { return };
+        if nodes_of(open.replica.configuration()).any(|node| node == from) {
+            open.replica.evict(last);
+        }
+    }
+
+    /// Writes the stores again from which enough was removed, which returns that space to the disk. `is_urgent`: puts wait for it.
+    pub fn reclaim(&mut self, is_urgent: bool) {
+        let share = if is_urgent { RECLAIM_SHARE_URGENT } else { RECLAIM_SHARE };
+        for group in self.replicas.groups().to_vec() {
+            let Ok((open, engine)) = self.replicas.with_engine(group) else { continue };
+            // A flush under way would not contain the latest removals.
+            if open.removed_bytes > open.replica.size().bytes / share && open.flushing.is_none() {
+                open.removed_bytes = 0;
+                engine.reclaim(group);
+                self.flushes.checkpoints.want([group]);
+            }
+        }
+    }
+
+    /// Whether a put has to wait for room. If so, all nodes learn how much it needs.
+    pub(super) fn holds_for_room(&mut self, now: Monotonic, group: GroupId, growth: u64) -> bool {
+        let waits = self.waits_for_room(group, growth);
+        if waits {
+            if !self.disk.eviction.has_waiting(now) {
+                self.disk.announce_soon();
+            }
+            self.disk.eviction.wanted_here.note(now, growth);
+        }
+        waits
+    }
+
+    /// Whether a put lacks room that eviction is about to make.
+    fn waits_for_room(&self, group: GroupId, growth: u64) -> bool {
+        if growth == 0 || !self.disk.eviction.is_anywhere() || self.disk.is_exhausted() {
+            return false;
+        }
+        let Some(open) = self.replicas.get(group).ok().filter(|open| open.replica.leads()) else {
+            return false;
+        };
+        let configuration = || Some(open.replica.configuration());
+        let full = self.disk.full_for(self.config.node, group, configuration, growth);
+        full.is_some_and(|full| self.eviction_for(full, group, open, growth) == EvictionState::On)
+    }
+
+    /// The explanation in the refusal of a put, with the reason why nothing is evicted.
+    pub(super) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> Cow<'static, str> {
+        let detail = self.disk.detail(full);
+        let open = self.replicas.get(group).ok();
+        let reason = match open.map(|open| self.eviction_for(full, group, open, growth)) {
+            Some(EvictionState::NoKeys) => "no key with a time to live is left to evict",
+            Some(EvictionState::AwaitsUpgrade) => "eviction begins when all nodes are upgraded",
+            _ => return detail,
+        };
+        format!("{detail}; storage.when_full is \"evict\", but {reason}").into()
+    }
+
+    /// The state of the nodes that lack room. Of several, one that evicts counts.
+    fn eviction_for(
+        &self,
+        full: Full,
+        group: GroupId,
+        open: &OpenReplica,
+        growth: u64,
+    ) -> EvictionState {
+        let (eviction, disks) = (&self.disk.eviction, &self.disk.peers);
+        let others = nodes_of(open.replica.configuration())
+            .filter(|node| *node != self.config.node && !disks.is_silent(*node));
+        let states: Vec<_> = match full {
+            Full::Memory(FullMemory::Own) if !self.disk.memory.holds_data() => Vec::new(),
+            Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
+            Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
+            // The next measurement shows which node it is, if any.
+            Full::Memory(FullMemory::Unmeasured) => {
+                let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
+                all.filter(|state| *state == EvictionState::On).collect()
+            }
+            Full::QuorumOfDisks => {
+                let full = others.filter(|node| disks.of(*node, group) < growth);
+                full.map(|node| eviction.of_peer(node)).collect()
+            }
+        };
+        let set = states.into_iter().filter(|state| *state != EvictionState::Off);
+        set.min_by_key(|state| *state != EvictionState::On).unwrap_or_default()
+    }
+}
+
+fn nodes_of(configuration: &Configuration) -> impl Iterator<Item = NodeNumber> {
+    configuration.members().into_iter().map(ReplicaId::node)
+}

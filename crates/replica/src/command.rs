@@ -36,6 +36,9 @@ pub const POSITION_SINGLE: u16 = u16::MAX;
 /// Size of a buffer. Payloads are built one after another in the same buffer, which is reused when
 /// they are dropped.
 const BUFFER_BYTES: usize = 2048;
+/// The buffer of a longer payload is not reused. Otherwise each shard would keep as much memory as
+/// its longest entry has ever needed.
+const REUSED_BYTES_MAX: usize = 64 << 10;
 /// If a buffer has less free space than this, a new one is allocated.
 const SMALL_PAYLOAD_BYTES: usize = 384;
 
@@ -234,7 +237,10 @@ impl PayloadBuilder {
         self.buffer[0] = FORMAT;
         self.buffer[1] = level.0;
         self.buffer[2..HEADER_BYTES].copy_from_slice(&stamp.0.to_le_bytes());
-        self.buffer.split().freeze()
+        match self.buffer.len() > REUSED_BYTES_MAX {
+            true => std::mem::take(&mut self.buffer).freeze(),
+            false => self.buffer.split().freeze(),
+        }
     }
 }
 

@@ -132,3 +132,10 @@ fn a_newer_format_or_level_stops_the_replica() {
         );
     }
 }
+
+#[test]
+fn the_builder_keeps_no_memory_of_a_long_payload() {
+    let mut builder = PayloadBuilder::new();
+    builder.expire(&[(Bytes::from(vec![1; 1 << 20]), Version(1))]);
+    assert!(builder.finish(ShardTime(1), NEWEST).is_unique());
+}

@@ -127,6 +127,7 @@ mod open;
 mod outbox;
 mod peer_space;
 mod pending;
+pub mod recovery;
 mod resend;
 mod snapshot_rate;
 mod space;
@@ -169,7 +170,7 @@ pub mod host {
     };
     pub use ringfort_log::{
         FileLog, GroupWrite, Headroom, LogError, LogEvent, LogOptions, LogStats, LogStore,
-        SourceId, Submission, SubmissionId, recover,
+        SourceId, Submission, SubmissionId, inspect as inspect_log, recover,
     };
     pub use ringfort_placement::{
         Capacity, MemberState, Replica, ReplicationFactor, Role as ReplicaRole, ShardPlacement,

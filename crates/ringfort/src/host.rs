@@ -9,7 +9,10 @@ use ringfort_server::{
     AuthOptions, ClientTlsOptions, DataDirError, PeerTlsFiles, Server, ServerOptions, StartError,
     memory_limit, node_id_of,
 };
-pub(crate) use ringfort_server::{Certificates, LOG_LINES_LOST, ResetError, reset_root};
+pub(crate) use ringfort_server::{
+    Certificates, CopySummary, GroupSummary, LOG_LINES_LOST, PLAN_FILE, RecoverError, Recovery,
+    RecoveryInput, RecoverySummary, ResetError, reset_root, write_report,
+};
 use ringfort_tls::{FileSetting, ListenerFiles};
 use ringfort_types::request::Limits;
 

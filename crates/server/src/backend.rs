@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{Backend, MetricsFormat, Observation};
+use ringfort_door::{Backend, MetricsFormat, Observation, RecoveryView};
 use ringfort_node::{merge_pages, shards_of_worker};
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
@@ -17,6 +17,7 @@ use ringfort_types::{
 
 use crate::account_changes;
 use crate::cluster_changes;
+use crate::cluster_recovery;
 use crate::host::Host;
 use crate::inflight::{Delivered, Executing, is_write};
 use crate::scrape;
@@ -196,6 +197,10 @@ impl Backend for NodeBackend {
 
     async fn cluster(&self, _context: &Context) -> Result<ClusterView, Refusal> {
         view::cluster(&self.host).await
+    }
+
+    async fn recoveries(&self) -> Result<Vec<RecoveryView>, Refusal> {
+        self.host.on_host(0, cluster_recovery::view::recoveries).await
     }
 
     async fn change_cluster(

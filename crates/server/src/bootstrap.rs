@@ -15,6 +15,7 @@ use ringfort_serving::random;
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 use tokio::sync::{mpsc, watch};
 
+use crate::cluster_recovery::rejoin;
 use crate::disk::FileDisk;
 use crate::formation::{FormationShell, Forming, FormingError, Init};
 use crate::formation_status::FormationStatus;
@@ -66,6 +67,8 @@ pub(crate) fn bootstrap(
     if let Some(reason) = options.storage.engine.unavailable() {
         return Err(StartError::Setting { setting: "storage.engine", reason });
     }
+    let data_dir = &options.node.data_dir;
+    let rejoins_at = rejoin::prepare(data_dir, disk).map_err(StartError::Recovery)?;
     let identity = open_identity(disk, options, listeners)?;
     let me = node_info(identity.name.clone(), options, listeners)?;
     let settings = cluster_settings(options)?;
@@ -78,7 +81,7 @@ pub(crate) fn bootstrap(
         }
         None => None,
     };
-    let formation = FormationConfig {
+    let mut formation = FormationConfig {
         me,
         boot,
         seeds: options.cluster.seeds.clone(),
@@ -87,6 +90,12 @@ pub(crate) fn bootstrap(
         settings,
         seed: random_128()?,
     };
+    if let Some(seeds) = &rejoins_at {
+        // Whatever its settings say, it forms no cluster of its own and replaces no node.
+        formation.seeds.retain(|seed| !seeds.contains(seed));
+        formation.seeds.extend_from_slice(seeds);
+        (formation.bootstrap_expect, formation.replaces) = (0, None);
+    }
     let shell =
         FormationShell { name_servers: options.cluster.name_servers.as_slice().into(), status };
     let identity = if identity.formation.formed.is_some() {
@@ -111,6 +120,9 @@ pub(crate) fn bootstrap(
             Err(FormingError::System(error)) => return Err(system("a runtime")(error)),
         }
     };
+    if rejoins_at.is_some() {
+        rejoin::finish(data_dir).map_err(StartError::Recovery)?;
+    }
     let record = identity.formation.formed.clone();
     let named =
         record.and_then(|record| Some((identity.formation.number(&identity.name)?, record)));

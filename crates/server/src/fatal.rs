@@ -1,5 +1,8 @@
 //! The errors that end the process.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
 pub(crate) use ringfort_serving::panics::guard;
 use ringfort_types::NodeId;
 
@@ -29,4 +32,33 @@ pub(crate) fn outdated(other: &NodeId) -> ! {
         "node {other} belongs to this cluster, and the data directory does not know it: it is a copy from before the cluster grew. The process ends. Start the node with its newest directory, or empty this one, and it joins again"
     );
     std::process::exit(EXIT_DUPLICATE);
+}
+
+/// Exit code of a node that has missed a recovery.
+const EXIT_RECOVERED: i32 = 3;
+
+/// Ends the process: the cluster was recovered with this node's data, and its directory does not have the plan.
+pub(crate) fn needs_plan(other: &NodeId, number: u32) -> ! {
+    tracing::error!(
+        "node {other} has executed recovery {number}, and this node is one of its survivors. The process ends; its data is kept. Copy recovery.plan from the data directory of a survivor, run `ringfort cluster recover --data-dir DIRECTORY --plan recovery.plan` here, and start the node again"
+    );
+    std::process::exit(EXIT_RECOVERED);
+}
+
+/// Replaces the process by a new start of itself: the cluster was recovered without this node. That ends all threads at once, so
+/// nothing more is acknowledged, and needs no supervisor. `decided`: whether the next start will set the data aside.
+pub(crate) fn lost(other: &NodeId, number: u32, decided: Result<(), String>) -> ! {
+    tracing::error!(
+        "node {other} has executed recovery {number}, in which this node counts as lost: it stops serving, and starts again"
+    );
+    let restart = || {
+        // The path in /proc still works after an upgrade has replaced the file.
+        let program = std::env::current_exe().ok().filter(|path| path.exists());
+        let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+        let mut arguments = std::env::args_os();
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec().to_string()
+    };
+    let error = decided.err().unwrap_or_else(restart);
+    tracing::error!("this node cannot start again, the process ends: {error}");
+    std::process::exit(EXIT_RECOVERED);
 }

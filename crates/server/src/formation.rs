@@ -16,7 +16,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_node::control::formation::{
     Formation, FormationConfig, FormationEffect, FormationResponse, IncomingId, InitError,
-    JoinRequest, RequestId,
+    JoinRequest, RequestId, is_dns_seed,
 };
 use ringfort_node::control::{
     Addresses, CATALOG_FILE, CatalogCopy, FormationMessage, FormationRecord, IdentityContent,
@@ -32,6 +32,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::atomic_file;
 use crate::cluster_changes;
+use crate::cluster_recovery::watch::RecoveryWatch;
 use crate::disk::FileDisk;
 use crate::dns;
 use crate::fatal;
@@ -62,6 +63,7 @@ pub(crate) struct FormationShell {
 /// The formation core and its host, on one thread.
 pub(crate) struct FormationHost {
     core: RefCell<Formation>,
+    seeds: Vec<String>,
     shell: FormationShell,
     waiting: RefCell<BTreeMap<IncomingId, oneshot::Sender<FormationResponse>>>,
     last_request: Cell<u64>,
@@ -72,6 +74,8 @@ pub(crate) struct FormationHost {
     inits: RefCell<Vec<Init>>,
     /// The first worker, once the node serves its cluster.
     cluster: RefCell<Weak<Host>>,
+    /// Exists from then on too.
+    recovery_watch: RefCell<Option<Rc<RecoveryWatch>>>,
     /// Addresses and boot ids that nodes of this cluster have sent, by name.
     met: RefCell<BTreeMap<NodeName, (Addresses, BootId)>>,
 }
@@ -84,6 +88,7 @@ impl FormationHost {
         disk: FileDisk,
     ) -> Self {
         Self {
+            seeds: config.seeds.clone(),
             core: RefCell::new(Formation::new(config, identity.formation.clone())),
             shell,
             waiting: RefCell::default(),
@@ -94,6 +99,7 @@ impl FormationHost {
             failed: RefCell::default(),
             inits: RefCell::default(),
             cluster: RefCell::default(),
+            recovery_watch: RefCell::default(),
             met: RefCell::default(),
         }
     }
@@ -230,8 +236,23 @@ impl FormationHost {
     }
 
     /// Sets the worker through which the cluster can be changed.
-    pub(crate) fn set_cluster(&self, host: &Rc<Host>) {
+    pub(crate) fn set_cluster(&self, host: &Rc<Host>, watch: &Rc<RecoveryWatch>) {
         *self.cluster.borrow_mut() = Rc::downgrade(host);
+        *self.recovery_watch.borrow_mut() = Some(Rc::clone(watch));
+    }
+
+    /// The configured seeds that are addresses.
+    pub(crate) fn static_seeds(&self) -> Vec<String> {
+        self.seeds.iter().filter(|seed| !is_dns_seed(seed)).cloned().collect()
+    }
+
+    pub(crate) fn recovery_watch(&self) -> Option<Rc<RecoveryWatch>> {
+        self.recovery_watch.borrow().clone()
+    }
+
+    /// Whether a node has missed a recovery that this one knows of. This one must not join it.
+    fn is_behind(&self, other: &Hello) -> bool {
+        other.cluster.is_some() && other.recovery.number < self.identity.borrow().recovery.number
     }
 
     fn decided(&self, record: &FormationRecord) {
@@ -251,7 +272,11 @@ impl FormationHost {
         tokio::task::spawn_local(async move {
             let answered = links.ask(&address, &question).await;
             let answer = match answered {
+                Ok(Answered { from, .. }) if host.is_behind(&from) => None,
                 Ok(Answered { from, message }) => {
+                    if let Some(watch) = host.recovery_watch() {
+                        watch.handle_seed(&address, &from);
+                    }
                     let answer = match decode(message) {
                         Some(FormationMessage::Response(answer)) => Some((name_of(&from), answer)),
                         _ => None,

@@ -10,7 +10,7 @@ use ringfort_types::NodeId;
 
 use crate::atomic_file::{self, run};
 
-const FILE: &str = "identity.json";
+pub(crate) const FILE: &str = "identity.json";
 const FILE_NEW: &str = "identity.json.tmp";
 const BYTES_MAX: usize = 1 << 20;
 

@@ -20,6 +20,8 @@
 //!
 //! Listeners, client connections and their limits are in `ringfort-serving`, which routers use too.
 //!
+//! `cluster_recovery` has the recovery from a lost majority: the offline command, and its part in a start and in a running node.
+//!
 //! Files import each other in one direction only, which `cargo xtask tidy` checks. From the bottom up:
 //!
 //! | layer | files |
@@ -41,6 +43,7 @@ mod background;
 mod bootstrap;
 mod cached_catalog;
 mod cluster_changes;
+mod cluster_recovery;
 mod data_dir;
 mod disk;
 mod disk_cow;
@@ -84,6 +87,10 @@ mod worker_spawner;
 mod worker_thread;
 
 pub use accounts::{ResetError, reset_root};
+pub use cluster_recovery::{
+    CopySummary, GroupSummary, PLAN_FILE, RecoverError, Recovery, RecoveryInput, RecoverySummary,
+    write_report,
+};
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;
 pub use dns::DnsSeed;

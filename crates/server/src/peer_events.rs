@@ -127,6 +127,10 @@ impl PeerHost for PeerEvents {
         from: &Hello,
         question: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>>>> {
+        let watch = self.formation.as_ref().and_then(|formation| formation.recovery_watch());
+        if let Some(answer) = watch.and_then(|watch| watch.answer(from, question.clone())) {
+            return Box::pin(std::future::ready(Some(answer)));
+        }
         let (formation, from) = (self.formation.clone(), formation::name_of(from));
         Box::pin(async move { formation?.answer(&from, question).await })
     }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::bootstrap::Membership;
 use crate::cached_catalog;
+use crate::cluster_recovery::execute::{self, execute_plan, recovered_catalog};
 use crate::disk::FileDisk;
 use crate::engines::Engines;
 use crate::host::NodeInfo;
@@ -42,11 +43,11 @@ pub(crate) struct Recovered {
 pub(crate) fn recover_node(
     options: &ServerOptions,
     disk: &mut FileDisk,
-    membership: &Membership,
+    membership: &mut Membership,
     phase: &watch::Sender<Phase>,
     memory: &MemoryWatch,
 ) -> Result<Recovered, StartError> {
-    let Membership { identity, record, number, boot, .. } = membership;
+    let Membership { identity, record, number, boot, .. } = &*membership;
     let shards = record.settings.shards;
     let seed = random::u64().map_err(system("random bytes"))?;
     let mut engines = Engines::open(options, disk, seed)?;
@@ -57,7 +58,8 @@ pub(crate) fn recover_node(
         ..log_options(options, shards)
     };
     let (log, recovered) = recover(disk, log_options, clock::now())?;
-    let cached = cached_catalog::read(disk)?;
+    let data_dir = &options.node.data_dir;
+    let cached = recovered_catalog(data_dir, identity, cached_catalog::read(disk)?);
     let mut control = ControlPlane::new(*number, record.clone(), cached).map_err(|error| {
         StartError::Setting { setting: "identity.json", reason: error.to_string() }
     })?;
@@ -83,6 +85,11 @@ pub(crate) fn recover_node(
         phase.send_replace(Phase::Converting { done, all });
     })?;
     phase.send_replace(Phase::Opening);
+    if identity.is_plan_pending {
+        let opened = execute::Opened { log, parts, engines };
+        execute_plan(data_dir, disk, membership, opened, seed).map_err(StartError::Recovery)?;
+        return recover_node(options, disk, membership, phase, memory);
+    }
     let addresses = membership.formation.me.addresses();
     control.handle_own_addresses(clock::now(), *boot, addresses);
     let info = NodeInfo {

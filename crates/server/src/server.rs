@@ -81,7 +81,7 @@ impl Server {
                 .ok_or(StartError::Stopped)?;
         phase.send_replace(Phase::Opening);
         let Recovered { log, parts, opener, control, info, limits } =
-            recover_node(options, &mut disk, &membership, &phase, &memory)?;
+            recover_node(options, &mut disk, &mut membership, &phase, &memory)?;
         let (to_log, log_inbox) = channel();
         let (to_background, background) =
             background::start(disk.clone()).map_err(system("a thread"))?;
@@ -141,7 +141,8 @@ impl Server {
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         phase.send_replace(Phase::Electing);
-        workers.iter().try_for_each(|_| receive(&workers_done))?;
+        // One signal of each worker, and one when the other nodes were asked about recoveries.
+        (0..=workers.len()).try_for_each(|_| receive(&workers_done))?;
         phase.send_replace(Phase::Serving);
         tracing::info!(address = %listeners.clients.address(), "serving clients");
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.

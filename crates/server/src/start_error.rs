@@ -25,6 +25,9 @@ pub enum StartError {
     /// The node cannot be opened.
     #[error("the node cannot be opened: {0}")]
     Open(#[from] OpenError),
+    /// The node's part in a recovery from a lost majority has failed. The next start continues it.
+    #[error("the recovery cannot be completed: {0}")]
+    Recovery(String),
     /// A setting is out of range.
     #[error("{setting}: {reason}")]
     Setting {

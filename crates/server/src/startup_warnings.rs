@@ -3,6 +3,7 @@
 use ringfort_node::control::ClusterMap;
 use ringfort_types::NodeNumber;
 
+use crate::cluster_recovery::rejoin;
 use crate::disk_warnings::data_dir_warnings;
 use crate::options::ServerOptions;
 use crate::settings::{Sizes, cluster_settings};
@@ -43,6 +44,7 @@ pub(crate) fn warnings(
     );
     lowered("limits.max_value_bytes", options.limits.max_value_bytes, sizes.limits.value_bytes_max);
     warnings.extend(data_dir_warnings(&options.node.data_dir, options.storage.segment_bytes));
+    warnings.extend(rejoin::warnings(&options.node.data_dir));
     for warning in &warnings {
         tracing::warn!("{warning}");
     }

@@ -20,6 +20,7 @@ use crate::account_changes;
 use crate::backend::NodeBackend;
 use crate::background::Job;
 use crate::bootstrap::Membership;
+use crate::cluster_recovery::watch::RecoveryWatch;
 use crate::disk::FileDisk;
 use crate::engine_jobs::EngineJobs;
 use crate::eviction;
@@ -45,7 +46,7 @@ pub(crate) struct WorkerStart {
     pub(crate) disk: FileDisk,
     pub(crate) opened: Sender<OpenedPart>,
     /// Signalled when every open shard can be read and written, when leadership is handed over, and when this worker's
-    /// connections have ended.
+    /// connections have ended. The first worker also signals when no node has told it of a recovery that it has missed.
     pub(crate) done: Sender<()>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) background: Sender<Job>,
@@ -113,6 +114,7 @@ impl WorkerStart {
             return;
         }
         let events = Rc::new(PeerEvents::new(&host, formation.clone()));
+        let has_tls = self.tls.is_some();
         let links = PeerLinks::new(host.peers.directory(), self.tls, events, self.peer_options);
         let links = Rc::new(links);
         host.peers.set_links(&links);
@@ -121,7 +123,9 @@ impl WorkerStart {
             tokio::task::spawn_local(links.serve(self.peer_socket, until));
         }
         if let Some(formation) = &formation {
-            formation.set_cluster(&host);
+            let watch = RecoveryWatch::new(&host, formation.static_seeds(), has_tls);
+            formation.set_cluster(&host, &watch);
+            tokio::task::spawn_local(watch.run(self.done.clone()));
             tokio::task::spawn_local(Rc::clone(formation).serve(links));
         }
         let turns = Rc::new(Turns::new(

@@ -29,6 +29,7 @@ mod lifecycle;
 mod listing;
 mod memory;
 mod metrics;
+mod recovery;
 mod router;
 mod routers;
 mod starting;

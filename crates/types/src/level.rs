@@ -26,6 +26,8 @@ impl FeatureLevel {
     pub const GOSSIP: Self = Self(4);
     /// A full node can have the leaders of its shards evict keys.
     pub const EVICTION: Self = Self::GOSSIP;
+    /// The catalog records recoveries from a lost majority.
+    pub const RECOVERY: Self = Self::GOSSIP;
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self::GOSSIP;
 }

@@ -106,9 +106,8 @@ pub fn convert_stores(
     content_max: u64,
     report: &mut dyn FnMut(Progress),
 ) -> Result<Progress, ConversionError> {
-    let files = disk.list().map_err(OpenError::from)?;
     let mut conversion = Conversion {
-        disk: ListedDisk { disk: &mut *disk, files },
+        disk: ListedDisk::new(&mut *disk).map_err(OpenError::from)?,
         chosen: &*chosen,
         others,
         content_max,
@@ -252,7 +251,10 @@ fn is_full(error: &EngineError) -> bool {
 }
 
 /// Executes what the engine requests until its only flush has ended.
-fn finish_flush(disk: &mut dyn Disk, engine: &mut dyn StorageEngine) -> Result<(), EngineError> {
+pub(crate) fn finish_flush(
+    disk: &mut dyn Disk,
+    engine: &mut dyn StorageEngine,
+) -> Result<(), EngineError> {
     loop {
         if let Some(flushed) = engine.poll_flushed() {
             return flushed.map(drop).map_err(|(_, error)| error);
@@ -293,9 +295,15 @@ impl Iterator for Stream<'_> {
 }
 
 /// A disk whose files are listed once, not again for each store. That is enough: a store is converted only once.
-struct ListedDisk<'a> {
+pub(crate) struct ListedDisk<'a> {
     disk: &'a mut dyn Disk,
     files: Vec<(FileName, u64)>,
+}
+
+impl<'a> ListedDisk<'a> {
+    pub(crate) fn new(disk: &'a mut dyn Disk) -> Result<Self, DiskError> {
+        Ok(Self { files: disk.list()?, disk })
+    }
 }
 
 impl Disk for ListedDisk<'_> {

@@ -284,7 +284,7 @@ pub(crate) fn name_of(group: GroupId) -> String {
     group.shard().map_or_else(|| "the catalog".to_owned(), |shard| format!("shard {shard}"))
 }
 
-fn describe(error: &dyn std::error::Error) -> String {
+pub(crate) fn describe(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

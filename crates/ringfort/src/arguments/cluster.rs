@@ -1,12 +1,14 @@
 //! The arguments of `ringfort cluster`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ringfort_types::NodeId;
 
 use super::{Connection, node_id};
 use crate::output::Format;
+use crate::paths;
 
 const INIT_HELP: &str = "\
 Only for nodes whose cluster.bootstrap_expect is 0; others form their cluster by themselves. Run it
@@ -47,6 +49,19 @@ Examples:
   ringfort cluster remove b --dry-run
   ringfort cluster remove b --yes --wait --timeout 10m";
 
+const RECOVER_HELP: &str = "\
+Stop all surviving nodes first, and give the data directory or the report of each. Every other node
+counts as lost, and must stay off. The command lists what each shard may have lost, and asks. If it
+is interrupted, run it again. It needs no endpoint and no credentials.
+
+Examples:
+  ringfort cluster recover --data-dir /var/lib/ringfort --dry-run
+
+With survivors a and b on different machines:
+  b$ ringfort cluster recover --data-dir /var/lib/ringfort --write-report b.report
+  a$ ringfort cluster recover --data-dir /var/lib/ringfort --report b.report
+  b$ ringfort cluster recover --data-dir /var/lib/ringfort --plan recovery.plan";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show the state of the cluster: readiness, what is moving, nodes, shards, data, warnings; exits 3 if it is unavailable
@@ -80,8 +95,9 @@ pub(crate) enum ClusterCommand {
     /// Remove a drained or dead node from the cluster
     #[command(after_help = REMOVE_HELP)]
     Remove(RemoveArguments),
-    /// Not available yet: recover shards that have lost most of their replicas
-    Recover(ChangeArguments),
+    /// Continue with the surviving nodes after most nodes are lost for good; works offline, and may lose writes
+    #[command(after_help = RECOVER_HELP)]
+    Recover(RecoverArguments),
 }
 
 impl ClusterCommand {
@@ -92,7 +108,8 @@ impl ClusterCommand {
             | Self::Nodes(arguments)
             | Self::Shards { arguments, .. }
             | Self::Route { arguments, .. } => &arguments.connection,
-            Self::Init(arguments) | Self::Recover(arguments) => &arguments.connection,
+            Self::Init(arguments) => &arguments.connection,
+            Self::Recover(arguments) => &arguments.change.connection,
             Self::Set(arguments) => &arguments.change.connection,
             Self::Drain(arguments) => &arguments.change.connection,
             Self::Remove(arguments) => &arguments.change.connection,
@@ -157,6 +174,24 @@ pub(crate) struct RemoveArguments {
     pub(crate) node: NodeId,
     #[command(flatten)]
     pub(crate) wait: WaitArguments,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArguments {
+    /// The data directory of a surviving node; repeat it for others on this machine
+    #[arg(long = "data-dir", value_name = "DIRECTORY", value_parser = paths::parser())]
+    pub(crate) data_dirs: Vec<PathBuf>,
+    /// Only describe the directory in this file, for a recovery on another machine
+    #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "data_dirs", conflicts_with_all = ["reports", "plan"])]
+    pub(crate) write_report: Option<PathBuf>,
+    /// The report of a surviving node on another machine; repeat it for each
+    #[arg(long = "report", value_name = "FILE", value_parser = paths::parser(), requires = "data_dirs")]
+    pub(crate) reports: Vec<PathBuf>,
+    /// Take part in a recovery that was made on another machine: the file recovery.plan from a data directory there
+    #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "data_dirs", conflicts_with = "reports")]
+    pub(crate) plan: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
 }

@@ -124,7 +124,7 @@ fn help_version_and_completions_go_to_standard_output() {
     }
     let help = run(&["cluster", "--help"]).exits(0);
     let line = help.text().lines().find(|line| line.trim_start().starts_with("recover"));
-    assert!(line.is_some_and(|line| line.contains("Not available yet")), "{line:?}");
+    assert!(line.is_some_and(|line| line.contains("works offline")), "{line:?}");
     for shell in ["bash", "zsh", "fish"] {
         assert!(run(&["completions", shell]).exits(0).text().contains("check-config"), "{shell}");
     }

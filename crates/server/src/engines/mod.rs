@@ -131,6 +131,25 @@ impl Engines {
     }
 }
 
+/// All engines that may have a store in a data directory, for reading only.
+pub(crate) fn existing(
+    options: &ServerOptions,
+    disk: &mut FileDisk,
+    seed: u64,
+) -> Result<Vec<Box<dyn EngineFiles>>, StartError> {
+    let mut found = Vec::new();
+    for kind in EngineKind::ALL {
+        if Files::exist(kind, options, disk)? {
+            found.push(Files::open(kind, options, OTHER_BYTES, seed)?);
+        }
+    }
+    if found.is_empty() {
+        // No store was flushed yet.
+        found.push(Files::open(EngineKind::Memory, options, OTHER_BYTES, seed)?);
+    }
+    Ok(boxed(&found))
+}
+
 /// Why the data was not converted, and what can be done.
 fn full_disk([needed, free]: [u64; 2], error: &EngineError) -> String {
     let [needed, free] = [needed, free].map(|bytes| bytes.div_ceil(1 << 20));

@@ -3,6 +3,7 @@
 mod change;
 mod copies;
 mod health;
+mod recover;
 mod route;
 mod settings;
 mod status;
@@ -39,7 +40,7 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
         ClusterCommand::Set(arguments) => change::set(&arguments).await,
         ClusterCommand::Drain(arguments) => change::drain(&arguments).await,
         ClusterCommand::Remove(arguments) => change::remove(&arguments).await,
-        ClusterCommand::Recover(arguments) => recover(&arguments).await,
+        ClusterCommand::Recover(arguments) => recover::run(&arguments).await,
     }
 }
 
@@ -182,17 +183,6 @@ fn unknown_node(cluster: &Cluster, node: &str) -> Failure {
     ))
 }
 
-/// Refuses what this version cannot do, after asking whether there is a server at all.
-async fn refuse(arguments: &ChangeArguments, what: &str) -> Result<Exit, Failure> {
-    let client = arguments.connection.client()?;
-    let cluster = client.cluster().await;
-    let cluster = cluster.map_err(|error| Failure::of_call(&error, arguments.connection.output))?;
-    Err(Failure::not_done(format_args!(
-        "{what} (cluster {}); nothing was changed",
-        cluster.cluster_id
-    )))
-}
-
 /// Forms a cluster, unless the node has one. A node that waits for one refuses to show it, which distinguishes it
 /// from a node that is unreachable. The server decides.
 async fn init(arguments: &ChangeArguments) -> Result<Exit, Failure> {
@@ -223,9 +213,4 @@ async fn init(arguments: &ChangeArguments) -> Result<Exit, Failure> {
         Format::Table => output::say(&format!("cluster {cluster_id} is formed")),
     }
     Ok(Exit::Done)
-}
-
-async fn recover(arguments: &ChangeArguments) -> Result<Exit, Failure> {
-    refuse(arguments, "this version cannot bring back shards that lost most of their replicas")
-        .await
 }

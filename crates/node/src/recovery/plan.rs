@@ -1,0 +1,97 @@
+//! The decision of a recovery, which all survivors execute.
+
+use std::collections::BTreeMap;
+
+use ringfort_types::{GroupId, NodeNumber, ReplicaId, Term};
+
+use super::report::{ReplicaCopy, Report};
+use crate::control::{CatalogCopy, RecoveryRecord};
+use crate::worker::name_of;
+
+/// A recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The event, as the catalog has it.
+    pub record: RecoveryRecord,
+    /// The catalog of the recovered cluster.
+    pub catalog: CatalogCopy,
+    /// The term in which new replicas begin.
+    pub term: Term,
+    /// All groups of the cluster.
+    pub groups: BTreeMap<GroupId, GroupPlan>,
+}
+
+/// What a group has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupOutcome {
+    /// Nothing: a quorum has survived.
+    Intact,
+    /// The writes that its source had not received.
+    Rebuilt,
+    /// Everything.
+    Emptied,
+}
+
+/// What becomes of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupPlan {
+    /// What it has lost.
+    pub outcome: GroupOutcome,
+    /// The only member of the new group. `None`: the group stays as it is. The catalog always gets a new group.
+    pub new_replica: Option<ReplicaId>,
+    /// The surviving copies, the best one first. A rebuilt shard continues from that one.
+    pub copies: Vec<(NodeNumber, ReplicaCopy)>,
+    /// The nodes whose replicas are lost.
+    pub lost: Vec<NodeNumber>,
+}
+
+impl Plan {
+    /// Checks that a data directory can execute the plan. It may have changed since its report.
+    ///
+    /// # Errors
+    /// Why it cannot.
+    pub fn check(&self, report: &Report) -> Result<(), String> {
+        let (id, number) = (&report.name.id, self.record.id.number);
+        let (theirs, ours) = (report.cached_catalog.cluster_id(), self.catalog.cluster_id());
+        if theirs != ours {
+            return Err(format!("node {id} belongs to cluster {theirs}, the plan to {ours}"));
+        }
+        let is_named = self.catalog.node(report.number).map(|(_, node)| &node.info.name);
+        if is_named != Some(&report.name) || !self.record.survivors.contains(&report.number) {
+            return Err(format!(
+                "node {id} is not among the survivors of recovery {number}: leave its directory out. The node rejoins empty once the others run"
+            ));
+        }
+        if report.recovery.number.checked_add(1) != Some(number) {
+            return Err(format!(
+                "node {id} has taken part in recovery {}, so recovery {number} of this plan is not its next one",
+                report.recovery.number
+            ));
+        }
+        let shards = self.groups.iter().filter(|(group, _)| **group != GroupId::CATALOG);
+        for (group, plan) in shards {
+            if !plan.fits(report.number, report.copies.get(group)) {
+                return Err(format!(
+                    "{} on node {id} has changed since the plan was made: make a new plan if no node has started with this one, or else leave this node out",
+                    name_of(*group)
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl GroupPlan {
+    /// Whether the source has at least what the plan says, and another copy no more.
+    fn fits(&self, node: NodeNumber, copy: Option<&ReplicaCopy>) -> bool {
+        let Some(new_replica) = self.new_replica else { return true };
+        let rank = copy.filter(|copy| copy.has_data()).map(ReplicaCopy::rank);
+        let source = self.copies.first().filter(|_| self.outcome == GroupOutcome::Rebuilt);
+        let planned = source.map(|(_, copy)| copy.rank());
+        if source.is_some() && new_replica.node() == node {
+            rank >= planned
+        } else {
+            rank <= planned
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Hosts the recovery from a lost majority (RFD 19). The decisions are in `ringfort_node::recovery`.
+//!
+//! | file | runs | does |
+//! | --- | --- | --- |
+//! | `offline`, `survivor`, `probe`, `summary` | in `ringfort cluster recover` | makes a plan, and stores it in the surviving directories |
+//! | `execute` | at the next start of a survivor | executes that plan |
+//! | `watch` | on every node | finds out whether the node has missed a recovery, and tells others |
+//! | `rejoin` | at the start of a lost node | sets its data aside |
+
+pub(crate) mod execute;
+mod files;
+mod offline;
+mod probe;
+pub(crate) mod rejoin;
+mod summary;
+mod survivor;
+pub(crate) mod view;
+pub(crate) mod watch;
+
+pub use files::{PLAN_FILE, RecoverError};
+pub use offline::{Recovery, RecoveryInput, write_report};
+pub use summary::{CopySummary, GroupSummary, RecoverySummary};

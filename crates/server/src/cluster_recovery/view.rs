@@ -1,0 +1,28 @@
+//! The recoveries of the cluster, for `GET /v1/cluster`.
+
+use ringfort_door::RecoveryView;
+use ringfort_node::control::{CatalogCopy, RecoveryRecord};
+
+use super::summary::ids;
+use crate::host::Host;
+
+/// Runs on the first worker's thread.
+pub(crate) fn recoveries(host: &Host) -> Vec<RecoveryView> {
+    host.with_driver(|driver| {
+        let Some(catalog) = driver.member().map(|member| member.catalog()) else {
+            return Vec::new();
+        };
+        catalog.recoveries().map(|record| view(catalog, record)).collect()
+    })
+}
+
+fn view(catalog: &CatalogCopy, record: &RecoveryRecord) -> RecoveryView {
+    RecoveryView {
+        number: record.id.number,
+        unix_seconds: record.unix_seconds,
+        survivors: ids(catalog, &record.survivors),
+        lost: ids(catalog, &record.lost),
+        rebuilt: record.rebuilt.clone(),
+        emptied: record.emptied.clone(),
+    }
+}

@@ -1,0 +1,174 @@
+//! A power loss after each sync of the command, of the start that executes the plan, and of the start that sets old data aside.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use ringfort_testkit::{Cluster, Process, Server, Shim, ShimOptions, wait_until};
+
+use super::support::{
+    PATIENCE, await_applied, command, copy_directory, files_of, get, key_of_each_shard, put,
+    recover,
+};
+use crate::{disk_engine, with_small_segments};
+
+fn holding_syncs(seed: u64) -> ShimOptions {
+    ShimOptions { hold_syncs: true, leak_percent: 30, seed, ..ShimOptions::default() }
+}
+
+/// Runs the command, and cuts the power when so many syncs are complete. Returns whether it had ended before.
+fn interrupt_command(root: &Path, home: &Path, data_dirs: &[&Path], syncs: u64) -> Result<bool> {
+    let shim = Shim::new(root, home)?;
+    let mut command = command(data_dirs, &["--yes"])?;
+    shim.apply(&mut command, &holding_syncs(syncs))?;
+    let mut process = Process::start(command, &home.join("log"))?;
+    let has_ended = wait_until("the syncs of the command", PATIENCE, || {
+        if let Some(status) = process.poll()? {
+            ensure!(status.success(), "{}", process.log_text());
+            return Ok(Some(true));
+        }
+        let done = shim.stats().map_or(0, |stats| stats.syncs + stats.directory_syncs);
+        Ok(if done >= syncs { Some(false) } else { shim.let_syncs_go().map(|_| None)? })
+    })?;
+    if !has_ended {
+        process.kill()?;
+    }
+    shim.lose_names(|all| if syncs.is_multiple_of(2) { 0 } else { all })?;
+    Ok(has_ended)
+}
+
+/// Starts a node, and cuts the power when so many syncs are complete. Returns whether it had logged `end` before.
+fn interrupt_start(server: &mut Server, syncs: u64, end: &str) -> Result<bool> {
+    let logged = server.log_text().len();
+    server.set_options(|options| options.shim(holding_syncs(syncs)));
+    server.spawn()?;
+    let has_ended = wait_until("the syncs of a start", PATIENCE, || {
+        if server.log_text()[logged..].contains(end) {
+            return Ok(Some(true));
+        }
+        let done = server.shim_stats().map_or(0, |stats| stats.syncs + stats.directory_syncs);
+        Ok(if done >= syncs { Some(false) } else { server.let_syncs_go().map(|_| None)? })
+    })?;
+    server.kill()?;
+    server.set_options(|options| options.shim(ShimOptions::default()));
+    Ok(has_ended)
+}
+
+/// Puts a saved directory back. The directory itself stays, because the library watches it.
+fn restore(saved: &Path, server: &Server) -> Result<()> {
+    copy_directory(saved, server.data_dir())
+}
+
+#[test]
+fn the_command_finishes_what_a_power_loss_has_interrupted() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    let (machine, saved) = (root.path().join("machine"), root.path().join("saved"));
+    let directories: Vec<PathBuf> = (0..5).map(|node| machine.join(node.to_string())).collect();
+    directories.iter().try_for_each(std::fs::create_dir_all)?;
+    let mut cluster = Cluster::start(5, 5, |node, options| {
+        let options = with_small_segments(options).set("cluster.shards", "2");
+        if node < 2 { options.data_dir(&directories[node]) } else { options }
+    })?;
+    // The first survivor misses a write to each shard.
+    let keys = key_of_each_shard(cluster.node(0), "k")?;
+    for (value, stops) in [("old", 0), ("new", 1)] {
+        for key in &keys {
+            put(cluster.node(stops), key, value)?;
+            await_applied(cluster.node(stops), key, value)?;
+        }
+        cluster.kill(stops)?;
+    }
+    cluster.kill_all()?;
+    copy_directory(&machine, &saved)?;
+    let survivors = [directories[0].as_path(), directories[1].as_path()];
+    let mut half_done = 0;
+    for syncs in 1.. {
+        copy_directory(&saved, &machine)?;
+        let home = tempfile::tempdir_in(root.path())?;
+        let has_ended = interrupt_command(&machine, home.path(), &survivors, syncs)?;
+        let has_plan =
+            |of: &Path| Ok(files_of(of)?["identity.json"].starts_with(b"{\n  \"format\": 5"));
+        let taken = survivors.map(has_plan).into_iter().collect::<Result<Vec<_>>>()?;
+        ensure!(!has_ended || taken == [true, true], "the command ended before its last sync");
+        recover(&survivors, &["--yes"])?.expect(0, "Recovery 1 is recorded")?;
+        ensure!(
+            files_of(survivors[0])?["recovery.plan"] == files_of(survivors[1])?["recovery.plan"]
+        );
+        half_done += usize::from(taken[0] != taken[1]);
+        if has_ended || (taken[0] != taken[1] && half_done == 1) {
+            cluster.spawn(0)?;
+            cluster.start_node(1)?;
+            cluster.await_ready(0)?;
+            for key in &keys {
+                ensure!(get(cluster.node(0), key)?.as_deref() == Some("new"), "{syncs} syncs");
+            }
+            cluster.kill_all()?;
+        }
+        if has_ended {
+            println!("{syncs} power losses, {half_done} between the two directories");
+            break;
+        }
+    }
+    ensure!(half_done > 0, "no power loss fell between the two directories");
+    Ok(())
+}
+
+/// The survivor and a lost node of a cluster of two. The survivor has the plan, and its shard has a store on disk and a log behind it.
+fn survivor_and_lost_node(engine: &str) -> Result<Cluster> {
+    let mut cluster = Cluster::start(2, 2, |_, options| {
+        let options = with_small_segments(options);
+        options
+            .set("cluster.shards", "1")
+            .set("storage.engine", engine)
+            .shim(ShimOptions::default())
+    })?;
+    put(cluster.node(0), "flushed", "1")?;
+    let data_dir = cluster.node(0).data_dir();
+    let has_store = |name: &String| name.starts_with("snap-00000001-") && name.ends_with(".snap");
+    // The log is cut some writes after the flush.
+    let mut more = 0;
+    while more < 4 {
+        put(cluster.node(0), "filler", &"x".repeat(200 << 10))?;
+        let files = std::fs::read_dir(data_dir)?.flatten();
+        let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+        let has_tables = std::fs::read_dir(data_dir.join("tables")).is_ok_and(|of| of.count() > 0);
+        more +=
+            usize::from(has_tables || names.any(|name| has_store(&name)) || engine == "rocksdb");
+    }
+    put(cluster.node(0), "logged", "2")?;
+    cluster.kill_all()?;
+    recover(&[cluster.node(0).data_dir()], &["--yes"])?.expect(0, "")?;
+    Ok(cluster)
+}
+
+fn interrupt_the_first_start(engine: &str) -> Result<()> {
+    let mut cluster = survivor_and_lost_node(engine)?;
+    let server = cluster.node_mut(0);
+    let saved = server.home().join("saved");
+    copy_directory(server.data_dir(), &saved)?;
+    for syncs in 1.. {
+        let has_ended = interrupt_start(server, syncs, "recovered from a lost majority")?;
+        server.restart()?;
+        for (key, value) in [("flushed", "1"), ("logged", "2")] {
+            ensure!(get(server, key)?.as_deref() == Some(value), "{key} after {syncs} syncs");
+        }
+        ensure!(put(server, "logged", "3")? > 1 << 40, "after {syncs} syncs");
+        ensure!(server.terminate()?.success());
+        if has_ended {
+            println!("{engine}: {syncs} power losses");
+            ensure!(syncs > 10);
+            return Ok(());
+        }
+        restore(&saved, server)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_start_with_the_memory_engine_finishes_an_interrupted_one() -> Result<()> {
+    interrupt_the_first_start("memory")
+}
+
+#[test]
+fn a_start_with_an_engine_on_disk_finishes_an_interrupted_one() -> Result<()> {
+    interrupt_the_first_start(disk_engine())
+}

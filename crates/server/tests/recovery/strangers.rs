@@ -1,0 +1,107 @@
+//! Claims of a recovery that a node must not believe.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use anyhow::{Context, Result, ensure};
+use prost::Message;
+use ringfort_proto::cluster::{
+    Fate, RecoveryAnswer, RecoveryId, RecoveryMessage, RecoveryQuestion,
+};
+use ringfort_proto::peer::{Channel, Hello, HelloAnswer, hello_answer::Answer};
+use ringfort_proto::{PROTOCOL, id_to_wire};
+use ringfort_testkit::{Cluster, wait_until};
+
+use super::support::{PATIENCE, files_of, get, put};
+use crate::auth::support::await_log;
+use crate::with_small_segments;
+
+fn send(stream: &mut TcpStream, message: &impl Message) -> Result<()> {
+    let bytes = message.encode_to_vec();
+    Ok(stream.write_all(&[&u32::try_from(bytes.len())?.to_be_bytes()[..], &bytes].concat())?)
+}
+
+fn receive<M: Message + Default>(stream: &mut TcpStream) -> Result<M> {
+    let mut length = [0; 4];
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.read_exact(&mut length)?;
+    let mut bytes = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut bytes)?;
+    Ok(M::decode(&*bytes)?)
+}
+
+fn hello(cluster_id: u128, channel: Channel) -> Hello {
+    Hello {
+        protocol: PROTOCOL,
+        cluster_id: id_to_wire(cluster_id),
+        node_id: "n2".to_owned(),
+        incarnation: id_to_wire(1),
+        boot_id: id_to_wire(2),
+        number: 2,
+        channel: channel.into(),
+        recovery: Some(RecoveryId { number: 7, random: 7 }),
+        ..Hello::default()
+    }
+}
+
+/// Says hello to a node. Returns the connection and the answer.
+fn greet(port: u16, hello: &Hello) -> Result<(TcpStream, Answer)> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    send(&mut stream, hello)?;
+    let answer = receive::<HelloAnswer>(&mut stream)?.answer.context("an empty answer")?;
+    Ok((stream, answer))
+}
+
+/// Tells nodes that ask at this address that they are lost, so many times.
+fn answer_lost(listener: &TcpListener, hello: &Hello, times: usize) -> Result<()> {
+    listener.set_nonblocking(true)?;
+    let mut answered = 0;
+    wait_until("questions about a recovery", PATIENCE, || {
+        let Ok((mut stream, _)) = listener.accept() else { return Ok(None) };
+        let mut exchange = || {
+            ensure!(receive::<Hello>(&mut stream)?.channel() == Channel::Formation);
+            send(&mut stream, &HelloAnswer { answer: Some(Answer::Accepted(hello.clone())) })?;
+            receive::<RecoveryMessage>(&mut stream)?.question.context("another question")?;
+            let answer = RecoveryAnswer { fate: Fate::Lost.into(), seeds: Vec::new() };
+            send(&mut stream, &RecoveryMessage { question: None, answer: Some(answer) })
+        };
+        answered += usize::from(exchange().is_ok());
+        Ok((answered == times).then_some(()))
+    })
+}
+
+#[test]
+fn neither_a_hello_nor_another_cluster_makes_a_node_give_up_its_data() -> Result<()> {
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| with_small_segments(options).set("cluster.shards", "1"))?;
+    put(cluster.node(0), "key", "kept")?;
+    let id = cluster.document(0, "/v1/cluster")?["cluster_id"].take();
+    let id = u128::from_str_radix(id.as_str().context("no id")?, 16)?;
+    let port = cluster.node(0).peer_port();
+
+    // A process that knows the cluster's id, at an address that no node knows.
+    let elsewhere = TcpListener::bind("127.0.0.1:0")?;
+    let (_, answer) = greet(port, &hello(id, Channel::Consensus))?;
+    ensure!(matches!(&answer, Answer::Refused(why) if why.code == "other_recovery"), "{answer:?}");
+    let (mut stream, _) = greet(port, &hello(id, Channel::Formation))?;
+    let question = Some(RecoveryQuestion { peer_address: elsewhere.local_addr()?.to_string() });
+    let answer = Some(RecoveryAnswer { fate: Fate::Lost.into(), seeds: Vec::new() });
+    send(&mut stream, &RecoveryMessage { question, answer })?;
+    receive::<RecoveryMessage>(&mut stream)?;
+    await_log(cluster.node(0), "node n2 says that the cluster was recovered")?;
+
+    // A node of another cluster, at the address of a member.
+    cluster.kill(2)?;
+    let member = TcpListener::bind(("127.0.0.1", cluster.node(2).peer_port()))?;
+    answer_lost(&member, &hello(id ^ 1, Channel::Formation), 6)?;
+
+    elsewhere.set_nonblocking(true)?;
+    ensure!(elsewhere.accept().is_err(), "the node has asked at an address that a stranger gave");
+    ensure!(get(cluster.node(0), "key")?.as_deref() == Some("kept"));
+    for node in [0, 1] {
+        ensure!(!files_of(cluster.node(node).data_dir())?.contains_key("recovery.rejoin"));
+    }
+    // The same answer from its own cluster has an effect.
+    answer_lost(&member, &hello(id, Channel::Formation), 2)?;
+    await_log(cluster.node(0), "this node was lost in recovery 7")
+}

@@ -16,6 +16,8 @@
 //! voter and the learner that replaces it. The node stores only the learner; it deletes the damaged
 //! copy when the learner is created.
 
+use std::sync::Arc;
+
 use ringfort_types::{NodeId, ReplicaId, ShardId};
 
 use crate::member::{Members, ReplicationFactor};
@@ -58,7 +60,7 @@ impl Replica {
 
 /// The nodes that should hold a shard: sorted by id, without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct DesiredNodes(Vec<NodeId>);
+pub struct DesiredNodes(Arc<[NodeId]>);
 
 impl DesiredNodes {
     /// Creates the set from any order. Duplicates are ignored.
@@ -67,7 +69,7 @@ impl DesiredNodes {
         let mut nodes: Vec<_> = nodes.into_iter().collect();
         nodes.sort_unstable();
         nodes.dedup();
-        Self(nodes)
+        Self(nodes.into())
     }
 
     /// The nodes, sorted by id.
@@ -83,10 +85,10 @@ impl DesiredNodes {
     }
 }
 
-/// The placement of one shard.
+/// The placement of one shard. Copies share their memory, so a map of many shards is cheap to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ShardPlacement {
-    replicas: Vec<Replica>,
+    replicas: Arc<Vec<Replica>>,
     desired: DesiredNodes,
 }
 
@@ -115,7 +117,14 @@ impl ShardPlacement {
     /// Creates the placement of a shard from its group's members or its record in the catalog.
     #[must_use]
     pub fn new(replicas: Vec<Replica>, desired: DesiredNodes) -> Self {
-        Self { replicas, desired }
+        Self { replicas: Arc::new(replicas), desired }
+    }
+
+    /// Whether this is an unchanged copy of another placement. It takes constant time, and is false for placements that are only equal.
+    #[must_use]
+    pub fn is_copy_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.replicas, &other.replicas)
+            && Arc::ptr_eq(&self.desired.0, &other.desired.0)
     }
 
     /// All replicas, in the order in which they were added.
@@ -154,8 +163,9 @@ impl ShardPlacement {
 
     /// Marks a replica as damaged. Returns false if it does not exist or is already marked.
     pub fn quarantine(&mut self, id: ReplicaId) -> bool {
-        let sound =
-            self.replicas.iter_mut().find(|replica| replica.id == id && !replica.quarantined);
+        let sound = Arc::make_mut(&mut self.replicas)
+            .iter_mut()
+            .find(|replica| replica.id == id && !replica.quarantined);
         sound.map(|replica| replica.quarantined = true).is_some()
     }
 
@@ -199,7 +209,12 @@ impl ShardPlacement {
             }
         }
         let role = Role::Learner { replaces };
-        self.replicas.push(Replica { id, node: node.clone(), role, quarantined: false });
+        Arc::make_mut(&mut self.replicas).push(Replica {
+            id,
+            node: node.clone(),
+            role,
+            quarantined: false,
+        });
         Ok(())
     }
 
@@ -212,9 +227,9 @@ impl ShardPlacement {
             Role::Learner { replaces: Some(replaced) } => Some(self.position(replaced, true)?),
             _ => None,
         };
-        self.replicas[learner].role = Role::Voter;
+        Arc::make_mut(&mut self.replicas)[learner].role = Role::Voter;
         if let Some(replaced) = replaced {
-            self.replicas.remove(replaced);
+            Arc::make_mut(&mut self.replicas).remove(replaced);
         }
         Ok(())
     }
@@ -225,7 +240,7 @@ impl ShardPlacement {
         if self.replicas[position].is_voter() && self.voters().count() == 1 {
             return Err(ApplyError::NoVoter);
         }
-        self.replicas.remove(position);
+        Arc::make_mut(&mut self.replicas).remove(position);
         Ok(())
     }
 
@@ -278,7 +293,7 @@ impl Placement {
                 role: Role::Voter,
                 quarantined: false,
             };
-            shard.replicas = shard.desired.0.iter().map(&mut voter).collect();
+            shard.replicas = Arc::new(shard.desired.0.iter().map(&mut voter).collect());
         }
         Ok(placement)
     }

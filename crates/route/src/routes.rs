@@ -141,7 +141,8 @@ impl Routes {
         for (shard, replicas) in self.shards.iter_mut().zip(shards) {
             let replicas = replicas.iter().map(&describe);
             let can_lead = replicas.clone().filter(|(_, can_lead)| *can_lead);
-            shard.replicas = can_lead.map(|(id, _)| id).collect();
+            shard.replicas.clear();
+            shard.replicas.extend(can_lead.map(|(id, _)| id));
             // A replica that cannot lead may still know the leader.
             if shard.replicas.is_empty() {
                 shard.replicas = replicas.map(|(id, _)| id).collect();

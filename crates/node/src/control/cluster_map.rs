@@ -121,6 +121,23 @@ impl ClusterMap {
         Ok(())
     }
 
+    /// This map at a later epoch, with new placements of some groups. Their replicas must be on the nodes that their ids name. `None` if a
+    /// group does not exist.
+    pub(super) fn with_groups(
+        &self,
+        epoch: Epoch,
+        groups: Vec<(GroupId, ShardPlacement)>,
+    ) -> Option<Self> {
+        let mut map = Self { epoch, ..self.clone() };
+        for (group, placement) in groups {
+            match group.shard() {
+                None => map.catalog = placement,
+                Some(shard) => *map.shards.get_mut(usize::try_from(shard.0).ok()?)? = placement,
+            }
+        }
+        Some(map)
+    }
+
     /// Replaces the addresses of a node.
     pub(super) fn with_addresses(mut self, number: NodeNumber, addresses: &Addresses) -> Self {
         if let Some(member) = self.members.get_mut(&number) {

@@ -69,6 +69,7 @@ mod reconciler;
 mod repair;
 mod report;
 mod reporter;
+mod saving;
 mod settings;
 mod tasks;
 mod wire;

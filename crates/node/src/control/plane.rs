@@ -22,6 +22,7 @@ use super::reconciler::{Reconciler, State};
 use super::repair::Absences;
 use super::report::GroupReport;
 use super::reporter::Reporter;
+use super::saving::Saving;
 use super::settings::millis;
 use super::tasks::{Observed, Task, Tasks};
 
@@ -39,6 +40,7 @@ pub struct ControlPlane {
     me: NodeNumber,
     formation: FormationRecord,
     catalog: CatalogCopy,
+    saving: Saving,
     map: Arc<ClusterMap>,
     /// This process and its configured addresses.
     own: Option<(BootId, Addresses)>,
@@ -81,6 +83,7 @@ impl ControlPlane {
             me,
             formation,
             catalog,
+            saving: Saving::default(),
             map,
             own: None,
             announced: AnnouncedAddresses::default(),
@@ -187,6 +190,7 @@ impl ControlPlane {
             let others = others.filter(|number| *number != self.me);
             self.effects.extend(others.map(|to| ControlEffect::Gossip { to, epoch }));
         }
+        self.save_if_due(now);
         self.send_reports(now);
         self.send_commands(now);
         self.reconcile(now);
@@ -312,9 +316,8 @@ impl ControlPlane {
     /// Handles catalog records from another node. If they begin after this node's epoch, the missing ones
     /// are requested.
     pub fn handle_delta(&mut self, now: Monotonic, from: NodeNumber, delta: CatalogDelta) {
-        match self.catalog.apply_delta(delta) {
-            Ok(true) => self.catalog_changed(now),
-            Ok(false) => {}
+        match self.apply(now, delta) {
+            Ok(()) => {}
             Err(DeltaError::Gap { held, .. }) => {
                 self.effects.push_back(ControlEffect::Gossip { to: from, epoch: held });
             }
@@ -342,10 +345,7 @@ impl ControlPlane {
         let newest = records.iter().map(|record| record.version.0).max().unwrap_or_default();
         let since = self.catalog.epoch();
         let delta = CatalogDelta { since, epoch: since.max(Epoch(newest)), records };
-        if self.catalog.apply_delta(delta)? {
-            self.catalog_changed(now);
-        }
-        Ok(())
+        self.apply(now, delta)
     }
 
     /// Handles a change of the catalog's leadership. `leads`: this node's replica leads and has applied all
@@ -429,7 +429,31 @@ impl ControlPlane {
         }
     }
 
-    fn catalog_changed(&mut self, now: Monotonic) {
+    fn apply(&mut self, now: Monotonic, delta: CatalogDelta) -> Result<(), DeltaError> {
+        if let Some(map) = self.catalog.apply_moves(&delta, &self.map) {
+            self.map = Arc::new(map);
+            self.effects.push_back(ControlEffect::Map(Arc::clone(&self.map)));
+            self.reporter.check(&delta.records);
+            self.saving.handle_moves();
+        } else if self.catalog.apply_delta(delta)? {
+            self.catalog_changed();
+            self.saving.handle_change();
+        } else {
+            return Ok(());
+        }
+        self.save_if_due(now);
+        // Nodes that hear of the new epoch and lack it receive a delta.
+        self.peers.handle_catalog(now, self.catalog.accounts().map(|(version, _)| version));
+        Ok(())
+    }
+
+    fn save_if_due(&mut self, now: Monotonic) {
+        if self.saving.is_due(now, self.map.settings().shards) {
+            self.effects.push_back(ControlEffect::SaveCatalog);
+        }
+    }
+
+    fn catalog_changed(&mut self) {
         self.reporter.check_all();
         self.announced.handle_records(&self.catalog);
         if let Some((boot, own)) = self.own.clone() {
@@ -449,9 +473,6 @@ impl ControlPlane {
             self.effects
                 .extend(ended.map(|(id, result)| ControlEffect::CommandEnded { id, result }));
         }
-        self.effects.push_back(ControlEffect::SaveCatalog);
-        // Nodes that hear of the new epoch and lack it receive a delta.
-        self.peers.handle_catalog(now, self.catalog.accounts().map(|(version, _)| version));
     }
 
     fn update_map(&mut self) {

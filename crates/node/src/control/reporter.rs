@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::catalog::{CatalogCopy, GroupRecord};
+use super::catalog::{CatalogCopy, GroupRecord, Record, RecordKey};
 use super::report::GroupReport;
 
 /// A report is repeated after this time while the group's record does not reflect it.
@@ -48,6 +48,14 @@ impl Reporter {
     /// The catalog has changed: all groups must be compared with their records again.
     pub(super) fn check_all(&mut self) {
         self.unchecked.extend(self.groups.keys());
+    }
+
+    /// Only these records have changed.
+    pub(super) fn check(&mut self, records: &[Record]) {
+        self.unchecked.extend(records.iter().filter_map(|record| match record.key {
+            RecordKey::Group(group) if self.groups.contains_key(&group) => Some(group),
+            _ => None,
+        }));
     }
 
     /// Returns the reports to send now.

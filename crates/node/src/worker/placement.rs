@@ -71,7 +71,13 @@ impl<W> Worker<W> {
     /// Handles a newer map of the cluster.
     pub fn handle_map(&mut self, map: &Arc<ClusterMap>) {
         let is_first = !self.placement.is_known;
-        self.placement.map = Some(Arc::clone(map));
+        let earlier = self.placement.map.replace(Arc::clone(map));
+        // Only a map in which nothing but replicas has moved shares placements with an earlier one.
+        if let Some(earlier) = earlier
+            && map.groups().zip(earlier.groups()).any(|((_, new), (_, old))| new.is_copy_of(old))
+        {
+            return self.handle_moves(map, &earlier);
+        }
         self.placement.due = false;
         self.raise_level(map.settings().feature_level);
         self.snapshot_rate.set_rate(match map.settings().balancer.bytes_per_second {
@@ -84,6 +90,26 @@ impl<W> Worker<W> {
         self.placement.nodes.extend(members.filter(|number| *number != self.config.node));
         let done = self.handle_placement(GroupId::CATALOG, map.catalog(), is_first);
         self.report_placed(GroupId::CATALOG, done, true);
+    }
+
+    /// Handles the groups whose placement has changed since an earlier map.
+    fn handle_moves(&mut self, map: &ClusterMap, earlier: &ClusterMap) {
+        self.forwarder.handle_map(map.epoch(), map.shards());
+        self.forwarder.due = true;
+        for ((group, new), (_, old)) in map.groups().zip(earlier.groups()) {
+            if !new.is_copy_of(old) {
+                let done = self.handle_placement(group, new, false);
+                self.report_placed(group, done, true);
+            }
+        }
+        // A removed node is expected until its last replica is replaced.
+        let holds = |node: &NodeNumber| {
+            map.shards()
+                .iter()
+                .flat_map(ShardPlacement::replicas)
+                .any(|replica| replica.id.node() == *node)
+        };
+        self.placement.nodes.retain(|node| map.member(*node).is_some() || holds(node));
     }
 
     /// Makes all replicas of this worker, and those created later, stamp this feature level. It never falls, even if an older map arrives

@@ -193,6 +193,43 @@ impl CatalogCopy {
         Ok(is_changed)
     }
 
+    /// Applies a delta that only moves replicas, and returns the new map. `map` is the present one. This takes much less time than
+    /// [`Self::apply_delta`] and [`Self::map`], and a rebalancing consists of thousands of such deltas.
+    ///
+    /// `None`: the delta has other changes, has none, or is invalid. The copy has not changed.
+    pub(in super::super) fn apply_moves(
+        &mut self,
+        delta: &CatalogDelta,
+        map: &ClusterMap,
+    ) -> Option<ClusterMap> {
+        if delta.since > self.epoch || delta.epoch <= self.epoch {
+            return None;
+        }
+        let is_new =
+            |record: &&Record| self.get(record.key).is_none_or(|(held, _)| held < record.version);
+        let new: BTreeMap<_, _> =
+            delta.records.iter().filter(is_new).map(|record| (record.key, record)).collect();
+        let nodes = map.members().map(|member| member.number).chain(map.left().keys().copied());
+        let names: BTreeMap<_, _> =
+            nodes.filter_map(|node| Some((node, map.name_of(node)?))).collect();
+        let mut groups = Vec::new();
+        for record in new.values() {
+            match (record.key, &record.value) {
+                (RecordKey::Counter, RecordValue::Counter(_)) => {}
+                (RecordKey::Group(group), RecordValue::Group(record)) => {
+                    groups.push((group, record.placement(|node| names.get(&node))?));
+                }
+                _ => return None,
+            }
+        }
+        let map = map.with_groups(delta.epoch, groups)?;
+        self.epoch = delta.epoch;
+        let new =
+            new.into_values().map(|record| (record.key, (record.version, record.value.clone())));
+        self.records.extend(new);
+        Some(map)
+    }
+
     /// Creates the map that the records describe.
     ///
     /// # Errors

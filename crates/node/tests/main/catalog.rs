@@ -359,6 +359,30 @@ fn the_records_of_nodes_that_join_and_leave_never_change() {
     assert_eq!(map.name_of(NodeNumber(2)).unwrap().as_str(), "n2~2");
 }
 
+/// A copy with a node that is given up.
+fn repairing() -> CatalogCopy {
+    let mut copy = copy();
+    let mut settings = formation(3).settings;
+    settings.feature_level = FeatureLevel::GOSSIP;
+    settings.balancer.repair_after_ms = Some(90_000);
+    let node = copy.node(NodeNumber(1)).unwrap().1.clone();
+    let node = NodeRecord { since_unix_ms: 1_800_000_000_000, is_given_up: true, ..node };
+    let records = [
+        (RecordKey::Settings, 5, RecordValue::Settings(settings)),
+        (RecordKey::Node(NodeNumber(1)), 6, RecordValue::Node(node)),
+    ];
+    let record = |(key, version, value)| Record { key, version: Version(version), value };
+    copy.apply_delta(delta(1, 6, records.into_iter().map(record).collect())).unwrap();
+    copy
+}
+
+#[test]
+fn the_records_of_repairs_never_change() {
+    let fixture: &[u8] = include_bytes!("../../fixtures/catalog-v2-level4.bin");
+    assert_eq!(CatalogCopy::decode(fixture).unwrap(), repairing());
+    assert_eq!(repairing().encode(), fixture);
+}
+
 #[test]
 fn the_cache_of_another_cluster_is_ignored() {
     let other = FormationRecord { cluster_id: ringfort_types::ClusterId(99), ..formation(4) };

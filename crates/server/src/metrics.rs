@@ -6,6 +6,7 @@
 mod disk;
 mod engine;
 mod forwards;
+mod gossip;
 mod log;
 mod memory;
 mod node;
@@ -14,6 +15,7 @@ mod raft;
 mod stages;
 mod tasks;
 
+pub(crate) use self::gossip::GossipMetrics;
 pub(crate) use self::log::{LogFigures, PublishedLogStats};
 pub(crate) use self::node::NodeMetrics;
 pub(crate) use self::stages::StageMetrics;

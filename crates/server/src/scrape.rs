@@ -6,7 +6,9 @@ use ringfort_node::{ForwardStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::host::Host;
-use crate::metrics::{self, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics};
+use crate::metrics::{
+    self, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
+};
 use crate::peers::PeerStats;
 use crate::view;
 
@@ -59,6 +61,14 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.forwards.push(worker.forwards);
     }
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
+    let own = |host: &Host| {
+        host.with_driver(|driver| {
+            driver.member().map(|member| (member.health(), member.gossip_stats()))
+        })
+    };
+    let (health, stats) = host.on_host(0, own).await.ok().flatten().unwrap_or_default();
+    let conditions = view::conditions(host).await.unwrap_or_default();
+    all.gossip = GossipMetrics { conditions, health, stats };
     all.shards = view::summaries(host).await.unwrap_or_default();
     let catalog = |host: &Host| host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
     all.catalog = host.on_host(0, catalog).await.unwrap_or_default();

@@ -14,6 +14,7 @@ use ringfort_tls::Expiry;
 use ringfort_types::request::TaskView;
 
 use super::engine::EngineMetrics;
+use super::gossip::GossipMetrics;
 use super::log::LogFigures;
 use super::peers::PeerMetrics;
 use super::raft::RaftTotals;
@@ -42,6 +43,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) peers: PeerMetrics,
     pub(crate) certificates: Vec<Expiry>,
     pub(crate) tasks: Vec<TaskView>,
+    pub(crate) gossip: GossipMetrics,
     pub(crate) process: ProcessMetrics,
 }
 
@@ -61,6 +63,7 @@ impl Collector for NodeMetrics {
         auth::encode(&mut encoder)?;
         certificates::encode(&self.certificates, &mut encoder)?;
         tasks::encode(&self.tasks, &mut encoder)?;
+        self.gossip.encode(&mut encoder)?;
         self.process.encode(encoder)
     }
 }

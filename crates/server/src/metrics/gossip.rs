@@ -1,0 +1,54 @@
+//! Metrics of gossip: the states of the nodes as this one sees them, and its own health.
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Unit;
+use ringfort_node::{GossipStats, Health};
+use ringfort_serving::metrics::encoding::{Encoded, counter};
+use ringfort_types::NodeCondition;
+
+/// The states of members.
+const STATES: [&str; 5] = ["joining", "active", "suspect", "down", "draining"];
+
+/// What the node's member knows.
+#[derive(Debug, Default)]
+pub(crate) struct GossipMetrics {
+    pub(crate) conditions: Vec<NodeCondition>,
+    pub(crate) health: Health,
+    pub(crate) stats: GossipStats,
+}
+
+impl GossipMetrics {
+    pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        let help = "Members of the cluster, by their state as this node sees it";
+        let mut nodes =
+            encoder.encode_descriptor("ringfort_cluster_nodes", help, None, MetricType::Gauge)?;
+        for state in STATES {
+            let count = self.conditions.iter().filter(|node| node.state == state).count();
+            ConstGauge::new(count as u64).encode(nodes.encode_family(&[("state", state)])?)?;
+        }
+        let help = "1 while this node is slow and gives its leaderships away, by the cause";
+        let mut slow =
+            encoder.encode_descriptor("ringfort_node_slow", help, None, MetricType::Gauge)?;
+        for (cause, is_slow) in
+            [("disk", self.health.has_slow_disk), ("processor", self.health.has_slow_processor)]
+        {
+            ConstGauge::new(u64::from(is_slow)).encode(slow.encode_family(&[("cause", cause)])?)?;
+        }
+        let help =
+            "How far this node's wall clock is ahead of most others, or 0 if it is within 2 s";
+        let (name, unit) = ("ringfort_clock_offset", Some(&Unit::Seconds));
+        let offset = encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?;
+        ConstGauge::new(self.health.clock_offset_ms / 1_000).encode(offset)?;
+        let GossipStats { suspicions, failures, statuses_sent } = self.stats;
+        for (name, help, value) in [
+            ("ringfort_gossip_suspicions", "Times that another node became suspect", suspicions),
+            ("ringfort_gossip_failures", "Times that another node was declared down", failures),
+            ("ringfort_gossip_messages_sent", "Messages of gossip, probes included", statuses_sent),
+        ] {
+            counter(encoder, name, help, value)?;
+        }
+        Ok(())
+    }
+}

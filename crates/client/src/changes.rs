@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use http::{HeaderValue, Method};
 use ringfort_route::RetrySafety;
 use ringfort_types::ShardId;
-use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterSettingsChange};
+use ringfort_types::request::{ChangeOutcome, ClusterChange, SettingsUpdate};
 use serde::{Deserialize, Serialize};
 
 use crate::call::{Answer, Call};
 use crate::client::{Client, is_success};
 use crate::cluster::Cluster;
+use crate::condition::NodeCondition;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::wire;
@@ -27,6 +28,8 @@ pub struct ClusterOverview {
     pub tasks: Vec<ClusterTask>,
     /// The settings. `None`: the server is too old to report them.
     pub settings: Option<ClusterSettings>,
+    /// The condition of each member, then of the latest nodes that have left. Empty if the server is too old to report them.
+    pub conditions: Vec<NodeCondition>,
     /// The storage engines of the nodes, by node id. Nodes that have not reported theirs are missing.
     pub engines: BTreeMap<String, String>,
     /// Figures of the storage engine of the responding node. `None`: the engine has no tables on disk.
@@ -117,6 +120,9 @@ pub struct ClusterSettings {
     pub move_bytes_per_second: u64,
     /// The maximum number of replicas that each node receives at the same time.
     pub moves_max: u32,
+    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: the server is too old to rebuild any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repair_after_ms: Option<u64>,
 }
 
 impl Client {
@@ -155,6 +161,19 @@ impl Client {
         self.change_outcome(&call, &self.execute(&call, is_success).await?)
     }
 
+    /// Changes settings, also those that [`ClusterChange::Set`] lacks. Otherwise as [`Client::change_cluster`].
+    ///
+    /// # Errors
+    /// See [`Error`]. The code `conflict` means that the state of the cluster forbids the change.
+    pub async fn change_settings(
+        &self,
+        update: &SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Error> {
+        let call = call_of_settings(update, dry_run);
+        self.change_outcome(&call, &self.execute(&call, is_success).await?)
+    }
+
     pub(crate) fn change_outcome(
         &self,
         call: &Call,
@@ -173,19 +192,25 @@ impl Client {
     }
 }
 
-/// Repeating a change has no further effect, so it is safe to retry.
 pub(crate) fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
     let path = |node: &ringfort_types::NodeId| {
         format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_str().as_bytes()))
     };
-    let (method, mut target, body) = match change {
+    let (method, target, body) = match change {
         ClusterChange::Drain { node } => (Method::POST, path(node) + "/drain", Some("{}".into())),
         ClusterChange::CancelDrain { node } => (Method::DELETE, path(node) + "/drain", None),
         ClusterChange::Remove { node } => (Method::DELETE, path(node), None),
-        ClusterChange::Set(settings) => {
-            (Method::PATCH, "/v1/cluster/settings".into(), Some(body_of(settings)))
-        }
+        ClusterChange::Set(settings) => return call_of_settings(&settings.clone().into(), dry_run),
     };
+    call(method, target, body, dry_run)
+}
+
+pub(crate) fn call_of_settings(update: &SettingsUpdate, dry_run: bool) -> Call {
+    call(Method::PATCH, "/v1/cluster/settings".into(), Some(body_of(update)), dry_run)
+}
+
+/// Repeating a change has no further effect, so it is safe to retry.
+fn call(method: Method, mut target: String, body: Option<String>, dry_run: bool) -> Call {
     if dry_run {
         target += "?dry_run=true";
     }
@@ -200,13 +225,15 @@ pub(crate) fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
     call
 }
 
-fn body_of(settings: &ClusterSettingsChange) -> String {
+fn body_of(update: &SettingsUpdate) -> String {
+    let settings = &update.placement;
     let balancer = settings.balancer_paused.map(|paused| if paused { "paused" } else { "on" });
     let members = [
         ("replication_factor", settings.replication_factor.map(serde_json::Value::from)),
         ("balancer", balancer.map(serde_json::Value::from)),
         ("move_bytes_per_second", settings.move_bytes_per_second.map(serde_json::Value::from)),
         ("moves_max", settings.moves_max.map(serde_json::Value::from)),
+        ("repair_after_ms", update.repair_after_ms.map(serde_json::Value::from)),
     ];
     let given = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     serde_json::Value::Object(given.collect()).to_string()

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ringfort_route::RetrySafety;
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Get, Got, List, OperationResult, Page,
-    Trace, Write,
+    SettingsUpdate, Trace, Write,
 };
 use ringfort_types::{Key, Refusal, SessionId, ShardId};
 
@@ -125,8 +125,28 @@ impl Gateway {
         change: &ClusterChange,
         dry_run: bool,
     ) -> Result<ChangeOutcome, Refusal> {
-        let (requester, mut call) =
-            (self.client.requester_for(envelope), changes::call_of(change, dry_run));
+        self.change(envelope, changes::call_of(change, dry_run)).await
+    }
+
+    /// Changes settings.
+    ///
+    /// # Errors
+    /// As for [`Gateway::change_cluster`].
+    pub async fn change_settings(
+        &self,
+        envelope: Envelope<'_>,
+        update: &SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.change(envelope, changes::call_of_settings(update, dry_run)).await
+    }
+
+    async fn change(
+        &self,
+        envelope: Envelope<'_>,
+        mut call: crate::call::Call,
+    ) -> Result<ChangeOutcome, Refusal> {
+        let requester = self.client.requester_for(envelope);
         call.headers
             .extend(requester.call(call.method.clone(), String::new(), call.safety).headers);
         let answer = self.client.execute_for(requester.bounds, None, &call, is_success).await?;

@@ -25,10 +25,10 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token, Trust};
-use ringfort_door::{Backend, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_door::{Backend, ClusterReport, HttpDoor, HttpOptions, MetricsFormat, Observation};
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Done, Found, Get, Got,
-    Limits, List, Operation, OperationResult, Page, ReadyCheck, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Done, Found, Get, Got, Limits,
+    List, Operation, OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
 };
 use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, SessionId, ShardId, Version};
 use tokio::net::{TcpListener, TcpStream};
@@ -108,7 +108,7 @@ impl Backend for Null {
         Self::unsupported()
     }
 
-    async fn cluster(&self, _: &Context) -> Result<ClusterView, Refusal> {
+    async fn cluster(&self, _: &Context) -> Result<ClusterReport, Refusal> {
         Self::unsupported()
     }
 
@@ -116,6 +116,15 @@ impl Backend for Null {
         &self,
         _: &Context,
         _: ClusterChange,
+        _: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        Self::unsupported()
+    }
+
+    async fn change_settings(
+        &self,
+        _: &Context,
+        _: SettingsUpdate,
         _: bool,
     ) -> Result<ChangeOutcome, Refusal> {
         Self::unsupported()

@@ -6,11 +6,24 @@ use std::time::Duration;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
-    List, OperationResult, Page, ReadyCheck, Write,
+    List, OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
 };
-use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, Refusal, SessionId, ShardId};
+use ringfort_types::{
+    ClusterId, Key, Monotonic, NodeCondition, NodeId, Outcome, Refusal, SessionId, ShardId,
+};
 
 use crate::upstream::Upstream;
+
+/// The cluster as a node knows it.
+#[derive(Clone, Debug)]
+pub struct ClusterReport {
+    /// Nodes, shards, tasks and most settings.
+    pub view: ClusterView,
+    /// The condition of each member, and of the latest nodes that have left. Empty if a node of an earlier version has answered.
+    pub conditions: Vec<NodeCondition>,
+    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: a node of an earlier version has answered.
+    pub repair_after_ms: Option<u64>,
+}
 
 /// A recovery from a lost majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +146,7 @@ pub trait Backend: 'static {
     fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;
 
     /// The cluster as this node knows it.
-    fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterView, Refusal>>;
+    fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterReport, Refusal>>;
 
     /// The recoveries of the cluster, the oldest first.
     fn recoveries(&self) -> impl Future<Output = Result<Vec<RecoveryView>, Refusal>> {
@@ -150,6 +163,17 @@ pub trait Backend: 'static {
         &self,
         context: &Context,
         change: ClusterChange,
+        dry_run: bool,
+    ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
+
+    /// Changes settings.
+    ///
+    /// # Errors
+    /// As for [`Backend::change_cluster`].
+    fn change_settings(
+        &self,
+        context: &Context,
+        update: SettingsUpdate,
         dry_run: bool,
     ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
 

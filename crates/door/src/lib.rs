@@ -9,7 +9,9 @@ mod rules;
 mod upstream;
 
 pub use access::Permission;
-pub use backend::{Backend, MetricsFormat, Observation, OperationKind, RecoveryView};
+pub use backend::{
+    Backend, ClusterReport, MetricsFormat, Observation, OperationKind, RecoveryView,
+};
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpDoor, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,

@@ -10,6 +10,28 @@ use crate::client::{House, run};
 use crate::fake::{Mood, SHARDS};
 
 #[test]
+fn conditions_and_the_time_until_a_repair_are_shown() {
+    run(async {
+        let house = House::new();
+        let id = NodeId::parse("a").unwrap();
+        let mut condition = ringfort_types::NodeCondition::new(id, "active", "it answers".into());
+        condition.problems.push(("slow_disk", "its disk is slow".into()));
+        (condition.since_unix_ms, condition.disk_free_bytes) = (Some(5), Some(0));
+        house.fake.conditions.borrow_mut().push(condition);
+        house.fake.repair_after_ms.set(Some(600_000));
+        let cluster = house.get("/v1/cluster").await.json();
+        assert_eq!(
+            cluster["conditions"],
+            json!([{
+                "node": "a", "state": "active", "reason": "it answers", "since_unix_ms": 5,
+                "problems": [{"kind": "slow_disk", "detail": "its disk is slow"}], "disk_free_bytes": 0,
+            }])
+        );
+        assert_eq!(cluster["settings"]["repair_after_ms"], 600_000);
+    });
+}
+
+#[test]
 fn the_cluster_and_its_parts() {
     run(async {
         let house = House::new();

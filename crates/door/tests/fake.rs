@@ -10,11 +10,11 @@ use bytes::Bytes;
 use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
-use ringfort_door::{Backend, MetricsFormat, Observation};
+use ringfort_door::{Backend, ClusterReport, MetricsFormat, Observation};
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterSettingsView, ClusterView, Condition,
     Context, Done, Found, Get, Got, Identity, Item, Limits, List, NodeView, Operation,
-    OperationResult, Page, ReadyCheck, ReplicaView, ShardView, TablesView, Write,
+    OperationResult, Page, ReadyCheck, ReplicaView, SettingsUpdate, ShardView, TablesView, Write,
 };
 use ringfort_types::{
     ClusterId, Code, Epoch, Key, Monotonic, NamespaceId, NodeId, Refusal, ReplicaId, SessionId,
@@ -67,6 +67,8 @@ pub(crate) struct Fake {
     pub(crate) clusters_formed: Cell<u32>,
     /// The requested changes of the cluster, and whether each was a dry run.
     pub(crate) changes: RefCell<Vec<(ClusterChange, bool)>>,
+    pub(crate) conditions: RefCell<Vec<ringfort_types::NodeCondition>>,
+    pub(crate) repair_after_ms: Cell<Option<u64>>,
     /// What becomes of the view of the cluster before it is given.
     pub(crate) seen: Cell<fn(&mut ClusterView)>,
 }
@@ -91,6 +93,8 @@ impl Fake {
             ready: Cell::new(true),
             clusters_formed: Cell::default(),
             changes: RefCell::default(),
+            conditions: RefCell::default(),
+            repair_after_ms: Cell::default(),
             seen: Cell::new(|_| {}),
         }
     }
@@ -308,7 +312,7 @@ impl Backend for Fake {
         Ok(page)
     }
 
-    async fn cluster(&self, context: &Context) -> Result<ClusterView, Refusal> {
+    async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
         self.begin(context).await?;
         let id = NodeId::parse("a").unwrap();
         let shard = |number| ShardView {
@@ -367,7 +371,11 @@ impl Backend for Fake {
             }),
         };
         self.seen.get()(&mut view);
-        Ok(view)
+        Ok(ClusterReport {
+            view,
+            conditions: self.conditions.borrow().clone(),
+            repair_after_ms: self.repair_after_ms.get(),
+        })
     }
 
     async fn change_cluster(
@@ -380,6 +388,16 @@ impl Backend for Fake {
         self.changes.borrow_mut().push((change, dry_run));
         let under_replicated = vec![ShardId(1), ShardId(3)];
         Ok(ChangeOutcome { detail: "two shards move".to_owned(), under_replicated })
+    }
+
+    async fn change_settings(
+        &self,
+        context: &Context,
+        update: SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.repair_after_ms.set(update.repair_after_ms.or(self.repair_after_ms.get()));
+        self.change_cluster(context, ClusterChange::Set(update.placement), dry_run).await
     }
 
     async fn init_cluster(&self, context: &Context) -> Result<ClusterId, Refusal> {

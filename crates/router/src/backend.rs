@@ -11,14 +11,14 @@ use ringfort_auth::{
 };
 use ringfort_client::{Envelope, Gateway};
 use ringfort_door::{
-    Backend, CLUSTER_FOR_ROUTERS, LocalFuture, MetricsFormat, Observation, Upstream,
+    Backend, CLUSTER_FOR_ROUTERS, ClusterReport, LocalFuture, MetricsFormat, Observation, Upstream,
 };
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
 use ringfort_serving::metrics::encoding;
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
-    List, OperationResult, Page, ReadyCheck, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
 };
 use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, SessionId, ShardId};
 
@@ -107,7 +107,7 @@ impl Backend for RouterBackend {
         self.forward(context, async |nodes, envelope| nodes.open_session(envelope).await).await
     }
 
-    async fn cluster(&self, context: &Context) -> Result<ClusterView, Refusal> {
+    async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
         // The door needs the whole view also for a user who may see only nodes and shards.
         let path = if context.principal.0.is_some() { CLUSTER_FOR_ROUTERS } else { "/v1/cluster" };
         self.forward(context, async |nodes, envelope| view::fetch(nodes, envelope, path).await)
@@ -122,6 +122,18 @@ impl Backend for RouterBackend {
     ) -> Result<ChangeOutcome, Refusal> {
         self.forward(context, async |nodes, envelope| {
             nodes.change_cluster(envelope, &change, dry_run).await
+        })
+        .await
+    }
+
+    async fn change_settings(
+        &self,
+        context: &Context,
+        update: SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.forward(context, async |nodes, envelope| {
+            nodes.change_settings(envelope, &update, dry_run).await
         })
         .await
     }

@@ -10,11 +10,14 @@ use ringfort_client::{
     ClusterOverview, ClusterTask, EngineTables, Envelope, Gateway, NodeStatus, ReplicaStatus,
     ShardStatus,
 };
-use ringfort_door::refusal_of;
+use ringfort_door::{ClusterReport, refusal_of};
 use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
-use ringfort_types::{Code, Epoch, NodeId, Refusal, ReplicaId, ShardId, Term, Token, TokenRange};
+use ringfort_types::{
+    Code, Epoch, NodeCondition, NodeId, NodeNumber, Refusal, ReplicaId, ShardId, Term, Token,
+    TokenRange,
+};
 
 /// Bounds on the names of states and roles that are kept.
 const WORDS_MAX: usize = 256;
@@ -27,7 +30,7 @@ pub(crate) async fn fetch(
     gateway: &Gateway,
     envelope: Envelope<'_>,
     path: &'static str,
-) -> Result<ClusterView, Refusal> {
+) -> Result<ClusterReport, Refusal> {
     let response = gateway.send(envelope, request(Method::GET, path)).await?;
     if !response.status().is_success() {
         return Err(refusal_of(&response));
@@ -47,12 +50,12 @@ pub(crate) fn request(method: Method, path: &'static str) -> Request<Bytes> {
     request
 }
 
-fn parse(document: &[u8]) -> Parsed<ClusterView> {
-    let ClusterOverview { cluster, tasks, settings, mut engines, tables, .. } =
+fn parse(document: &[u8]) -> Parsed<ClusterReport> {
+    let ClusterOverview { cluster, tasks, settings, mut engines, tables, conditions, .. } =
         serde_json::from_slice(document)?;
     let settings = settings.unwrap_or_default();
     let nodes = cluster.nodes.into_iter().map(|one| node(engines.remove(&one.id), one));
-    Ok(ClusterView {
+    let view = ClusterView {
         cluster_id: cluster.cluster_id.parse()?,
         epoch: Epoch(cluster.epoch),
         replication_factor: cluster.replication_factor,
@@ -69,6 +72,27 @@ fn parse(document: &[u8]) -> Parsed<ClusterView> {
             moves_max: settings.moves_max,
         },
         tables: tables.map(engine_tables),
+    };
+    let conditions = conditions.into_iter().map(condition).collect::<Parsed<_>>()?;
+    Ok(ClusterReport { view, conditions, repair_after_ms: settings.repair_after_ms })
+}
+
+fn condition(known: ringfort_client::NodeCondition) -> Parsed<NodeCondition> {
+    let mut condition =
+        NodeCondition::new(node_name(&known.node)?, word(known.state), known.reason);
+    let problems = known.problems.into_iter();
+    condition.problems = problems.map(|problem| (word(problem.kind), problem.detail)).collect();
+    condition.since_unix_ms = known.since_unix_ms;
+    condition.requests_per_second = known.requests_per_second;
+    condition.disk_free_bytes = known.disk_free_bytes;
+    Ok(condition)
+}
+
+/// Parses the id of a node, or the name of one that was removed, such as `b~3`.
+fn node_name(text: &str) -> Parsed<NodeId> {
+    Ok(match text.split_once('~') {
+        Some((id, number)) => NodeId::parse(id)?.removed(NodeNumber(number.parse()?)),
+        None => NodeId::parse(text)?,
     })
 }
 
@@ -96,14 +120,14 @@ fn shard(shard: ShardStatus) -> Parsed<ShardView> {
 
 fn replica(replica: ReplicaStatus) -> Parsed<ReplicaView> {
     let ReplicaStatus { id, node, role, reason, commit_lag, apply_lag } = replica;
-    let (id, node, role) = (ReplicaId(id), NodeId::parse(&node)?, word(role));
+    let (id, node, role) = (ReplicaId(id), node_name(&node)?, word(role));
     Ok(ReplicaView { id, node, role, reason, commit_lag, apply_lag })
 }
 
 fn task(task: ClusterTask) -> Parsed<TaskView> {
     Ok(TaskView {
         kind: word(task.kind),
-        node: task.node.as_deref().map(NodeId::parse).transpose()?,
+        node: task.node.as_deref().map(node_name).transpose()?,
         state: word(task.state),
         replicas_done: task.replicas_done,
         replicas_total: task.replicas_total,

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{Backend, MetricsFormat, Observation, RecoveryView};
+use ringfort_door::{Backend, ClusterReport, MetricsFormat, Observation, RecoveryView};
 use ringfort_node::{merge_pages, shards_of_worker};
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
-    List, Operation, OperationResult, Page, ReadyCheck, Request, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List, Operation,
+    OperationResult, Page, ReadyCheck, Request, SettingsUpdate, Write,
 };
 use ringfort_types::{
     ClusterId, Code, Key, Monotonic, Outcome, Refusal, RequestResult, Response, SessionId, ShardId,
@@ -195,7 +195,7 @@ impl Backend for NodeBackend {
         page.map_err(|refusal| explained_listing(&self.host, refusal))
     }
 
-    async fn cluster(&self, _context: &Context) -> Result<ClusterView, Refusal> {
+    async fn cluster(&self, _context: &Context) -> Result<ClusterReport, Refusal> {
         view::cluster(&self.host).await
     }
 
@@ -210,6 +210,15 @@ impl Backend for NodeBackend {
         dry_run: bool,
     ) -> Result<ChangeOutcome, Refusal> {
         cluster_changes::change(&self.host, context, change, dry_run).await
+    }
+
+    async fn change_settings(
+        &self,
+        context: &Context,
+        update: SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        cluster_changes::change_settings(&self.host, context, &update, dry_run).await
     }
 
     async fn init_cluster(&self, _context: &Context) -> Result<ClusterId, Refusal> {

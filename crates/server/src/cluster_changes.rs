@@ -10,7 +10,7 @@ use ringfort_node::control::{
 };
 use ringfort_node::host::ReplicationFactor;
 use ringfort_serving::clock;
-use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterSettingsChange, Context};
+use ringfort_types::request::{ChangeOutcome, ClusterChange, Context, SettingsUpdate};
 use ringfort_types::{Code, Monotonic, NodeNumber, Refusal};
 use tokio::sync::oneshot;
 
@@ -52,8 +52,22 @@ pub(crate) async fn change(
         ClusterChange::Drain { node } => Command::Drain(node),
         ClusterChange::CancelDrain { node } => Command::CancelDrain(node),
         ClusterChange::Remove { node } => Command::Remove(node),
-        ClusterChange::Set(change) => Command::Set(settings(&change)?),
+        ClusterChange::Set(change) => Command::Set(settings(&change.into())?),
     };
+    execute(host, CommandRequest { command, dry_run }, before(context.deadline)).await
+}
+
+/// Changes settings, or says what that would do.
+///
+/// # Errors
+/// As for [`change`].
+pub(crate) async fn change_settings(
+    host: &Host,
+    context: &Context,
+    update: &SettingsUpdate,
+    dry_run: bool,
+) -> Result<ChangeOutcome, Refusal> {
+    let command = Command::Set(settings(update)?);
     execute(host, CommandRequest { command, dry_run }, before(context.deadline)).await
 }
 
@@ -83,7 +97,8 @@ pub(crate) async fn execute(
     }
 }
 
-fn settings(change: &ClusterSettingsChange) -> Result<SettingsChange, Refusal> {
+fn settings(update: &SettingsUpdate) -> Result<SettingsChange, Refusal> {
+    let change = &update.placement;
     let factor = |factor: u32| {
         // A number that does not fit is as wrong as the largest one.
         ReplicationFactor::new(u8::try_from(factor).unwrap_or(u8::MAX))
@@ -94,7 +109,7 @@ fn settings(change: &ClusterSettingsChange) -> Result<SettingsChange, Refusal> {
         is_balancer_paused: change.balancer_paused,
         bytes_per_second: change.move_bytes_per_second,
         moves_max: change.moves_max,
-        repair_after_ms: None,
+        repair_after_ms: update.repair_after_ms,
     })
 }
 

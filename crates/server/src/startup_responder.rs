@@ -21,7 +21,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{Backend, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_door::{Backend, ClusterReport, HttpDoor, HttpOptions, MetricsFormat, Observation};
 use ringfort_serving::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
 use ringfort_serving::handshake::{handshake, peer_of};
 use ringfort_serving::limits::ConnectionSlots;
@@ -29,8 +29,8 @@ use ringfort_serving::listeners::ClientListener;
 use ringfort_serving::{clock, limits};
 use ringfort_tls::Acceptor;
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
-    List, OperationResult, Page, ReadyCheck, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
 };
 use ringfort_types::{
     ClusterId, Code, Key, Monotonic, NamespaceId, Refusal, SessionId, ShardId, shard_of_token,
@@ -249,7 +249,7 @@ impl Backend for StartingBackend {
         Err(self.not_yet())
     }
 
-    async fn cluster(&self, _: &Context) -> Result<ClusterView, Refusal> {
+    async fn cluster(&self, _: &Context) -> Result<ClusterReport, Refusal> {
         Err(self.not_yet())
     }
 
@@ -257,6 +257,15 @@ impl Backend for StartingBackend {
         &self,
         _: &Context,
         _: ClusterChange,
+        _: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        Err(self.not_applied())
+    }
+
+    async fn change_settings(
+        &self,
+        _: &Context,
+        _: SettingsUpdate,
         _: bool,
     ) -> Result<ChangeOutcome, Refusal> {
         Err(self.not_applied())

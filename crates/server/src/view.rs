@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ringfort_door::ClusterReport;
 use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
 use ringfort_node::{Reach, ShardLead, ShardSummary};
@@ -25,7 +26,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(5);
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// The cluster as this node knows it.
-pub(crate) async fn cluster(host: &Host) -> Result<ClusterView, Refusal> {
+pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
     let info = &host.shared.info;
     let map = host.shared.map();
     let summaries = summaries(host).await?;
@@ -70,7 +71,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterView, Refusal> {
     let replication_factor =
         u32::try_from(map.settings().replication_factor.get()).unwrap_or(u32::MAX);
     let balancer = map.settings().balancer;
-    Ok(ClusterView {
+    let view = ClusterView {
         cluster_id: info.cluster_id,
         epoch: map.epoch(),
         replication_factor,
@@ -90,6 +91,12 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterView, Refusal> {
             },
         },
         tables: tables(host).await?,
+    };
+    let repair_after = balancer.repair_after().unwrap_or_default();
+    Ok(ClusterReport {
+        view,
+        conditions,
+        repair_after_ms: repair_after.as_millis().try_into().ok(),
     })
 }
 

@@ -442,6 +442,22 @@ pub enum ClusterChange {
     Set(ClusterSettingsChange),
 }
 
+/// New values for all settings of the cluster, also those that [`ClusterSettingsChange`] lacks. `None`: the setting stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SettingsUpdate {
+    /// The number of replicas, and how they move.
+    pub placement: ClusterSettingsChange,
+    /// How long a node may be down before other nodes rebuild its replicas, in milliseconds. 0: for ever.
+    pub repair_after_ms: Option<u64>,
+}
+
+impl From<ClusterSettingsChange> for SettingsUpdate {
+    fn from(placement: ClusterSettingsChange) -> Self {
+        Self { placement, repair_after_ms: None }
+    }
+}
+
 /// New values for the settings of the cluster. `None`: the setting stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSettingsChange {

@@ -1,13 +1,15 @@
 //! `ringfort.v1.Cluster`.
 
-use ringfort_types::request::{ClusterChange, ClusterSettingsChange, ShardView};
+use ringfort_types::request::{
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, SettingsUpdate, ShardView,
+};
 use ringfort_types::{NamespaceId, NodeId, Refusal};
 
 use super::call::Call;
 use super::fields::{self, invalid};
 use super::{v1, view};
 use crate::Backend;
-use crate::rules::cluster::{execute, parse_node, shard_in};
+use crate::rules::cluster::{change_settings, execute, parse_node, shard_in};
 
 pub(super) async fn get_status<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::GetStatusRequest {} = call.request().await?;
@@ -17,14 +19,14 @@ pub(super) async fn get_status<B: Backend>(call: &mut Call<'_, B>) -> Result<(),
 
 pub(super) async fn list_nodes<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::ListNodesRequest {} = call.request().await?;
-    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
     let nodes = cluster.nodes.iter().map(view::node).collect();
     call.answer_read(&v1::ListNodesResponse { epoch: cluster.epoch.0, nodes })
 }
 
 pub(super) async fn list_shards<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::ListShardsRequest { node } = call.request().await?;
-    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
     if !node.is_empty() && cluster.nodes.iter().all(|known| known.id.as_str() != node) {
         return Err(invalid(format!("{} is not a node of this cluster", parse_node(&node)?)));
     }
@@ -38,7 +40,7 @@ pub(super) async fn list_shards<B: Backend>(call: &mut Call<'_, B>) -> Result<()
 pub(super) async fn route<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::RouteRequest { key } = call.request().await?;
     let key = fields::key(key)?;
-    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
     let shard = Some(view::shard(&cluster, shard_in(&cluster, call.backend.shard_of(&key))?));
     let token = key.token(NamespaceId::default()).0;
     call.answer_read(&v1::RouteResponse { epoch: cluster.epoch.0, token, shard })
@@ -50,32 +52,35 @@ pub(super) async fn change_node<B: Backend>(
     change_of: fn(NodeId) -> ClusterChange,
 ) -> Result<(), Refusal> {
     let v1::NodeChangeRequest { node, dry_run } = call.request().await?;
-    change(call, change_of(parse_node(&node)?), dry_run).await
+    let change = change_of(parse_node(&node)?);
+    let context = call.hand_over().await?;
+    answer(call, execute(call.backend, call.access, &context, change, dry_run).await?)
 }
 
 pub(super) async fn update_settings<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::UpdateSettingsRequest { settings, dry_run } = call.request().await?;
-    let v1::Settings { replication_factor, balancer_paused, move_bytes_per_second, moves_max } =
-        settings.unwrap_or_default();
-    let settings = ClusterSettingsChange {
+    let v1::Settings {
         replication_factor,
         balancer_paused,
         move_bytes_per_second,
         moves_max,
-    };
-    if settings == ClusterSettingsChange::default() {
+        repair_after_ms,
+    } = settings.unwrap_or_default();
+    let mut update = SettingsUpdate::from(ClusterSettingsChange {
+        replication_factor,
+        balancer_paused,
+        move_bytes_per_second,
+        moves_max,
+    });
+    update.repair_after_ms = repair_after_ms;
+    if update == SettingsUpdate::default() {
         return Err(invalid("the request sets no field of settings"));
     }
-    change(call, ClusterChange::Set(settings), dry_run).await
+    let context = call.hand_over().await?;
+    answer(call, change_settings(call.backend, call.access, &context, update, dry_run).await?)
 }
 
-async fn change<B: Backend>(
-    call: &Call<'_, B>,
-    change: ClusterChange,
-    dry_run: bool,
-) -> Result<(), Refusal> {
-    let context = call.hand_over().await?;
-    let outcome = execute(call.backend, call.access, &context, change, dry_run).await?;
+fn answer<B: Backend>(call: &Call<'_, B>, outcome: ChangeOutcome) -> Result<(), Refusal> {
     let under_replicated = outcome.under_replicated.iter().map(|shard| shard.0).collect();
     call.answer(&v1::ChangeResponse { detail: outcome.detail, under_replicated }, None)
 }

@@ -1,11 +1,13 @@
 //! The view of a cluster as messages.
 
-use ringfort_types::NodeId;
 use ringfort_types::request::{ClusterView, NodeView, ReplicaView, ShardView, TaskView};
+use ringfort_types::{NodeCondition, NodeId};
 
 use super::{fields, v1};
+use crate::ClusterReport;
 
-pub(super) fn status(cluster: &ClusterView) -> v1::GetStatusResponse {
+pub(super) fn status(report: &ClusterReport) -> v1::GetStatusResponse {
+    let cluster = &report.view;
     v1::GetStatusResponse {
         cluster_id: cluster.cluster_id.to_string(),
         epoch: cluster.epoch.0,
@@ -20,7 +22,25 @@ pub(super) fn status(cluster: &ClusterView) -> v1::GetStatusResponse {
             balancer_paused: Some(cluster.settings.balancer == "paused"),
             move_bytes_per_second: Some(cluster.settings.move_bytes_per_second),
             moves_max: Some(cluster.settings.moves_max),
+            repair_after_ms: report.repair_after_ms,
         }),
+        conditions: report.conditions.iter().map(condition).collect(),
+    }
+}
+
+fn condition(condition: &NodeCondition) -> v1::NodeCondition {
+    let problem = |(kind, detail): &(&str, String)| v1::NodeProblem {
+        kind: (*kind).to_owned(),
+        detail: detail.clone(),
+    };
+    v1::NodeCondition {
+        node: condition.node.to_string(),
+        state: condition.state.to_owned(),
+        reason: condition.reason.clone(),
+        since_unix_ms: condition.since_unix_ms,
+        problems: condition.problems.iter().map(problem).collect(),
+        requests_per_second: condition.requests_per_second,
+        disk_free_bytes: condition.disk_free_bytes,
     }
 }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use http::{HeaderValue, Method, StatusCode};
 use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView,
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView, SettingsUpdate,
 };
 use ringfort_types::{Code, NodeId, Outcome, Refusal};
 use serde::Serialize;
@@ -22,7 +22,7 @@ use super::upload::Arriving;
 use super::{json_body, percent};
 use crate::Backend;
 use crate::rules::admission::Limit;
-use crate::rules::cluster::{execute, parse_node};
+use crate::rules::cluster::{change_settings, execute, parse_node};
 
 /// The maximum size of a body. All settings take less than half of it.
 const BODY_BYTES_MAX: usize = 1024;
@@ -81,19 +81,21 @@ pub(crate) async fn settings<B: Backend>(
     let change = read_settings(backend, call, head, body).await?;
     let context = call.hand_over(backend, head).await?;
     // Read first: if this fails, nothing has been changed.
-    let view = backend
+    let before = backend
         .cluster(&context)
         .await
         .map_err(|refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal })?;
-    let request = ClusterChange::Set(change.clone());
-    let outcome = execute(backend, &call.access, &context, request, dry_run).await?;
+    let outcome = change_settings(backend, &call.access, &context, change.clone(), dry_run).await?;
     if dry_run {
         return Ok(Reply::json(render(&ChangeDocument::from(&outcome))));
     }
     // The map of this node may not contain the change yet.
-    let settings = changed(&view.settings, &change);
+    let settings = changed(&before.view.settings, &change.placement);
     Ok(Reply::json(render(&ChangedSettings {
-        settings: (&settings).into(),
+        settings: SettingsDocument::new(
+            &settings,
+            change.repair_after_ms.or(before.repair_after_ms),
+        ),
         change: (&outcome).into(),
     })))
 }
@@ -169,7 +171,7 @@ async fn read_settings<B: Backend>(
     call: &Call<'_>,
     head: &Head<'_>,
     body: &mut Arriving,
-) -> Result<ClusterSettingsChange, Refusal> {
+) -> Result<SettingsUpdate, Refusal> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Settings<'a> {
@@ -181,6 +183,8 @@ async fn read_settings<B: Backend>(
         move_bytes_per_second: Option<Member<'a>>,
         #[serde(borrow, default, deserialize_with = "present")]
         moves_max: Option<Member<'a>>,
+        #[serde(borrow, default, deserialize_with = "present")]
+        repair_after_ms: Option<Member<'a>>,
     }
 
     let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
@@ -192,15 +196,17 @@ async fn read_settings<B: Backend>(
     let balancer =
         given.balancer.map(|member| member.choice("balancer", &[("on", false), ("paused", true)]));
     let rate = given.move_bytes_per_second.map(|member| member.whole("move_bytes_per_second"));
-    let change = ClusterSettingsChange {
+    let mut change = SettingsUpdate::from(ClusterSettingsChange {
         replication_factor: count(given.replication_factor, "replication_factor")?,
         balancer_paused: balancer.transpose()?,
         move_bytes_per_second: rate.transpose()?,
         moves_max: count(given.moves_max, "moves_max")?,
-    };
-    if change == ClusterSettingsChange::default() {
+    });
+    change.repair_after_ms =
+        given.repair_after_ms.map(|member| member.whole("repair_after_ms")).transpose()?;
+    if change == SettingsUpdate::default() {
         return Err(invalid(
-            "the body names no setting: replication_factor, balancer, move_bytes_per_second or moves_max",
+            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max or repair_after_ms",
         ));
     }
     Ok(change)

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::body::Body;
 use super::call::Call;
+use super::condition::ConditionDocument;
 use super::head::Head;
 use super::query::Query;
 use super::reply::{Content, Reply};
@@ -20,7 +21,7 @@ use super::route::Route;
 use super::{json, query};
 use crate::rules::cluster::{parse_node, shard_in};
 use crate::rules::operation::refuse_key;
-use crate::{Backend, RecoveryView};
+use crate::{Backend, ClusterReport, RecoveryView};
 
 /// Answers a request that reads about the cluster.
 pub(crate) async fn read<B: Backend>(
@@ -37,11 +38,12 @@ pub(crate) async fn read<B: Backend>(
     let base64 = query.base64()?;
     let node = query.text("node")?.map(parse_node).transpose()?;
     let context = call.hand_over(backend, head).await?;
-    let view = backend.cluster(&context).await?;
+    let ClusterReport { view, conditions, repair_after_ms } = backend.cluster(&context).await?;
+    let settings = SettingsDocument::new(&view.settings, repair_after_ms);
     let document = match (route, key) {
         (Route::Nodes, _) => render(&NodesDocument { epoch: view.epoch.0, nodes: nodes(&view) }),
         (Route::Shards, _) => return Ok(tagged(shards_document(&view, node.as_ref())?, head)),
-        (Route::Settings, _) => render(&SettingsDocument::from(&view.settings)),
+        (Route::Settings, _) => render(&settings),
         (Route::Map, _) => return Ok(tagged(render(&map_document(&view)), head)),
         (Route::WhereIs, Some(key)) => route_document(backend, &view, &key, base64)?,
         _ => render(&ClusterDocument {
@@ -54,7 +56,8 @@ pub(crate) async fn read<B: Backend>(
             shards: shards(&view, None),
             warnings: &view.warnings,
             tasks: view.tasks.iter().map(TaskDocument::from).collect(),
-            settings: (&view.settings).into(),
+            settings,
+            conditions: conditions.iter().map(Into::into).collect(),
             engines: view.nodes.iter().filter_map(engine).collect(),
             tables: view.tables.as_ref().map(Into::into),
             recoveries: backend.recoveries().await?.iter().map(Into::into).collect(),
@@ -111,6 +114,8 @@ struct ClusterDocument<'a> {
     warnings: &'a [String],
     tasks: Vec<TaskDocument<'a>>,
     settings: SettingsDocument<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conditions: Vec<ConditionDocument<'a>>,
     engines: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tables: Option<TablesDocument<'a>>,
@@ -204,15 +209,18 @@ pub(crate) struct SettingsDocument<'a> {
     balancer: &'a str,
     move_bytes_per_second: u64,
     moves_max: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repair_after_ms: Option<u64>,
 }
 
-impl<'a> From<&'a ClusterSettingsView> for SettingsDocument<'a> {
-    fn from(settings: &'a ClusterSettingsView) -> Self {
+impl<'a> SettingsDocument<'a> {
+    pub(crate) fn new(settings: &'a ClusterSettingsView, repair_after_ms: Option<u64>) -> Self {
         Self {
             replication_factor: settings.replication_factor,
             balancer: settings.balancer,
             move_bytes_per_second: settings.move_bytes_per_second,
             moves_max: settings.moves_max,
+            repair_after_ms,
         }
     }
 }

@@ -41,6 +41,7 @@ pub(crate) mod body;
 mod call;
 mod change;
 mod cluster;
+mod condition;
 mod connection;
 mod cors;
 mod door;

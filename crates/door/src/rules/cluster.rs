@@ -1,6 +1,8 @@
 //! Requests about the cluster: the nodes and shards that they name, and the audit of changes.
 
-use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterView, Context, ShardView};
+use ringfort_types::request::{
+    ChangeOutcome, ClusterChange, ClusterView, Context, SettingsUpdate, ShardView,
+};
 use ringfort_types::{Code, NodeId, Refusal, ShardId};
 
 use crate::Backend;
@@ -34,19 +36,38 @@ pub(crate) async fn execute<B: Backend>(
     attempt.end(backend.change_cluster(context, change, false).await)
 }
 
+/// Changes settings, and writes that to the audit log.
+pub(crate) async fn change_settings<B: Backend>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    update: SettingsUpdate,
+    dry_run: bool,
+) -> Result<ChangeOutcome, Refusal> {
+    if dry_run {
+        return backend.change_settings(context, update, true).await;
+    }
+    let attempt = access.audit(action_of_settings(&update));
+    attempt.end(backend.change_settings(context, update, false).await)
+}
+
 fn action_of(change: &ClusterChange) -> String {
     match change {
         ClusterChange::Drain { node } => format!("drain node {node}"),
         ClusterChange::CancelDrain { node } => format!("cancel the drain of node {node}"),
         ClusterChange::Remove { node } => format!("remove node {node}"),
-        ClusterChange::Set(new) => {
-            let values = [
-                new.replication_factor.map(|value| format!("replication_factor {value}")),
-                new.balancer_paused.map(|value| format!("balancer_paused {value}")),
-                new.move_bytes_per_second.map(|value| format!("move_bytes_per_second {value}")),
-                new.moves_max.map(|value| format!("moves_max {value}")),
-            ];
-            format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
-        }
+        ClusterChange::Set(new) => action_of_settings(&new.clone().into()),
     }
+}
+
+fn action_of_settings(update: &SettingsUpdate) -> String {
+    let new = &update.placement;
+    let values = [
+        new.replication_factor.map(|value| format!("replication_factor {value}")),
+        new.balancer_paused.map(|value| format!("balancer_paused {value}")),
+        new.move_bytes_per_second.map(|value| format!("move_bytes_per_second {value}")),
+        new.moves_max.map(|value| format!("moves_max {value}")),
+        update.repair_after_ms.map(|value| format!("repair_after_ms {value}")),
+    ];
+    format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }

@@ -25,6 +25,8 @@ Settings:
   move_rate=50MiB            data that each node sends per second at most while replicas move;
                              `auto`: the cluster decides
   moves_max=8                replicas that each node receives at the same time at most
+  repair_after=30m           how long a node may be down before other nodes rebuild its replicas;
+                             `off`: for ever
 
 Without a setting, it shows the present values.
 

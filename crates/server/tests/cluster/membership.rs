@@ -18,7 +18,7 @@ const PROGRESS_DEADLINE: Duration = Duration::from_secs(60);
 const WRITES: u64 = 100;
 
 /// Sends a change of the cluster to a node. Returns the status and the answer.
-fn change(
+pub(super) fn change(
     cluster: &Cluster,
     at: usize,
     method: &str,
@@ -72,7 +72,7 @@ fn unsettled(document: &Value, replicas: usize, nodes: &BTreeSet<String>) -> Opt
 }
 
 /// Waits until each shard has this many working replicas, all on these nodes.
-fn await_placed(cluster: &Cluster, replicas: usize, nodes: &[usize]) -> Result<()> {
+pub(super) fn await_placed(cluster: &Cluster, replicas: usize, nodes: &[usize]) -> Result<()> {
     let names = nodes.iter().map(|node| node_id(*node)).collect();
     let mut last = String::new();
     let placed = wait_until("all replicas to be in place", MOVE_DEADLINE, || {
@@ -88,7 +88,7 @@ fn await_placed(cluster: &Cluster, replicas: usize, nodes: &[usize]) -> Result<(
     placed.with_context(|| last)
 }
 
-fn await_writes(load: &Load) -> Result<()> {
+pub(super) fn await_writes(load: &Load) -> Result<()> {
     load.await_acknowledged(load.acknowledged() + WRITES, PROGRESS_DEADLINE)
 }
 

@@ -5,6 +5,7 @@ mod campaign;
 mod damage;
 mod dns;
 mod elsewhere;
+mod failures;
 mod full;
 mod large;
 mod membership;

@@ -279,6 +279,9 @@ pub struct GetStatusResponse {
     pub tasks: ::prost::alloc::vec::Vec<Task>,
     #[prost(message, optional, tag = "9")]
     pub settings: ::core::option::Option<Settings>,
+    /// The members, then the latest nodes that have left.
+    #[prost(message, repeated, tag = "10")]
+    pub conditions: ::prost::alloc::vec::Vec<NodeCondition>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNodesRequest {}
@@ -354,6 +357,38 @@ pub struct Settings {
     /// The most replicas that each node receives at the same time.
     #[prost(uint32, optional, tag = "4")]
     pub moves_max: ::core::option::Option<u32>,
+    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever.
+    #[prost(uint64, optional, tag = "5")]
+    pub repair_after_ms: ::core::option::Option<u64>,
+}
+/// The state of a node with its reason and its time, the node's health, and its load.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeCondition {
+    /// The id of a node that has left ends with `~` and its number.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "4")]
+    pub since_unix_ms: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "5")]
+    pub problems: ::prost::alloc::vec::Vec<NodeProblem>,
+    /// Requests of clients that the node receives.
+    #[prost(uint64, optional, tag = "6")]
+    pub requests_per_second: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "7")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeProblem {
+    /// `full_disk`, `slow_disk`, `slow_processor` or `clock_offset`.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The problem and its remedy, for people.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Node {

@@ -2,7 +2,7 @@
 
 use ringfort_client::Client;
 use ringfort_types::NodeId;
-use ringfort_types::request::{ChangeOutcome, ClusterChange, ClusterSettingsChange};
+use ringfort_types::request::{ChangeOutcome, ClusterChange, SettingsUpdate};
 use serde_json::json;
 
 use super::settings;
@@ -19,11 +19,12 @@ const SHARDS_LISTED: usize = 16;
 pub(super) async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
     let SetArguments { settings, change } = arguments;
     let request = settings::parse(settings)?;
-    if request == ClusterSettingsChange::default() {
+    if request == SettingsUpdate::default() {
         return show_settings(change).await;
     }
     let client = change.connection.client()?;
-    let outcome = send(&client, change, &ClusterChange::Set(request), change.dry_run).await?;
+    let call = async || client.change_settings(&request, change.dry_run).await;
+    let outcome = change.connection.call(&client, call).await?;
     print_outcome(change, &outcome)?;
     Ok(Exit::Done)
 }

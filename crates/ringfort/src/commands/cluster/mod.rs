@@ -1,6 +1,7 @@
 //! `ringfort cluster`: how a cluster is, and changes to it.
 
 mod change;
+mod conditions;
 mod copies;
 mod health;
 mod recover;

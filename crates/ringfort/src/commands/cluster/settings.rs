@@ -1,15 +1,19 @@
 //! The settings of `ringfort cluster set`.
 
+use std::time::Duration;
+
 use ringfort_client::ClusterSettings;
-use ringfort_types::request::ClusterSettingsChange;
+use ringfort_types::request::SettingsUpdate;
+use ringfort_types::{format_duration, parse_duration};
 
 use crate::config::value::{format_size, parse_size};
 use crate::exit::Failure;
 use crate::output;
 
 /// Parses `SETTING=VALUE` arguments.
-pub(super) fn parse(assignments: &[String]) -> Result<ClusterSettingsChange, Failure> {
-    let mut change = ClusterSettingsChange::default();
+pub(super) fn parse(assignments: &[String]) -> Result<SettingsUpdate, Failure> {
+    let mut update = SettingsUpdate::default();
+    let change = &mut update.placement;
     for assignment in assignments {
         let (name, value) = assignment.split_once('=').ok_or_else(|| {
             Failure::usage(format_args!("cluster set takes SETTING=VALUE; got {assignment:?}"))
@@ -21,13 +25,14 @@ pub(super) fn parse(assignments: &[String]) -> Result<ClusterSettingsChange, Fai
             "balancer" => change.balancer_paused.replace(is_paused(value)?).is_none(),
             "move_rate" => change.move_bytes_per_second.replace(rate(value)?).is_none(),
             "moves_max" => change.moves_max.replace(count(name, value)?).is_none(),
+            "repair_after" => update.repair_after_ms.replace(repair_after(value)?).is_none(),
             _ => return Err(unknown(name)),
         };
         if !is_new {
             return Err(Failure::usage(format_args!("{name} is given twice")));
         }
     }
-    Ok(change)
+    Ok(update)
 }
 
 /// The present settings, as they are given to the command.
@@ -41,13 +46,18 @@ pub(super) fn text(settings: &ClusterSettings) -> String {
     table.add_row(["balancer", &settings.balancer]);
     table.add_row(["move_rate", &rate]);
     table.add_row(["moves_max", &settings.moves_max.to_string()]);
+    if let Some(millis) = settings.repair_after_ms {
+        let after =
+            if millis == 0 { "off".into() } else { format_duration(Duration::from_millis(millis)) };
+        table.add_row(["repair_after", &after]);
+    }
     output::table_text(table)
 }
 
 fn unknown(name: &str) -> Failure {
     let what = match name {
         "shards" => "the number of shards never changes",
-        _ => "the settings are replication_factor, balancer, move_rate and moves_max",
+        _ => "the settings are replication_factor, balancer, move_rate, moves_max and repair_after",
     };
     Failure::usage(format_args!("{name:?} cannot be set: {what}"))
 }
@@ -67,6 +77,19 @@ fn is_paused(value: &str) -> Result<bool, Failure> {
     }
 }
 
+/// The time in milliseconds, or 0 for `off`.
+fn repair_after(value: &str) -> Result<u64, Failure> {
+    if value.eq_ignore_ascii_case("off") {
+        return Ok(0);
+    }
+    let time = parse_duration(value).ok().filter(|time| time.as_secs() > 0);
+    time.and_then(|time| time.as_millis().try_into().ok()).ok_or_else(|| {
+        Failure::usage(format_args!(
+            "repair_after must be a time from 1s, such as 10m, or off; got {value:?}"
+        ))
+    })
+}
+
 fn rate(value: &str) -> Result<u64, Failure> {
     if value.eq_ignore_ascii_case("auto") {
         return Ok(0);
@@ -81,9 +104,11 @@ fn rate(value: &str) -> Result<u64, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use ringfort_types::request::ClusterSettingsChange;
+
     use super::*;
 
-    fn parse_all(assignments: &[&str]) -> Result<ClusterSettingsChange, Failure> {
+    fn parse_all(assignments: &[&str]) -> Result<SettingsUpdate, Failure> {
         parse(&assignments.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
     }
 
@@ -91,7 +116,7 @@ mod tests {
     fn values_are_read_as_people_write_them() {
         let change = parse_all(&["move_rate=50MiB/s", "balancer=Paused", "moves_max=8"]).unwrap();
         assert_eq!(
-            change,
+            change.placement,
             ClusterSettingsChange {
                 replication_factor: None,
                 balancer_paused: Some(true),
@@ -99,8 +124,11 @@ mod tests {
                 moves_max: Some(8),
             }
         );
-        let change = parse_all(&["move_rate=auto", "replication_factor=5"]).unwrap();
+        let change = parse_all(&["move_rate=auto", "replication_factor=5"]).unwrap().placement;
         assert_eq!((change.move_bytes_per_second, change.replication_factor), (Some(0), Some(5)));
+        for (given, millis) in [("repair_after=5m", 300_000), ("repair_after=OFF", 0)] {
+            assert_eq!(parse_all(&[given]).unwrap().repair_after_ms, Some(millis));
+        }
     }
 
     #[test]
@@ -113,6 +141,8 @@ mod tests {
             &["move_rate=0"],
             &["move_rate=fast"],
             &["moves_max=1", "moves_max=2"],
+            &["repair_after=0s"],
+            &["repair_after=10"],
             &["shards=128"],
             &["nonsense=1"],
         ] {

@@ -4,7 +4,7 @@
 //!   healthy, degraded or unavailable, and why
 //!   what is moving, how far it is, and what it waits for
 //!   the cluster in a line; another one where it has fewer nodes than configured copies, one for tables on disk, and one for the latest recovery
-//!   every node
+//!   every node, then why some are not active, and their problems
 //!   the shards with something wrong, the worst first, at most SHARDS_SHOWN
 //!   warnings
 //! ```
@@ -18,7 +18,7 @@ use ringfort_client::{
 use serde_json::json;
 
 use super::health::Health;
-use super::{copies, tasks};
+use super::{conditions, copies, tasks};
 use crate::output;
 
 const SHARDS_SHOWN: usize = 10;
@@ -48,6 +48,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         "bytes": bytes,
         "partial": known < cluster.shards.len(),
         "warnings": warnings(overview),
+        "conditions": overview.conditions,
         "tasks": overview.tasks,
         "settings": overview.settings,
         "engines": overview.engines,
@@ -80,6 +81,10 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
         text += &format!("{}\n", recovery_text(recovery));
     }
     text += &format!("\n{}", nodes(overview));
+    let conditions = conditions::text(&overview.conditions, conditions::now_unix_ms());
+    if !conditions.is_empty() {
+        text += &format!("\n{conditions}");
+    }
     let shown = |shard| Some((wrong(cluster, shard)?, shard));
     let mut wrong: Vec<_> = cluster.shards.iter().filter_map(shown).collect();
     // A stable sort: by shard among those that are equally bad.

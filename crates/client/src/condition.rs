@@ -1,0 +1,35 @@
+//! The condition of a node, as the cluster reports it.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of a node with its reason and its time, the node's health, and its load.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeCondition {
+    /// The node's id. That of a node that has left ends with `~` and its number.
+    pub node: String,
+    /// `joining`, `active`, `suspect`, `down`, `draining` or `left`.
+    pub state: String,
+    /// Why the node is in this state, and what follows from it.
+    pub reason: String,
+    /// Since when, in milliseconds of Unix time. `None`: unknown.
+    pub since_unix_ms: Option<u64>,
+    /// What is wrong with its disk, its processor or its clock.
+    pub problems: Vec<NodeProblem>,
+    /// Requests of clients that it receives. `None`: unknown.
+    pub requests_per_second: Option<u64>,
+    /// The free space of its disk. `None`: unknown.
+    pub disk_free_bytes: Option<u64>,
+}
+
+/// A problem of a node that runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeProblem {
+    /// `full_disk`, `slow_disk`, `slow_processor` or `clock_offset`.
+    pub kind: String,
+    /// The problem and its remedy, for people.
+    pub detail: String,
+}

@@ -1,0 +1,60 @@
+//! The conditions of nodes as text: why a node is not active, since when, and what is wrong with those that run.
+
+use std::time::SystemTime;
+
+use ringfort_client::NodeCondition;
+
+use crate::output;
+
+const LINES_SHOWN: usize = 20;
+
+/// One line for each member that is not active, and for each problem. Empty if all is well.
+pub(super) fn text(conditions: &[NodeCondition], now_unix_ms: u64) -> String {
+    let mut lines = Vec::new();
+    for condition in conditions.iter().filter(|condition| condition.state != "left") {
+        let NodeCondition { node, state, reason, problems, .. } = condition;
+        if state != "active" {
+            let time = age(condition, now_unix_ms).map(|age| format!(" for {age}"));
+            lines.push(format!("{node} is {state}{}: {reason}\n", time.unwrap_or_default()));
+        }
+        lines.extend(problems.iter().map(|problem| format!("{node}: {}\n", problem.detail)));
+    }
+    let more = output::more(lines.len(), LINES_SHOWN, "-o json");
+    lines.into_iter().take(LINES_SHOWN).chain([more]).collect()
+}
+
+/// How long the node has been in its state.
+fn age(condition: &NodeCondition, now_unix_ms: u64) -> Option<String> {
+    condition.since_unix_ms.map(|since| output::span(now_unix_ms.saturating_sub(since)))
+}
+
+/// The wall clock in milliseconds of Unix time.
+pub(super) fn now_unix_ms() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_what_needs_attention_is_shown() {
+        let slow = json!([{"kind": "slow_disk", "detail": "its disk is slow"}]);
+        let conditions: Vec<NodeCondition> = serde_json::from_value(json!([
+            {"node": "a", "state": "active", "reason": "it answers", "since_unix_ms": 1},
+            {"node": "b", "state": "down", "reason": "it answers no probes", "since_unix_ms": 8_000},
+            {"node": "c", "state": "active", "reason": "it answers", "problems": slow},
+            {"node": "d", "state": "draining", "reason": "an operator moves its replicas"},
+            {"node": "e~4", "state": "left", "reason": "it was removed or replaced"},
+        ]))
+        .unwrap();
+        assert_eq!(
+            text(&conditions, 50_000),
+            "b is down for 42s: it answers no probes\nc: its disk is slow\nd is draining: an operator moves its replicas\n"
+        );
+        assert_eq!(text(&conditions[..1], 50_000), "");
+    }
+}

@@ -20,6 +20,9 @@ const PHASE_MAX: u64 = 1_800 * SECOND;
 /// How long a node may be down before its replicas are rebuilt, in milliseconds.
 const REPAIR_AFTER_MS: u64 = 5_000;
 
+/// How many shards a node receives at the same time. They are almost empty, so the default would only make the run longer.
+const MOVES_MAX: u32 = 64;
+
 /// What one phase of a run has cost. Rates are for one node and one simulated second.
 #[derive(Clone, Debug)]
 pub struct Phase {
@@ -48,8 +51,10 @@ pub struct Phase {
 /// # Panics
 /// A phase does not end, or the clients' history has a violation.
 pub fn measure_scale(seed: u64, nodes: usize, shards: u32, mut report: impl FnMut(&Phase)) {
-    let mut run =
-        usual_cluster(seed, nodes, shards, |formed| formed.with_repair_after(REPAIR_AFTER_MS));
+    let mut run = usual_cluster(seed, nodes, shards, |mut formed| {
+        formed.record.settings.balancer.moves_max = MOVES_MAX;
+        formed.with_repair_after(REPAIR_AFTER_MS)
+    });
     run.is_measured = true;
     run.until(Run::has_detectors);
     run.pass(10 * SECOND);

@@ -72,7 +72,7 @@ pub(crate) fn recover_node(
         created_groups: identity.created_groups,
         initial_groups: Arc::new(initial_groups),
         worker: worker_config(options, (*number, *boot), shards, &sizes),
-        raft: raft_settings(&record.settings),
+        raft: raft_settings(&record.settings, options),
         levels: Levels::active(control.map().settings().feature_level),
         guards: Guards::default(),
         seed,

@@ -11,13 +11,16 @@ use ringfort_proto::FRAME_BYTES_MAX;
 use ringfort_types::request::Limits;
 use ringfort_types::{BootId, FeatureLevel, NodeNumber, limits};
 
-use crate::options::{Reads, ServerOptions};
+use crate::memory::memory_limit;
+use crate::options::{EngineKind, Reads, ServerOptions, WhenFull};
 use crate::start_error::StartError;
 
 /// An idle log marks its last batch durable after this time.
 const MARKER_DELAY: Duration = Duration::from_millis(100);
 /// A group with several replicas and nothing to do for this long is quiesced.
 const QUIESCE_AFTER: Duration = Duration::from_secs(3);
+/// On a node that evicts, the entries that all groups keep for slow followers take at most this fraction of the memory.
+const TRAILING_SHARE: u64 = 16;
 /// While a worker has no more commands in flight than this, a command does not wait to be batched with others.
 const BATCHING_MIN: usize = 8;
 
@@ -91,7 +94,7 @@ pub(crate) fn cluster_settings(options: &ServerOptions) -> Result<ClusterSetting
 
 /// A cluster's settings as its Raft groups have them. A lease ends a tenth of the election timeout before a follower that
 /// promised it may vote, for clocks that drift.
-pub(crate) fn raft_settings(settings: &ClusterSettings) -> Settings {
+pub(crate) fn raft_settings(settings: &ClusterSettings, options: &ServerOptions) -> Settings {
     let tenth = settings.election_timeout / 10;
     Settings {
         heartbeat: settings.heartbeat,
@@ -108,8 +111,21 @@ pub(crate) fn raft_settings(settings: &ClusterSettings) -> Settings {
         uncommitted_bytes_max: usize::MAX,
         // A group that has much to apply leaves a part of each turn to the others.
         apply_bytes_max: WorkerLimits::default().apply_bytes_per_turn,
+        trailing_bytes: trailing_bytes(options, settings.shards),
         ..Settings::default()
     }
+}
+
+/// Bytes of applied entries that each group keeps for slow followers. On a node that evicts from its memory, they take the place of keys.
+fn trailing_bytes(options: &ServerOptions, shards: u32) -> usize {
+    let usual = Settings::default().trailing_bytes;
+    let storage = &options.storage;
+    if (storage.when_full, storage.engine) != (WhenFull::Evict, EngineKind::Memory) {
+        return usual;
+    }
+    let limit = memory_limit(options.limits.memory_bytes).unwrap_or(u64::MAX);
+    usize::try_from(limit / TRAILING_SHARE / u64::from(shards.max(1)))
+        .map_or(usual, |bytes| bytes.min(usual))
 }
 
 /// The log's settings for so many shards, without the node's salt.

@@ -146,9 +146,9 @@ fn with_log(server: &mut Server, value_bytes: usize, count: u64) -> Result<()> {
 
 #[test]
 fn full_memory_evicts_the_earliest_deadlines_of_all_workers() -> Result<()> {
-    let options = evicting(ServerOptions::new()).shim(ShimOptions::default());
-    let options = options.set("limits.memory_bytes", "160MiB").set("server.workers", "2");
-    with_log(&mut options.start()?, 100_000, 2000)
+    let options = evicting(ServerOptions::new()).set("cluster.shards", "16");
+    let options = options.set("limits.memory_bytes", "112MiB").set("server.workers", "2");
+    with_log(&mut options.start()?, 100_000, 1000)
 }
 
 fn on_a_small_disk(engine: &str) -> Result<()> {
@@ -213,6 +213,35 @@ fn a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() 
             Ok((cluster.node(node).client().get(&stale)?.status == 404).then_some(()))
         })?;
     }
+    Ok(())
+}
+
+/// The simulated quota does not count bytes, so it ends when the test says so.
+#[test]
+fn puts_wait_for_a_quota_while_only_the_margin_is_evicted() -> Result<()> {
+    let options = evicting(with_small_segments(ServerOptions::new()));
+    let server = options.shim(ShimOptions::default()).set("cluster.shards", "4").start()?;
+    let mut writer = Writer::new(&server, 40_000);
+    writer.put_permanent()?;
+    writer.put_expiring(0..100)?;
+    server.set_quota_reached(true)?;
+    let mut impatient = server.client().with_header("Ringfort-Timeout-Ms", "3000");
+    let mut count = 100;
+    let refusal = loop {
+        let key = format!("cache/{count}?ttl={}m", 60 + count);
+        let response = impatient.put(&key, &writer.value(count))?;
+        if response.status != 200 {
+            break response.json();
+        }
+        count += 1;
+        ensure!(count < 1000, "the quota is never reached");
+    };
+    ensure!(refusal["code"] == "overloaded" && refusal["outcome"] == "not_applied", "{refusal}");
+    ensure!(refusal["detail"].to_string().contains("eviction"), "{refusal}");
+    server.set_quota_reached(false)?;
+    writer.put_expiring(count..count + 10)?;
+    let first = writer.expect_latest(count + 10)?;
+    ensure!((1..80).contains(&first), "{first} keys were evicted");
     Ok(())
 }
 

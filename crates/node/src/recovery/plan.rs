@@ -72,7 +72,7 @@ impl Plan {
         for (group, plan) in shards {
             if !plan.fits(report.number, report.copies.get(group)) {
                 return Err(format!(
-                    "{} on node {id} has changed since the plan was made: make a new plan if no node has started with this one, or else leave this node out",
+                    "{} on node {id} is not as the plan expects: the node has run with lost nodes since its report, or this is an older directory. To go on without this node, start the other survivors, stop them, and recover again",
                     name_of(*group)
                 ));
             }

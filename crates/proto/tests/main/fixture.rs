@@ -405,6 +405,21 @@ fn the_encoding_of_added_fields_never_changes() {
     }
 }
 
+#[test]
+fn the_encoding_of_messages_about_recoveries_never_changes() {
+    use ringfort_proto::cluster::{
+        Fate, RecoveryAnswer, RecoveryId, RecoveryMessage, RecoveryQuestion,
+    };
+    let hello = Hello { recovery: Some(RecoveryId { number: 2, random: 7 }), ..Hello::default() };
+    assert_eq!(hex(&hello.encode_to_vec()), "520b0802110700000000000000\n");
+    let question = Some(RecoveryQuestion { peer_address: "a:1".to_owned() });
+    let answer = Some(RecoveryAnswer { fate: Fate::Lost.into(), seeds: vec!["b:2".to_owned()] });
+    let both = RecoveryMessage { question, answer }.encode_to_vec();
+    assert_eq!(hex(&both), "f201050a03613a31fa010708021203623a32\n");
+    // To an earlier version it is a message of formation without content.
+    assert_eq!(FormationMessage::decode(&*both).unwrap(), FormationMessage::default());
+}
+
 /// A newer version can have more fields.
 #[test]
 fn unknown_fields_are_ignored() {

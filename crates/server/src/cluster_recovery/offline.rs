@@ -68,6 +68,7 @@ impl Recovery {
         };
         let plan = if let Some(plan) = begun {
             for survivor in survivors.iter_mut().filter(|survivor| !survivor.has(&plan)) {
+                check_not_separate(survivor, &plan)?;
                 let checked = plan.check(&survivor.report()?);
                 checked.map_err(about(&survivor.path)).map_err(RecoverError::Refused)?;
             }
@@ -180,6 +181,17 @@ fn begun_plan(survivors: &[Survivor], reports: &[Report]) -> Result<Option<Plan>
         plan.check(report).map_err(RecoverError::Refused)?;
     }
     Ok(Some(plan))
+}
+
+/// Refuses a directory that has taken another plan with the same number: the command was run for each survivor alone.
+fn check_not_separate(survivor: &Survivor, plan: &Plan) -> Result<(), RecoverError> {
+    let (id, number) = (&survivor.identity.name.id, plan.record.id.number);
+    if survivor.identity.recovery.number != number {
+        return Ok(());
+    }
+    Err(RecoverError::Input(about(&survivor.path)(format!(
+        "node {id} has taken part in a separate recovery with the number {number}, and the two cannot be merged: start the nodes of only one of them"
+    ))))
 }
 
 fn new_plan(reports: &[Report]) -> Result<Plan, RecoverError> {

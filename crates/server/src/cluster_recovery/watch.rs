@@ -152,16 +152,14 @@ impl RecoveryWatch {
         })
     }
 
-    /// Adds all other nodes, or those that cannot be reached. They may have moved, so the seeds are added too.
+    /// Adds all other nodes and the seeds, or the nodes that cannot be reached. While there are any, the formation contacts the seeds.
     fn add_known(&self, all: bool) {
         let Some(host) = self.host.upgrade() else { return };
         let directory = host.peers.directory();
         let peers = directory.peers.iter();
         let peers = peers.filter(|(number, _)| all || host.peers.is_up(**number) == Some(false));
-        let addresses: Vec<_> = peers.map(|(_, peer)| peer.address.clone()).collect();
-        if all || !addresses.is_empty() {
-            self.add(addresses.into_iter().chain(self.seeds.iter().cloned()));
-        }
+        let seeds = self.seeds.iter().filter(|_| all);
+        self.add(peers.map(|(_, peer)| &peer.address).chain(seeds).cloned());
     }
 
     /// Adds the last addresses of lost nodes, unless members have them now.

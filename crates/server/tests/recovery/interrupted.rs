@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use ringfort_testkit::{Cluster, Process, Server, Shim, ShimOptions, wait_until};
+use ringfort_node::control::{Identity, RecoveryId};
+use ringfort_node::recovery::{RecoveryFile, Rejoin};
+use ringfort_testkit::{Cluster, Process, Server, ServerOptions, Shim, ShimOptions, wait_until};
 
 use super::support::{
     PATIENCE, await_applied, command, copy_directory, files_of, get, key_of_each_shard, put,
@@ -51,11 +53,6 @@ fn interrupt_start(server: &mut Server, syncs: u64, end: &str) -> Result<bool> {
     server.kill()?;
     server.set_options(|options| options.shim(ShimOptions::default()));
     Ok(has_ended)
-}
-
-/// Puts a saved directory back. The directory itself stays, because the library watches it.
-fn restore(saved: &Path, server: &Server) -> Result<()> {
-    copy_directory(saved, server.data_dir())
 }
 
 #[test]
@@ -112,8 +109,8 @@ fn the_command_finishes_what_a_power_loss_has_interrupted() -> Result<()> {
     Ok(())
 }
 
-/// The survivor and a lost node of a cluster of two. The survivor has the plan, and its shard has a store on disk and a log behind it.
-fn survivor_and_lost_node(engine: &str) -> Result<Cluster> {
+/// A stopped cluster of two. The first node has the plan of a recovery, and its shard has a store on disk and a log behind it.
+fn cluster_with_plan(engine: &str) -> Result<Cluster> {
     let mut cluster = Cluster::start(2, 2, |_, options| {
         let options = with_small_segments(options);
         options
@@ -141,7 +138,7 @@ fn survivor_and_lost_node(engine: &str) -> Result<Cluster> {
 }
 
 fn interrupt_the_first_start(engine: &str) -> Result<()> {
-    let mut cluster = survivor_and_lost_node(engine)?;
+    let mut cluster = cluster_with_plan(engine)?;
     let server = cluster.node_mut(0);
     let saved = server.home().join("saved");
     copy_directory(server.data_dir(), &saved)?;
@@ -158,7 +155,7 @@ fn interrupt_the_first_start(engine: &str) -> Result<()> {
             ensure!(syncs > 10);
             return Ok(());
         }
-        restore(&saved, server)?;
+        copy_directory(&saved, server.data_dir())?;
     }
     Ok(())
 }
@@ -171,4 +168,47 @@ fn a_start_with_the_memory_engine_finishes_an_interrupted_one() -> Result<()> {
 #[test]
 fn a_start_with_an_engine_on_disk_finishes_an_interrupted_one() -> Result<()> {
     interrupt_the_first_start(disk_engine())
+}
+
+#[test]
+fn a_lost_node_sets_all_its_data_aside_in_spite_of_power_losses() -> Result<()> {
+    let options = with_small_segments(ServerOptions::new()).shim(ShimOptions::default());
+    let mut server = options.set("cluster.shards", "1").start()?;
+    put(&server, "key", "acknowledged")?;
+    ensure!(server.terminate()?.success());
+    let (data_dir, saved) = (server.data_dir().to_owned(), server.home().join("saved"));
+    let old = files_of(&data_dir)?;
+    let Identity::Current(identity) = Identity::decode(&old["identity.json"])? else {
+        anyhow::bail!("an identity of an earlier format");
+    };
+    // The node has heard of a recovery, and none of its survivors runs at present.
+    let seed = std::net::TcpListener::bind("127.0.0.1:0")?;
+    seed.set_nonblocking(true)?;
+    let rejoin = Rejoin {
+        incarnation: identity.name.incarnation,
+        directory: "before-recovery-1".to_owned(),
+        recovery: RecoveryId { number: 1, random: 1 },
+        seeds: vec![seed.local_addr()?.to_string()],
+    };
+    std::fs::write(data_dir.join("recovery.rejoin"), rejoin.encode())?;
+    std::fs::write(data_dir.join("node.pem"), "of the operator")?;
+    copy_directory(&data_dir, &saved)?;
+    for syncs in 1.. {
+        let has_ended = interrupt_start(&mut server, syncs, "rejoins empty")?;
+        while seed.accept().is_ok() {}
+        server.spawn()?;
+        // It asks at its seed.
+        wait_until("the node to look for its cluster", PATIENCE, || Ok(seed.accept().ok()))?;
+        ensure!(files_of(&data_dir.join("before-recovery-1"))? == old, "after {syncs} syncs");
+        let left: Vec<_> = files_of(&data_dir)?.into_keys().collect();
+        ensure!(left == ["identity.json", "node.pem", "recovery.rejoin"], "{left:?}");
+        server.kill()?;
+        if has_ended {
+            println!("{syncs} power losses");
+            ensure!(syncs > 5);
+            break;
+        }
+        copy_directory(&saved, &data_dir)?;
+    }
+    Ok(())
 }

@@ -73,6 +73,7 @@ fn two_of_five_nodes_continue_by_way_of_a_report_and_a_plan() -> Result<()> {
     let plan = all[0].join("recovery.plan");
     let with_plan = ["--plan", text(&plan)?, "--yes"];
     recover(&[all[2]], &with_plan)?.expect(3, "not among the survivors")?;
+    recover(&[all[4]], &["--yes"])?.expect(3, "a node answers at the address of n0 ")?;
     recover(&[all[1]], &with_plan)?.expect(0, "Recovery 1 is recorded.")?;
     recover(&[all[1]], &with_plan)?.expect(0, "recorded already")?;
     cluster.start_node(1)?;
@@ -90,6 +91,8 @@ fn two_of_five_nodes_continue_by_way_of_a_report_and_a_plan() -> Result<()> {
     cluster.kill_all()?;
     let newest = cluster.node(new).data_dir().to_owned();
     recover(&[&newest, all[3]], &["--yes"])?.expect(3, "leave them out")?;
+    recover(&[all[4]], &["--yes"])?.expect(0, "Recovery 1 is recorded.")?;
+    recover(&[all[0], all[4]], &["--yes"])?.expect(2, "separate recovery")?;
     recover(&[&newest], &["--yes"])?.expect(0, "Recovery 2 is recorded")?;
     cluster.start_node(new)?;
     for key in &keys {

@@ -454,7 +454,7 @@ impl Situation<'_> {
         let lost = report.without_quorum;
         if !lost.is_empty() {
             return Err(conflict(format!(
-                "{} would have lost most of its replicas for good: start node {id} again, or other nodes that are down",
+                "{} would have lost most of its replicas for good: start node {id} again, or other nodes that are down. If they are lost, see `ringfort cluster recover --help`",
                 name_groups(&lost)
             )));
         }

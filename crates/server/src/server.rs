@@ -141,8 +141,7 @@ impl Server {
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         phase.send_replace(Phase::Electing);
-        // One signal of each worker, and one when the other nodes were asked about recoveries.
-        (0..=workers.len()).try_for_each(|_| receive(&workers_done))?;
+        await_serving(&workers_done, workers.len())?;
         phase.send_replace(Phase::Serving);
         tracing::info!(address = %listeners.clients.address(), "serving clients");
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
@@ -237,6 +236,11 @@ fn await_openings(
         report(&findings);
     }
     Ok(created)
+}
+
+/// Waits for one signal of each worker, and for the one that says that other nodes were asked about recoveries.
+fn await_serving(done: &Receiver<()>, workers: usize) -> Result<(), StartError> {
+    (0..=workers).try_for_each(|_| receive(done))
 }
 
 /// The next message of a thread. A thread that ends without one has logged the reason, or panicked.

@@ -73,6 +73,7 @@ pub struct SingleNode {
 
 /// A decoded identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a process has one, while it starts")]
 pub enum Identity {
     /// In the current format.
     Current(IdentityContent),

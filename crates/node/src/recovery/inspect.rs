@@ -78,7 +78,7 @@ impl Inspection<'_> {
         machine.apply_all(engine, &unconfirmed)?;
         if group == GroupId::CATALOG {
             *catalog = Some(self.catalog(&machine, engine)?);
-        } else if let Err(error) = machine.read_all(engine, &mut |_, _, _| {}) {
+        } else if let Err(error) = machine.read_all(engine, |_, _, _| {}) {
             match error.into() {
                 CopyError::Damaged(why) => (health, damage) = (CopyHealth::StoreDamaged, why),
                 failed @ CopyError::Failed(_) => return Err(failed),
@@ -121,7 +121,7 @@ impl Inspection<'_> {
         engine: &dyn StorageEngine,
     ) -> Result<CatalogCopy, CopyError> {
         let mut raw = Vec::new();
-        machine.read_all(engine, &mut |key: &[u8], version: Version, value: &[u8]| {
+        machine.read_all(engine, |key: &[u8], version: Version, value: &[u8]| {
             let [key, value] = [key, value].map(Bytes::copy_from_slice);
             raw.push(RawRecord { key, version, value });
         })?;

@@ -73,7 +73,7 @@ impl Machine {
     pub fn read_all(
         &self,
         engine: &dyn StorageEngine,
-        visit: &mut dyn FnMut(&[u8], Version, &[u8]),
+        mut visit: impl FnMut(&[u8], Version, &[u8]),
     ) -> Result<(), MachineError> {
         let mut result = Ok(());
         engine.scan(self.group, Range::default(), &mut |key, stored| {

@@ -46,10 +46,10 @@ fn unconfirmed_writes_take_effect_and_no_old_version_is_used_again() {
 
     assert_eq!(stored_configuration(&bench.engine, GROUP).unwrap(), Some(configuration));
     let mut all = Vec::new();
-    let mut note = |key: &[u8], version: Version, value: &[u8]| {
+    let note = |key: &[u8], version: Version, value: &[u8]| {
         all.push(format!("{} {version} {}", key.escape_ascii(), value.escape_ascii()));
     };
-    bench.machine.read_all(&bench.engine, &mut note).unwrap();
+    bench.machine.read_all(&bench.engine, note).unwrap();
     assert_eq!(all, ["confirmed 1 1", "expiring 1001 4", "twice 1002 3"]);
     let stale = bench.run(put_if("twice", "5", Condition::version(Version(3))));
     assert_eq!(stale, Reply::PreconditionFailed { current: Version(1002), operation: None });

@@ -50,14 +50,13 @@ fn probe(plan: &Plan, addresses: &Addresses) -> Presence {
     let Some(mut stream) = connect(&addresses.peer) else { return Presence::Absent };
     match greet(&mut stream) {
         Ok(Answer::Accepted(hello)) if is_of_old_cluster(plan, &hello) => Presence::Answers,
-        Ok(Answer::Accepted(_)) => Presence::Absent,
         // A node with TLS refuses the hello, and does not name its cluster.
         Ok(Answer::Refused(_)) => Presence::Answers,
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
             // A node that is reading its log answers only its clients.
             if answers_clients(&addresses.client) { Presence::Answers } else { Presence::Silent }
         }
-        Err(_) => Presence::Absent,
+        Ok(Answer::Accepted(_)) | Err(_) => Presence::Absent,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The recoveries of the cluster, for `GET /v1/cluster`.
 
 use ringfort_door::RecoveryView;
+use ringfort_node::Member;
 use ringfort_node::control::{CatalogCopy, RecoveryRecord};
 
 use super::summary::ids;
@@ -9,7 +10,7 @@ use crate::host::Host;
 /// Runs on the first worker's thread.
 pub(crate) fn recoveries(host: &Host) -> Vec<RecoveryView> {
     host.with_driver(|driver| {
-        let Some(catalog) = driver.member().map(|member| member.catalog()) else {
+        let Some(catalog) = driver.member().map(Member::catalog) else {
             return Vec::new();
         };
         catalog.recoveries().map(|record| view(catalog, record)).collect()

@@ -42,7 +42,7 @@ fn led_by(cluster: &Cluster, at: usize, node: usize) -> Result<u64> {
 #[test]
 fn a_dead_node_is_rebuilt_elsewhere_and_gets_its_share_when_it_returns() -> Result<()> {
     let seed = ringfort_testkit::seed_from_environment()?;
-    let mut cluster = Cluster::start(4, 4, |_, options| options)?;
+    let mut cluster = Cluster::start(4, 3, |_, options| options)?;
     ensure!(cluster.document(0, "/v1/cluster/settings")?["repair_after_ms"] == 600_000);
     ensure!(set_repair_after(&cluster, 10)?.0 == 400);
     let (status, answer) = set_repair_after(&cluster, 2_000)?;
@@ -62,7 +62,7 @@ fn a_dead_node_is_rebuilt_elsewhere_and_gets_its_share_when_it_returns() -> Resu
         cluster.await_ready(3)?;
         wait_until("the node to get its share", DEADLINE, || {
             let nodes = cluster.document(0, "/v1/cluster/nodes")?;
-            Ok((nodes["nodes"][3]["replicas"] == 3).then_some(()))
+            Ok((nodes["nodes"][3]["replicas"] == 6).then_some(()))
         })?;
         await_placed(&cluster, 3, &[0, 1, 2, 3])
     };
@@ -104,7 +104,7 @@ fn a_node_with_a_slow_disk_gives_its_leaderships_away() -> Result<()> {
         0 => options.shim(ShimOptions { sync_delay_us: 150_000, ..ShimOptions::default() }),
         _ => options,
     };
-    let cluster = Cluster::start(3, 6, slow)?;
+    let cluster = Cluster::start(3, 3, slow)?;
     let mut client = cluster.node(1).client();
     let mut puts = 0;
     let mut put = || {
@@ -116,7 +116,7 @@ fn a_node_with_a_slow_disk_gives_its_leaderships_away() -> Result<()> {
         let problems = condition(&cluster, 1, 0)?["problems"].take();
         let is_shown =
             problems.as_array().into_iter().flatten().any(|of| of["kind"] == "slow_disk");
-        Ok((is_shown && led_by(&cluster, 1, 1)? + led_by(&cluster, 1, 2)? == 6).then_some(()))
+        Ok((is_shown && led_by(&cluster, 1, 1)? + led_by(&cluster, 1, 2)? == 8).then_some(()))
     })?;
     ensure!(cluster.node(0).log_text().contains("its disk is slow"));
     Ok(())

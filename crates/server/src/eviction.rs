@@ -54,7 +54,8 @@ impl Task {
                 EvictionState::Off
             };
             self.on_all(move |worker| worker.set_eviction(state, false)).await?;
-            return Ok(INTERVAL);
+            // A new cluster raises its feature level soon after its start.
+            return Ok(if survey.awaits_upgrade { INTERVAL_NEAR } else { INTERVAL });
         };
         let need = fatal::guard(|| self.evictor.need(now, &survey, memory, disk));
         let candidates = match need {

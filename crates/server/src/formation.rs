@@ -156,7 +156,7 @@ impl FormationHost {
             let resolution = dns::resolve(&seed, Arc::clone(&this.shell.name_servers)).await;
             tracing::debug!(seed, ?resolution, "a seed was resolved");
             fatal::guard(|| {
-                this.core.borrow_mut().handle_resolved(clock::now(), &seed, resolution)
+                this.core.borrow_mut().handle_resolved(clock::now(), &seed, resolution);
             });
             this.changed.notify_one();
         });

@@ -19,6 +19,7 @@ struct WorkerMetrics {
     connections: usize,
     inflight_bytes: usize,
     pending: usize,
+    keys_evicted: u64,
     stats: WorkerStats,
     engine: EngineStats,
     forwards: ForwardStats,
@@ -36,6 +37,7 @@ impl WorkerMetrics {
             connections: host.connections.get(),
             inflight_bytes: host.inflight.bytes(),
             pending,
+            keys_evicted: host.with_worker(|worker| worker.keys_evicted()),
             stats,
             engine,
             forwards,
@@ -56,6 +58,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.connections += worker.connections as u64;
         all.inflight_bytes += worker.inflight_bytes as u64;
         all.pending += worker.pending as u64;
+        all.keys_evicted += worker.keys_evicted;
         all.workers.push(worker.stats);
         all.engine.workers.push(worker.engine);
         all.forwards.push(worker.forwards);

@@ -20,6 +20,7 @@ use crate::data_dir::DataDir;
 use crate::disk::FileDisk;
 use crate::disk_space::DiskSpace;
 use crate::engine_jobs::EngineJobs;
+use crate::formation::Init;
 use crate::formation_status::FormationStatus;
 use crate::host::Shared;
 use crate::identity;
@@ -36,6 +37,9 @@ use crate::start_error::{StartError, system};
 use crate::startup_responder;
 use crate::worker_spawner::WorkerSpawner;
 use crate::worker_thread::OpenedPart;
+
+type ClientEnds = (mpsc::Sender<Init>, watch::Receiver<FormationStatus>);
+type FormationEnds = (mpsc::Receiver<Init>, watch::Sender<FormationStatus>);
 
 /// A running node.
 pub struct Server {
@@ -68,9 +72,8 @@ impl Server {
         let certificate_watch = watch_certificates(options, certificates)?;
         // An error below drops the sender, and the threads that follow the phase end.
         let (phase, phases) = watch::channel(Phase::Forming);
-        let (to_formation, inits) = mpsc::channel(1); // One request at a time.
-        let (status, formation) = watch::channel(FormationStatus::default());
-        let (to_formation, inits) = ((to_formation, formation.clone()), (inits, status));
+        let (to_formation, inits) = formation_channels();
+        let formation = to_formation.1.clone();
         let (startup_responder, handoffs) =
             startup_responder::start(&listeners, options, &accounts, phases.clone(), to_formation)
                 .map_err(system("a thread"))?;
@@ -187,6 +190,13 @@ impl Server {
             let _ = self.workers_done.recv();
         }
     }
+}
+
+/// The ends for clients and for the formation of two channels: `init`, one request at a time, and the formation's status.
+fn formation_channels() -> (ClientEnds, FormationEnds) {
+    let (to_formation, inits) = mpsc::channel(1);
+    let (status, statuses) = watch::channel(FormationStatus::default());
+    ((to_formation, statuses), (inits, status))
 }
 
 /// Watches the files of TLS, if there are any.

@@ -38,6 +38,7 @@ pub(super) struct Eviction {
     wanted_elsewhere: Wanted,
     /// Searches for candidates in a row that had to wait for the disk.
     pub(super) fetches: u32,
+    pub(super) keys_evicted: u64,
 }
 
 /// The largest growth that a put has lately waited for.
@@ -116,6 +117,12 @@ impl<W> Worker<W> {
             is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
             awaits_upgrade: self.replicas.settings.levels.active < FeatureLevel::EVICTION,
         }
+    }
+
+    /// Keys that were evicted from shards while this worker led them, since its start.
+    #[must_use]
+    pub fn keys_evicted(&self) -> u64 {
+        self.disk.eviction.keys_evicted
     }
 
     /// Sets whether this node evicts, and whether it is short of room.

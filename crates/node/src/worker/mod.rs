@@ -161,8 +161,6 @@ pub struct WorkerStats {
     pub snapshots_installed: u64,
     /// Snapshots from other replicas that were refused because their bytes were damaged.
     pub snapshots_refused: u64,
-    /// Keys that were evicted from shards while this worker led them.
-    pub keys_evicted: u64,
     /// Requests refused by admission.
     pub refused: u64,
     /// Requests that timed out.

@@ -185,7 +185,7 @@ impl<W> Worker<W> {
                 };
                 let removed = open.replica.take_removed();
                 open.removed_bytes += removed.bytes;
-                self.stats.keys_evicted += removed.evicted_keys;
+                self.disk.eviction.keys_evicted += removed.evicted_keys;
                 let is_held = matches!(polled, Ok(true)) && !open.held;
                 open.held |= is_held;
                 (polled, is_held, open.replica.leader(), open.replica.has_more_to_apply())

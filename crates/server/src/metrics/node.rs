@@ -31,6 +31,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) connections: u64,
     pub(crate) inflight_bytes: u64,
     pub(crate) pending: u64,
+    pub(crate) keys_evicted: u64,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
     pub(crate) shards: Vec<ShardSummary>,
@@ -128,7 +129,7 @@ impl NodeMetrics {
             counter(encoder, name, help, value)?;
         }
         let help = "Keys removed before their deadline to make room, in shards that this node led";
-        counter(encoder, "ringfort_keys_evicted", help, sum(|s| s.keys_evicted))?;
+        counter(encoder, "ringfort_keys_evicted", help, self.keys_evicted)?;
         counter(encoder, "ringfort_engine_flushes", "Flushes that ended well", sum(|s| s.flushes))?;
         counter(
             encoder,

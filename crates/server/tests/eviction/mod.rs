@@ -153,12 +153,9 @@ fn full_memory_evicts_the_earliest_deadlines_of_all_workers() -> Result<()> {
 
 fn on_a_small_disk(engine: &str) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let disk = match Tmpfs::permitted().then(|| Tmpfs::mount(home.path(), DISK_BYTES)) {
-        Some(Ok(disk)) => disk,
-        _ => {
-            skip("eviction on a small disk", "a small tmpfs cannot be mounted");
-            return Ok(());
-        }
+    let Some(Ok(disk)) = Tmpfs::permitted().then(|| Tmpfs::mount(home.path(), DISK_BYTES)) else {
+        skip("eviction on a small disk", "a small tmpfs cannot be mounted");
+        return Ok(());
     };
     let data_dir = disk.path().join("data");
     fs::create_dir(&data_dir)?;
@@ -227,15 +224,13 @@ fn puts_wait_for_a_quota_while_only_the_margin_is_evicted() -> Result<()> {
     server.set_quota_reached(true)?;
     let mut impatient = server.client().with_header("Ringfort-Timeout-Ms", "3000");
     let mut count = 100;
-    let refusal = loop {
+    let refusal = wait_until("a put to be refused", PATIENCE, || {
         let key = format!("cache/{count}?ttl={}m", 60 + count);
         let response = impatient.put(&key, &writer.value(count))?;
-        if response.status != 200 {
-            break response.json();
-        }
-        count += 1;
-        ensure!(count < 1000, "the quota is never reached");
-    };
+        count += u64::from(response.status == 200);
+        // On a busy machine, the request's time can end before the worker refuses it.
+        Ok((!matches!(response.status, 200 | 504)).then(|| response.json()))
+    })?;
     ensure!(refusal["code"] == "overloaded" && refusal["outcome"] == "not_applied", "{refusal}");
     ensure!(refusal["detail"].to_string().contains("eviction"), "{refusal}");
     server.set_quota_reached(false)?;

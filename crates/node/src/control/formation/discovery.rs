@@ -13,27 +13,16 @@
 //! does not make its node the proposer, and is forgotten when DNS no longer has it. The same holds for an address that
 //! a member passes on. A node is recognized only by what it says itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_types::{Monotonic, join_names};
+use ringfort_types::Monotonic;
 
 use super::super::formation_record::NodeName;
 use super::message::KNOWN_MAX;
-use super::{Formation, FormationEffect};
 
 /// The most addresses of one DNS seed that are contacted.
 pub const RESOLVED_MAX: usize = 256;
-
-/// Pause after the first round. It doubles with each further round, up to `ROUND_INTERVAL_MAX`.
-const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(500);
-const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(4);
-/// Interval between two resolutions while all members are connected.
-const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// An address at which a connected member has answered is asked only in every so many rounds. Another node may be there now.
-const RECHECK_ROUNDS: usize = 16;
-/// How long an address that a member has passed on is contacted.
-const PASSED_ON_FOR: Duration = Duration::from_secs(15);
 
 /// Whether a seed is a name in DNS that stands for several nodes, instead of the address of one.
 #[must_use]
@@ -41,7 +30,7 @@ pub fn is_dns_seed(seed: &str) -> bool {
     seed.starts_with("dns+")
 }
 
-/// The result of [`FormationEffect::Resolve`].
+/// The result of the resolution of a seed in DNS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resolution {
     /// The addresses, as `host:port`; at most [`RESOLVED_MAX`] are used. `None`: DNS gave no answer, and the earlier ones remain.
@@ -53,25 +42,25 @@ pub struct Resolution {
 /// The state of the discovery.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Discovery {
-    seeds: BTreeMap<String, DnsSeed>,
+    pub(super) seeds: BTreeMap<String, DnsSeed>,
     /// The members that this node has a connection to, with their addresses.
-    connected: BTreeMap<NodeName, String>,
+    pub(super) connected: BTreeMap<NodeName, String>,
     /// Some member is not connected.
-    misses_members: bool,
+    pub(super) misses_members: bool,
     /// Addresses that members have passed on, and when.
-    passed_on: BTreeMap<String, Monotonic>,
-    rounds: usize,
-    next_round: Monotonic,
-    interval: Duration,
+    pub(super) passed_on: BTreeMap<String, Monotonic>,
+    pub(super) rounds: usize,
+    pub(super) next_round: Monotonic,
+    pub(super) interval: Duration,
 }
 
 #[derive(Clone, Debug, Default)]
-struct DnsSeed {
-    addresses: Vec<String>,
-    problem: Option<String>,
-    is_resolving: bool,
+pub(super) struct DnsSeed {
+    pub(super) addresses: Vec<String>,
+    pub(super) problem: Option<String>,
+    pub(super) is_resolving: bool,
     /// A resolution has ended since the start, and since the latest `init`.
-    is_current: bool,
+    pub(super) is_current: bool,
 }
 
 impl Discovery {
@@ -91,7 +80,7 @@ impl Discovery {
     }
 
     /// Makes the next round due at this time, and the following ones frequent.
-    fn hurry(&mut self, at: Monotonic) {
+    pub(super) fn hurry(&mut self, at: Monotonic) {
         (self.next_round, self.interval) = (at, Duration::ZERO);
     }
 
@@ -110,147 +99,11 @@ impl Discovery {
     }
 
     /// The connected member that is asked in this round.
-    fn asked_member(&self) -> Option<&String> {
+    pub(super) fn asked_member(&self) -> Option<&String> {
         self.connected.values().nth(self.rounds.checked_rem(self.connected.len())?)
     }
 
-    fn resolved(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn resolved(&self) -> impl Iterator<Item = &String> {
         self.seeds.values().flat_map(|seed| &seed.addresses)
-    }
-}
-
-impl Formation {
-    /// Handles the result of [`FormationEffect::Resolve`].
-    pub fn handle_resolved(&mut self, now: Monotonic, seed: &str, resolution: Resolution) {
-        self.start(now);
-        let Some(known) = self.discovery.seeds.get_mut(seed) else { return };
-        (known.is_resolving, known.is_current) = (false, true);
-        if let Some(mut addresses) = resolution.addresses {
-            addresses.truncate(RESOLVED_MAX);
-            known.addresses = addresses;
-        }
-        let problem = resolution.problem.map(|problem| format!("The seed {seed} {problem}."));
-        if known.problem != problem {
-            self.effects.extend(problem.clone().map(FormationEffect::Warning));
-            known.problem = problem;
-        }
-        self.update_hints();
-        self.handle_tick(now);
-    }
-
-    /// Sets the members of this node's cluster that it has a connection to, with their addresses, and whether that leaves some out.
-    /// Those are searched.
-    pub fn handle_members(
-        &mut self,
-        now: Monotonic,
-        connected: BTreeMap<NodeName, String>,
-        misses_members: bool,
-    ) {
-        let discovery = &mut self.discovery;
-        // A member that has just connected may know where the others are.
-        let has_new = connected.keys().any(|name| !discovery.connected.contains_key(name));
-        if misses_members && (has_new || !discovery.misses_members) {
-            discovery.hurry(discovery.next_round.min(now + ROUND_INTERVAL_MIN));
-        }
-        (discovery.connected, discovery.misses_members) = (connected, misses_members);
-    }
-
-    /// What is wrong with DNS seeds now, one sentence for each.
-    #[must_use]
-    pub fn seed_problems(&self) -> Vec<String> {
-        self.discovery.seeds.values().filter_map(|seed| seed.problem.clone()).collect()
-    }
-
-    /// Begins a round if one is due.
-    pub(super) fn discover(&mut self, now: Monotonic) {
-        let is_searching = self.is_searching();
-        let discovery = &mut self.discovery;
-        if now < discovery.next_round {
-            return;
-        }
-        let has_problem = discovery.seeds.values().any(|seed| seed.problem.is_some());
-        discovery.interval = (discovery.interval * 2).clamp(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX);
-        let is_idle = !is_searching && !has_problem && discovery.rounds > 0;
-        discovery.next_round = now + if is_idle { IDLE_INTERVAL } else { discovery.interval };
-        discovery.rounds += 1;
-        discovery.passed_on.retain(|_, at| now.since(*at) < PASSED_ON_FOR);
-        for (name, seed) in &mut discovery.seeds {
-            if !std::mem::replace(&mut seed.is_resolving, true) {
-                self.effects.push_back(FormationEffect::Resolve { seed: name.clone() });
-            }
-        }
-        self.update_hints();
-        if is_searching && self.state.formed.is_some() {
-            self.greet_all(now);
-        }
-    }
-
-    /// Takes the addresses that a member of this node's cluster has passed on.
-    pub(super) fn note_passed_on(&mut self, addresses: &[String]) {
-        if !self.is_searching() {
-            return;
-        }
-        let Discovery { passed_on, connected, .. } = &mut self.discovery;
-        for address in addresses {
-            let is_known =
-                *address == self.config.me.peer || connected.values().any(|known| known == address);
-            if !is_known && passed_on.len() < RESOLVED_MAX {
-                passed_on.insert(address.clone(), self.now);
-            }
-        }
-        self.update_hints();
-    }
-
-    /// What keeps the DNS seeds from allowing a formation, as a sentence. Without static seeds, some node has to answer at an
-    /// address from DNS. Otherwise a wrong name or port would result in a cluster of one node.
-    pub(super) fn waiting_for_dns(&self) -> Option<String> {
-        let seeds = &self.discovery.seeds;
-        if let Some((seed, _)) = seeds.iter().find(|(_, seed)| !seed.is_current) {
-            return Some(format!("Waiting for the name server to resolve {seed}."));
-        }
-        let has_answered = |address: &String| self.contacts.name_at(address).is_some();
-        let has_static = self.contacts.seeds().next().is_some();
-        if seeds.is_empty() || has_static || self.discovery.resolved().any(has_answered) {
-            return None;
-        }
-        let addresses: Vec<_> = self.discovery.resolved().map(String::as_str).collect();
-        Some(match addresses.len() {
-            0 => format!("Waiting for addresses from DNS. {}", self.seed_problems().join(" ")),
-            1..=3 => format!(
-                "Waiting for an answer from {}, where DNS says that the nodes are.",
-                join_names(&addresses, "or")
-            ),
-            count => format!(
-                "Waiting for an answer from one of the {count} addresses in DNS, such as {}.",
-                addresses[0]
-            ),
-        })
-    }
-
-    fn is_searching(&self) -> bool {
-        self.state.formed.is_none() || self.discovery.misses_members
-    }
-
-    /// Makes the contacts follow DNS and the members. New addresses are contacted at once.
-    fn update_hints(&mut self) {
-        let discovery = &self.discovery;
-        let all = discovery.resolved().chain(discovery.passed_on.keys());
-        let mut hints: BTreeSet<_> = all.chain(discovery.asked_member()).collect();
-        if !self.is_searching() {
-            hints.clear();
-        }
-        self.contacts.set_hints(&hints, self.now);
-    }
-
-    /// Sends a hello to every address at which a missing member may be, and to one connected member.
-    fn greet_all(&mut self, now: Monotonic) {
-        let Discovery { connected, rounds, .. } = &self.discovery;
-        let (me, asked) = (&self.config.me.name, self.discovery.asked_member());
-        let is_recheck = rounds % RECHECK_ROUNDS == 0;
-        self.contacts.greet(now, |address, name| {
-            let is_taken = connected.values().any(|known| known == address)
-                || name.is_some_and(|name| name == me || connected.contains_key(name));
-            Some(address) == asked || is_recheck || !is_taken
-        });
     }
 }

@@ -50,6 +50,7 @@ mod message;
 mod proposer;
 mod requests;
 mod responses;
+mod search;
 mod warnings;
 
 use std::collections::{BTreeSet, VecDeque};

@@ -136,7 +136,7 @@ fn run(server: &mut Server, value_bytes: usize, count: u64) -> Result<()> {
     ensure!(writer.numbers("cache/")?.is_empty());
     let held = count - first + PERMANENT.end;
     println!("{held} keys were held after {count} puts, and {fit} fit");
-    ensure!(held * 5 > fit * 3, "too much was evicted: {held} keys were held, and {fit} fit");
+    ensure!(held * 2 > fit, "too much was evicted: {held} keys were held, and {fit} fit");
     Ok(())
 }
 

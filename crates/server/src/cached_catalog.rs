@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(read_back(b"of no use").unwrap(), None);
         let newer = catalog(FeatureLevel(FeatureLevel::NEWEST.0 + 1));
         let error = read_back(&newer.encode()).unwrap_err().to_string();
-        assert!(error.contains("catalog.bin: feature level 4 is unknown"), "{error}");
+        assert!(error.contains("catalog.bin: feature level 5 is unknown"), "{error}");
         assert!(error.contains("start a newer version"), "{error}");
     }
 }

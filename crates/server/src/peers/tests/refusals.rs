@@ -62,7 +62,7 @@ fn strangers_are_refused_with_the_reason() {
                 other => panic!("{code}: {other}"),
             }
         }
-        until(|| two.links.stats().accepted.handshakes_failed == 7).await;
+        until(|| two.links.stats().accepted.handshakes_failed == 8).await;
         until(|| two.links.stats().accepted.connections == 0).await;
     });
 }

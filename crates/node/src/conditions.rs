@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_placement::MemberState;
+use ringfort_placement::{MemberState, ShardPlacement};
 use ringfort_types::{Monotonic, NodeCondition, NodeNumber, format_duration};
 
 use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
@@ -109,9 +109,9 @@ impl Conditions<'_> {
     /// What happens to the replicas of a node that is down.
     fn repair(&self, member: &MapMember) -> String {
         let map = self.control.map();
-        let mut replicas = map.groups().flat_map(|(_, placement)| placement.replicas());
+        let mut replicas = map.shards().iter().flat_map(ShardPlacement::replicas);
         if !replicas.any(|replica| replica.id.node() == member.number) {
-            return "it holds no replicas: start it again, or remove it".into();
+            return "it holds no data: start it again, or remove it".into();
         }
         if member.state == MemberState::Draining || map.vacated().contains(&member.number) {
             return "other nodes take over its replicas".into();

@@ -269,7 +269,7 @@ fn reasons(
         let number = replica.id.node();
         match map.member(number) {
             None => drop(reasons.insert((TaskKind::Remove, Some(number)))),
-            Some(_) if vacated.contains(&number) => {
+            Some(_) if vacated.contains(&number) && !desired.contains(&replica.node) => {
                 reasons.insert((TaskKind::Repair, Some(number)));
             }
             Some(_) if replica.quarantined => drop(reasons.insert((TaskKind::Repair, None))),

@@ -92,12 +92,13 @@ fn a_dead_node_is_noticed_and_its_replicas_are_rebuilt_after_the_grace_period() 
         let mut tasks = process.tasks(run.machines[0].clock.at(run.now)).iter();
         tasks.any(|task| (task.kind, task.node) == (TaskKind::Repair, Some(NodeNumber(4))))
     });
-    run.until(|run| run.holds_nothing(4));
+    run.until(|run| run.holds_no_shard(4));
     run.pass(2 * SECOND);
+    assert_eq!(run.map().catalog().voters().count(), 5, "no node could take its place there");
     let after = run.replica_ids();
     assert_eq!(after.len(), before.len());
     assert!(before.difference(&after).all(|(_, id)| id.node() == NodeNumber(4)), "others moved");
-    assert!(run.reason(0, 4).contains("holds no replicas"));
+    assert!(run.reason(0, 4).contains("holds no data"));
 
     run.command(set(SettingsChange { is_balancer_paused: Some(false), ..Default::default() }))
         .unwrap();

@@ -70,6 +70,16 @@ impl Run {
         }
     }
 
+    /// Checks that no shard has a replica on a node. The catalog keeps one on a dead node if no other can take it.
+    pub(super) fn holds_no_shard(&self, node: usize) -> Result<(), String> {
+        let map = self.newest.map().ok_or("no map is known")?;
+        let mut replicas = map.shards().iter().flat_map(|placed| placed.replicas());
+        match replicas.find(|replica| replica.id.node() == number(node)) {
+            Some(replica) => Err(format!("{replica:?} is there")),
+            None => Ok(()),
+        }
+    }
+
     /// Waits until all nodes have noticed that one has just been lost.
     pub(super) fn await_detection(&mut self, lost: usize) -> Result<(), Violation> {
         let drift = DOWN_WITHIN / 1_000_000 * self.mix.drift;
@@ -90,7 +100,7 @@ impl Run {
         if map.settings().balancer.repair_after_ms.is_none() || !has_room {
             return Ok(());
         }
-        self.run_until(deadline, |run| run.holds_nothing(lost))?;
+        self.run_until(deadline, |run| run.holds_no_shard(lost))?;
         self.totals.add(Count::NodesRebuilt, 1);
         Ok(())
     }

@@ -65,11 +65,11 @@ pub fn measure_scale(seed: u64, nodes: usize, shards: u32, mut report: impl FnMu
     }));
     report(&run.measure("loss", |run| {
         run.power_off(1);
-        run.until_placed(|run| run.holds_nothing(1).is_ok());
+        run.until_placed(|run| run.holds_no_shard(1).is_ok());
     }));
     report(&run.measure("rebalance", |run| {
         run.power_on(1);
-        run.until_placed(|run| run.holds_nothing(1).is_err());
+        run.until_placed(|run| run.holds_no_shard(1).is_err());
     }));
     run.until(Run::opinions_agree);
     run.check_history().unwrap_or_else(|violation| panic!("{violation}"));

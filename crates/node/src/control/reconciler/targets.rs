@@ -1,5 +1,7 @@
 //! What the catalog should contain: the feature level, and the desired nodes of each group.
 
+use std::collections::BTreeSet;
+
 use ringfort_placement::{
     DesiredNodes, MemberState, Members, Placement, target_catalog, target_placement,
 };
@@ -44,7 +46,7 @@ pub(super) fn placement_updates(
 ) -> Vec<RecordUpdate> {
     let placement = Placement::new(map.shards().to_vec());
     let shards = target_placement(&placement, members, map.settings().replication_factor);
-    let of_catalog = (GroupId::CATALOG, target_catalog(map.catalog(), members));
+    let of_catalog = (GroupId::CATALOG, desired_for_catalog(map));
     let shards = (0..).map(|shard| GroupId::of_shard(ShardId(shard))).zip(shards);
     let updates = std::iter::once(of_catalog).chain(shards).filter_map(|(group, desired)| {
         let (_, record) = catalog.group(group)?;
@@ -54,6 +56,32 @@ pub(super) fn placement_updates(
         if is_same { None } else { group_update(catalog, group, record) }
     });
     updates.collect()
+}
+
+/// The nodes that should hold the catalog. A node that is given up loses its place only to another node: fewer voters would tolerate no
+/// more failures, and would cost a live one its replica.
+fn desired_for_catalog(map: &ClusterMap) -> DesiredNodes {
+    let vacated = map.vacated();
+    let target = |replaced: &BTreeSet<NodeNumber>| {
+        let members = map.members_as(|member| match member.number {
+            node if replaced.contains(&node) => MemberState::Draining,
+            node if vacated.contains(&node) => MemberState::Down,
+            _ => member.state,
+        });
+        target_catalog(map.catalog(), &members)
+    };
+    let mut replaced = BTreeSet::new();
+    let mut desired = target(&replaced);
+    for node in &vacated {
+        replaced.insert(*node);
+        let without = target(&replaced);
+        if without.nodes().len() < desired.nodes().len() {
+            replaced.remove(node);
+        } else {
+            desired = without;
+        }
+    }
+    desired
 }
 
 fn numbers(map: &ClusterMap, desired: &DesiredNodes) -> Vec<NodeNumber> {

@@ -101,6 +101,9 @@ impl Conditions<'_> {
         let answers = self.control.verdict(member.number).map_or(self.started, |(_, since)| since);
         let reason = match self.control.heard(member.number) {
             None if member.number != self.me => "this node has not heard from it yet",
+            _ if member.is_given_up => {
+                "it answers, but was down for too long, and gets no replicas yet"
+            }
             _ => "it answers",
         };
         ("active", reason.into(), recorded.max(self.control.unix_ms(answers)))

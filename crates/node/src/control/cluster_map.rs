@@ -212,8 +212,14 @@ impl ClusterMap {
     pub fn vacated(&self) -> BTreeSet<NodeNumber> {
         let active = || self.members().filter(|member| member.state == MemberState::Active);
         let spare = active().count().saturating_sub(self.settings.replication_factor.get());
-        let given_up = active().filter(|member| member.is_given_up);
-        given_up.map(|member| member.number).take(spare).collect()
+        let mut given_up: Vec<_> = active().filter(|member| member.is_given_up).collect();
+        if (1..given_up.len()).contains(&spare) {
+            // A node that was vacated earlier must not take the place of one that failed later.
+            given_up.sort_by_cached_key(|member| {
+                self.shards.iter().any(|shard| shard.desired().contains(&member.info.name.id))
+            });
+        }
+        given_up.into_iter().map(|member| member.number).take(spare).collect()
     }
 
     /// The nodes, converted for the placement functions. Those that are [vacated](Self::vacated) count as draining.

@@ -156,9 +156,12 @@ impl ControlPlane {
         self.wall_clock = Some((unix_ms, now));
     }
 
-    /// Notes that a frame of another node has arrived.
+    /// Notes that a frame of another node has arrived. Without a failure detector only its status counts: a node that has restarted with an
+    /// earlier version must not be taken for alive with the feature level that it had before.
     pub fn handle_heard(&mut self, now: Monotonic, from: NodeNumber) {
-        self.peers.signs.handle_heard(now, from);
+        if self.peers.has_detector {
+            self.peers.signs.handle_heard(now, from);
+        }
     }
 
     /// The failure detector spreads this node's status from now on.
@@ -183,7 +186,8 @@ impl ControlPlane {
     pub fn handle_tick(&mut self, now: Monotonic) {
         let (me, signs) = (self.me, &self.peers.signs);
         let is_alive = |node| node == me || signs.liveness(now, node, true) == Liveness::Alive;
-        self.absences.handle_tick(now, &self.map, is_alive);
+        let has_leader = now.since(self.known_tasks.0) < TASKS_KEPT;
+        self.absences.handle_tick(now, &self.map, has_leader, is_alive);
         if self.peers.is_gossip_due(now, self.reconciler.leads()) {
             let epoch = self.catalog.epoch();
             let others = self.map.members().map(|member| member.number);
@@ -274,7 +278,7 @@ impl ControlPlane {
         if !self.is_other_member(from) {
             return;
         }
-        self.handle_heard(now, from);
+        self.peers.signs.handle_heard(now, from);
         let epoch = gossip.epoch;
         if let Some(tasks) = &gossip.tasks {
             self.known_tasks = (now, tasks.clone());

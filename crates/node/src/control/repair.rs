@@ -18,7 +18,8 @@ use super::cluster_map::{ClusterMap, MapMember};
 use super::commands::{Liveness, written};
 use super::effect::RecordUpdate;
 
-/// The time that a node was down is forgotten once it has run for this long. A node that crashes again and again is given up too.
+/// The time that a node was down is forgotten once it has run for this long, or for `repair_after` if that is shorter. A node that
+/// crashes again and again is therefore given up too.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
 /// Time between two ticks counts up to this: during a longer pause, this node saw nothing.
 const STEP_MAX: Duration = Duration::from_secs(1);
@@ -35,29 +36,37 @@ struct Absence {
     down: Duration,
     /// How long the node has run since then.
     back: Duration,
+    /// How often it has returned after it was down for too long.
+    returns: u32,
 }
 
 impl Absences {
-    /// Adds the time since the last tick. Nothing counts while most nodes are silent: then this node may be the one that is cut off.
+    /// Adds the time since the last tick. Nothing counts while most nodes are silent and the catalog has no known leader: then this node may
+    /// be the one that is cut off.
     pub(super) fn handle_tick(
         &mut self,
         now: Monotonic,
         map: &ClusterMap,
+        has_leader: bool,
         is_alive: impl Fn(NodeNumber) -> bool,
     ) {
         let step =
             self.ticked.replace(now).map_or(Duration::ZERO, |at| now.since(at).min(STEP_MAX));
-        let expected = || map.members().filter(|member| !member.is_given_up);
-        if 2 * expected().filter(|member| is_alive(member.number)).count() < expected().count() {
+        let alive = map.members().filter(|member| is_alive(member.number)).count();
+        if !has_leader && 2 * alive < map.members().count() {
             return;
         }
         for member in map.members().filter(|member| !is_alive(member.number)) {
             let absence = self.nodes.entry(member.number).or_default();
-            *absence = Absence { down: absence.down + step, back: Duration::ZERO };
+            (absence.down, absence.back) = (absence.down + step, Duration::ZERO);
         }
+        let after = map.settings().balancer.repair_after().unwrap_or(Duration::MAX);
         self.nodes.retain(|node, absence| {
-            absence.back += if is_alive(*node) { step } else { Duration::ZERO };
-            absence.back < FORGIVEN_AFTER && map.member(*node).is_some()
+            if is_alive(*node) && !step.is_zero() {
+                absence.returns += u32::from(absence.back.is_zero() && absence.down >= after);
+                absence.back += step;
+            }
+            absence.back < FORGIVEN_AFTER.min(after) && map.member(*node).is_some()
         });
     }
 
@@ -78,7 +87,12 @@ impl Absences {
     ) -> Vec<RecordUpdate> {
         let update = |member: &MapMember| {
             let is_given_up = match (self.time_left(map, member.number), liveness(member.number)) {
-                (None, _) | (_, Liveness::Alive) => false,
+                (None, _) => false,
+                // Otherwise a copy that takes longer than one outage would never be completed.
+                (_, Liveness::Alive) => {
+                    let absence = self.nodes.get(&member.number);
+                    member.is_given_up && absence.is_some_and(|absence| absence.returns > 1)
+                }
                 (Some(Duration::ZERO), Liveness::Silent) => true,
                 _ => member.is_given_up,
             };

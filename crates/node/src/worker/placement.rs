@@ -202,7 +202,9 @@ impl<W> Worker<W> {
             let (in_log, generation) = (false, Generation(0));
             let closed = ClosedGroup { replica, reason, quarantined, in_log, generation };
             self.add_closed_group(group, closed);
-            return Err(LifecycleError::NotHere(replica));
+            // The same placement may name the learner that replaces it.
+            let made = self.handle_placement(group, placement, is_first)?;
+            return made.map(Some).ok_or(LifecycleError::NotHere(replica));
         }
         if let Some(Slot::Closed(closed)) = self.replicas.slot_mut(group)
             && !closed.quarantined

@@ -153,7 +153,7 @@ fn a_node_that_crashes_again_and_again_is_given_up() {
         run.power_on(3);
         run.pass(2 * SECOND);
     }
-    assert!(run.totals.of(Count::GivenUpNodes) > 0);
+    assert_eq!(run.holds_nothing(3), Ok(()), "although it runs");
     run.check();
 }
 
@@ -191,6 +191,49 @@ fn a_repair_respects_zones_and_capacities() {
     assert_eq!(others(&run), before, "the replicas stay in their zone");
     assert_eq!(run.held_by(1) + run.held_by(2), 24);
     assert!(run.held_by(1) <= 7, "a quarter of the zone's capacity holds {}", run.held_by(1));
+}
+
+#[test]
+fn a_zone_with_most_nodes_is_rebuilt_in_the_others() {
+    let mut run = started(17, 7, 6, |mut formed| {
+        let zones = ["a", "a", "a", "a", "b", "b", "c"];
+        for (founder, zone) in formed.record.founders.iter_mut().zip(zones) {
+            founder.zone = Zone(zone.into());
+        }
+        formed.with_repair_after(1_000)
+    });
+    (0..4).for_each(|node| run.power_off(node));
+    run.until(|run| (0..4).try_for_each(|node| run.holds_no_shard(node)));
+    assert_eq!([4, 5, 6].map(|node| run.held_by(node)), [6, 6, 6]);
+}
+
+#[test]
+fn a_second_dead_node_does_not_hand_its_replicas_to_the_first() {
+    let mut run = started(18, 4, 4, |formed| formed.with_repair_after(1_000));
+    run.power_off(3);
+    run.until(|run| run.holds_nothing(3));
+    run.power_off(1);
+    run.until_true("it is given up", |run| run.map().member(number(1)).unwrap().is_given_up);
+    run.pass(2 * SECOND);
+    assert_eq!(run.map().vacated(), [number(3)].into());
+    assert!(run.map().shards().iter().all(|shard| shard.desired().contains(&id(1))));
+    assert!(run.reason(0, 1).contains("add a node"));
+}
+
+/// Its record changes when it is no longer given up, and still has the old address.
+#[test]
+fn a_node_that_returns_at_a_new_address_stays_reachable() {
+    let mut run = started(19, 4, 4, |formed| formed.with_repair_after(1_000));
+    run.power_off(3);
+    run.change_address(3);
+    run.until(|run| run.holds_nothing(3));
+    run.power_on(3);
+    run.until_true("its address is known", |run| (0..3).all(|node| run.has_address(node, 3)));
+    while run.held_by(3) < 3 {
+        run.must_step();
+        assert!((0..3).all(|node| run.has_address(node, 3)));
+        assert!(run.now < 60 * SECOND, "it does not get its share");
+    }
 }
 
 #[test]

@@ -33,7 +33,11 @@ impl Run {
             false => run.all_up(),
         })?;
         self.serve_all(deadline)?;
-        self.run_until(deadline, |run| run.opinions_agree().and_then(|()| run.replicas_agree()))?;
+        self.run_until(deadline, |run| {
+            run.opinions_agree()?;
+            run.replicas_agree()?;
+            run.placement_is_final()
+        })?;
         let took = (self.now - began) / MILLI;
         self.totals.set(Count::HealMillis, took);
         self.totals.set(Count::HealMillisMax, took);

@@ -1,5 +1,6 @@
 //! Checks what the nodes think of each other once the faults have ended, and when a node is lost.
 
+use ringfort_placement::{MemberState, Placement, ShardPlacement, target_placement};
 use ringfort_types::NodeCondition;
 
 use super::mix::SECOND;
@@ -52,6 +53,18 @@ impl Run {
         Ok(())
     }
 
+    /// Checks that the desired nodes of the shards are those that placement would choose now.
+    pub(super) fn placement_is_final(&self) -> Result<(), String> {
+        let map = self.newest.map().ok_or("no map is known")?;
+        let placement = Placement::new(map.shards().to_vec());
+        let factor = map.settings().replication_factor;
+        let target = target_placement(&placement, &map.placement_members(), factor);
+        match map.shards().iter().map(ShardPlacement::desired).eq(&target) {
+            true => Ok(()),
+            false => Err(format!("the shards should be on {target:?}")),
+        }
+    }
+
     /// Checks that all running nodes show a node as down.
     pub(super) fn all_show_down(&self, lost: usize) -> Result<(), String> {
         self.running().try_for_each(|node| match self.condition(node, lost) {
@@ -93,8 +106,7 @@ impl Run {
         let Some(map) = self.newest.map() else { return Ok(()) };
         let others = map.placement_members();
         let others = others.as_slice().iter().filter(|member| {
-            member.state == ringfort_placement::MemberState::Active
-                && member.id != self.machines[lost].info.name.id
+            member.state == MemberState::Active && member.id != self.machines[lost].info.name.id
         });
         let has_room = others.count() >= map.settings().replication_factor.get();
         if map.settings().balancer.repair_after_ms.is_none() || !has_room {

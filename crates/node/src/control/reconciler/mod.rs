@@ -28,7 +28,7 @@ mod targets;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use ringfort_placement::{Members, ReplicationFactor};
+use ringfort_placement::{DesiredNodes, Members, ReplicationFactor};
 use ringfort_raft::Change;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
@@ -104,8 +104,9 @@ pub(super) struct Reconciler {
     proposals: Proposals,
     /// Commands of operators and joining nodes.
     commands: OpenCommands,
-    /// The nodes and the replication factor for which all groups have the right desired nodes.
-    placed_for: Option<(Members, ReplicationFactor)>,
+    /// Nodes, a replication factor, and desired nodes of all groups that are right for them. A proposal that was made for other nodes can
+    /// still change the desired ones.
+    placed_for: Option<(Members, ReplicationFactor, Vec<DesiredNodes>)>,
     /// The latest membership change requested from each group.
     requested: BTreeMap<GroupId, Requested>,
 }
@@ -234,7 +235,8 @@ impl Reconciler {
         if !is_allowed || self.commands.is_proposing() {
             return;
         }
-        let basis = (map.placement_members(), map.settings().replication_factor);
+        let desired = map.groups().map(|(_, placement)| placement.desired().clone()).collect();
+        let basis = (map.placement_members(), map.settings().replication_factor, desired);
         let updates = if self.placed_for.as_ref() == Some(&basis) {
             arrivals(catalog, map)
         } else {

@@ -8,6 +8,7 @@ use ringfort_types::{NodeNumber, ReplicaId};
 
 use super::formed::Formed;
 use super::mix::{MILLI, SECOND};
+use super::node::ClusterNode;
 use super::report::Count;
 use super::script::{id, usual_cluster};
 use super::{Run, measure_gossip, measure_scale, number};
@@ -46,7 +47,7 @@ impl Run {
     }
 
     fn led_by(&self, node: usize) -> usize {
-        let shards = self.machines[node].process.iter().flat_map(|process| process.shards());
+        let shards = self.machines[node].process.iter().flat_map(ClusterNode::shards);
         shards.filter(|shard| shard.leads).count()
     }
 

@@ -4,6 +4,7 @@ use ringfort_placement::{MemberState, Placement, ShardPlacement, target_placemen
 use ringfort_types::NodeCondition;
 
 use super::mix::SECOND;
+use super::node::ClusterNode;
 use super::report::{Count, Violation};
 use super::{Run, number};
 
@@ -20,7 +21,7 @@ impl Run {
     /// The conditions of all nodes as one node shows them, from gossip alone.
     pub(super) fn conditions(&self, node: usize) -> Vec<NodeCondition> {
         let machine = &self.machines[node];
-        let member = machine.process.as_ref().map(|process| process.member());
+        let member = machine.process.as_ref().map(ClusterNode::member);
         member.map_or(Vec::new(), |member| member.conditions(machine.clock.at(self.now), |_| true))
     }
 
@@ -86,7 +87,7 @@ impl Run {
     /// Checks that no shard has a replica on a node. The catalog keeps one on a dead node if no other can take it.
     pub(super) fn holds_no_shard(&self, node: usize) -> Result<(), String> {
         let map = self.newest.map().ok_or("no map is known")?;
-        let mut replicas = map.shards().iter().flat_map(|placed| placed.replicas());
+        let mut replicas = map.shards().iter().flat_map(ShardPlacement::replicas);
         match replicas.find(|replica| replica.id.node() == number(node)) {
             Some(replica) => Err(format!("{replica:?} is there")),
             None => Ok(()),

@@ -1,6 +1,9 @@
 //! The control plane of one node: its copy of the catalog, its exchange with other nodes, and, on the
 //! catalog's leader, the reconciler.
 
+mod commands;
+mod other_nodes;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +13,10 @@ use ringfort_types::{BootId, Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber
 use super::addresses::AnnouncedAddresses;
 use super::catalog::{CatalogCopy, CatalogDelta, DeltaError, Record, RecordKey, RecordValue};
 use super::cluster_map::ClusterMap;
-use super::commands::{
-    Answered, CommandId, CommandRequest, CommandResult, Liveness, PendingCommands, Situation,
-    refuse_for_earlier_leader,
-};
+use super::commands::{CommandId, Liveness, PendingCommands};
 use super::effect::{ControlEffect, ProposalId, ProposalOutcome};
-use super::formation_record::{Addresses, FormationRecord, NodeName};
-use super::liveness::Verdict;
-use super::peers::{Gossip, PeerStatus, Peers, Synchronize};
+use super::formation_record::{Addresses, FormationRecord};
+use super::peers::Peers;
 use super::reconciler::{Reconciler, State};
 use super::repair::Absences;
 use super::report::GroupReport;
@@ -25,9 +24,6 @@ use super::reporter::Reporter;
 use super::saving::Saving;
 use super::settings::millis;
 use super::tasks::{Observed, Task, Tasks};
-
-/// A node that has sent nothing for this long may have moved to another address.
-const SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// The tasks of another node are outdated after this time.
 const TASKS_KEPT: Duration = Duration::from_secs(5);
@@ -120,30 +116,6 @@ impl ControlPlane {
         self.own.as_ref().map(|(_, addresses)| addresses)
     }
 
-    /// What another node last announced about itself. `None` if this process has not heard from it.
-    #[must_use]
-    pub fn peer_status(&self, node: NodeNumber) -> Option<&PeerStatus> {
-        self.peers.status(node)
-    }
-
-    /// When the latest frame of another node arrived.
-    #[must_use]
-    pub fn heard(&self, node: NodeNumber) -> Option<Monotonic> {
-        self.peers.signs.heard(node)
-    }
-
-    /// What the failure detector says about another node, and since when.
-    #[must_use]
-    pub fn verdict(&self, node: NodeNumber) -> Option<(Verdict, Monotonic)> {
-        self.peers.signs.verdict(node)
-    }
-
-    /// How much longer another node may be down before its replicas are rebuilt. `None`: for ever.
-    #[must_use]
-    pub fn time_to_repair(&self, node: NodeNumber) -> Option<Duration> {
-        self.absences.time_left(&self.map, node)
-    }
-
     /// A time in milliseconds of Unix time, if the wall clock is known.
     #[must_use]
     pub fn unix_ms(&self, time: Monotonic) -> Option<u64> {
@@ -154,24 +126,6 @@ impl ControlPlane {
     /// Sets the wall clock, in milliseconds of Unix time.
     pub fn set_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
         self.wall_clock = Some((unix_ms, now));
-    }
-
-    /// Notes that a frame of another node has arrived. Without a failure detector only its status counts: a node that has restarted with an
-    /// earlier version must not be taken for alive with the feature level that it had before.
-    pub fn handle_heard(&mut self, now: Monotonic, from: NodeNumber) {
-        if self.peers.has_detector {
-            self.peers.signs.handle_heard(now, from);
-        }
-    }
-
-    /// The failure detector spreads this node's status from now on.
-    pub fn handle_detector_started(&mut self) {
-        self.peers.has_detector = true;
-    }
-
-    /// Handles a change of what the failure detector says about another node.
-    pub fn handle_verdict(&mut self, now: Monotonic, node: NodeNumber, verdict: Verdict) {
-        self.peers.signs.handle_verdict(now, node, verdict);
     }
 
     /// Sets the configured addresses of this process. They take precedence over the catalog's record.
@@ -200,55 +154,6 @@ impl ControlPlane {
         self.reconcile(now);
     }
 
-    /// Submits a command. Its answer is a [`ControlEffect::CommandEnded`], at the deadline at the latest.
-    pub fn submit(
-        &mut self,
-        now: Monotonic,
-        request: CommandRequest,
-        deadline: Monotonic,
-    ) -> CommandId {
-        self.last_command.0 += 1;
-        let id = self.last_command;
-        // Only before it is sent: later a leader may have executed it.
-        let informed = self.reconciler.is_informed(now);
-        let (me, peers) = (self.me, &self.peers);
-        let nodes = &|number| peers.life(now, me, informed, number);
-        let situation = Situation { catalog: &self.catalog, map: &self.map, nodes };
-        let refused = refuse_for_earlier_leader(&situation, &request.command);
-        let added = match refused {
-            Some(refusal) => Err(refusal),
-            None => self.pending.add(now, id, request, deadline),
-        };
-        match added {
-            Ok(()) => self.send_commands(now),
-            Err(refusal) => {
-                self.effects.push_back(ControlEffect::CommandEnded { id, result: Err(refusal) });
-            }
-        }
-        id
-    }
-
-    /// Handles a command that was submitted on another node.
-    pub fn handle_command(
-        &mut self,
-        now: Monotonic,
-        from: NodeNumber,
-        id: CommandId,
-        request: CommandRequest,
-    ) {
-        if self.is_other_member(from) {
-            self.reconciler.handle_command(now, from, id, request);
-            self.reconcile(now);
-        }
-    }
-
-    /// Handles the answer to a command that was submitted on this node.
-    pub fn handle_command_answer(&mut self, id: CommandId, result: CommandResult) {
-        if self.pending.end(id) {
-            self.effects.push_back(ControlEffect::CommandEnded { id, result });
-        }
-    }
-
     /// Sets the slowest recent sync of this node's log, which the node announces.
     pub fn set_sync(&mut self, sync: Duration) {
         self.sync = sync;
@@ -271,50 +176,6 @@ impl ControlPlane {
     #[must_use]
     pub fn leads_catalog(&self) -> bool {
         self.reconciler.leads()
-    }
-
-    /// Handles gossip from another node.
-    pub fn handle_gossip(&mut self, now: Monotonic, from: NodeNumber, gossip: Gossip) {
-        if !self.is_other_member(from) {
-            return;
-        }
-        self.peers.signs.handle_heard(now, from);
-        let epoch = gossip.epoch;
-        if let Some(tasks) = &gossip.tasks {
-            self.known_tasks = (now, tasks.clone());
-        }
-        self.handle_rumor(now, from, gossip);
-        self.handle_epoch(now, from, epoch);
-    }
-
-    /// Handles the gossip of a node, which another one may have passed on.
-    pub fn handle_rumor(&mut self, now: Monotonic, node: NodeNumber, gossip: Gossip) {
-        if !self.is_other_member(node) {
-            return;
-        }
-        if let Some(addresses) = gossip.addresses.clone() {
-            self.announce(now, node, gossip.boot, addresses);
-        }
-        self.peers.handle_gossip(now, node, gossip);
-    }
-
-    /// Handles the epoch of another node's map, from its gossip or from a request that it routed. If one of
-    /// the two nodes lacks records, this sends or requests them, but not again within a short time.
-    pub fn handle_epoch(&mut self, now: Monotonic, from: NodeNumber, epoch: Epoch) {
-        if !self.is_other_member(from) {
-            return;
-        }
-        let own = self.catalog.epoch();
-        match self.peers.compare_epochs(now, from, epoch, own) {
-            Some(Synchronize::Send) => {
-                let delta = self.catalog.delta_since(epoch);
-                self.effects.push_back(ControlEffect::Delta { to: from, delta });
-            }
-            Some(Synchronize::Request) => {
-                self.effects.push_back(ControlEffect::Gossip { to: from, epoch: own });
-            }
-            None => {}
-        }
     }
 
     /// Handles catalog records from another node. If they begin after this node's epoch, the missing ones
@@ -385,36 +246,6 @@ impl ControlPlane {
                 self.reconcile(now);
             }
         }
-    }
-
-    /// Handles an address that a node gave while seeds were contacted. This matters only if all nodes have
-    /// moved. It is ignored if the node gossips: then a process on a copy of its data directory may have
-    /// given the address.
-    pub fn handle_discovered(
-        &mut self,
-        now: Monotonic,
-        name: &NodeName,
-        boot: BootId,
-        addresses: Addresses,
-    ) {
-        let member = self.map.members().find(|member| member.info.name == *name);
-        let Some(node) = member.map(|member| member.number) else { return };
-        if node != self.me && !self.peers.signs.heard_within(now, node, SILENT_AFTER) {
-            self.announce(now, node, boot, addresses);
-        }
-    }
-
-    /// Handles the result of a [`ControlEffect::ProbeAddress`]: the boot id of the process that answered, if
-    /// one did.
-    pub fn handle_probed(
-        &mut self,
-        now: Monotonic,
-        node: NodeNumber,
-        address: &str,
-        answered: Option<BootId>,
-    ) {
-        self.announced.handle_probed(now, node, address, answered, &self.catalog);
-        self.reconcile(now);
     }
 
     /// Returns the next effect.
@@ -548,35 +379,6 @@ impl ControlPlane {
                 {
                     new.since_unix_ms = unix_ms;
                 }
-            }
-        }
-    }
-
-    /// Sends the commands of this node to every node that may lead the catalog, and ends those that are too late.
-    fn send_commands(&mut self, now: Monotonic) {
-        for (id, result) in self.pending.expire(now) {
-            self.effects.push_back(ControlEffect::CommandEnded { id, result });
-        }
-        let holders = self.map.catalog().replicas().iter().map(|replica| replica.id.node());
-        let holders: BTreeSet<_> = holders.collect();
-        for (id, request) in self.pending.due(now) {
-            for to in holders.iter().copied() {
-                let request = request.clone();
-                if to == self.me {
-                    self.reconciler.handle_command(now, to, id, request);
-                } else {
-                    self.effects.push_back(ControlEffect::Command { to, id, request });
-                }
-            }
-        }
-    }
-
-    fn answer_commands(&mut self, answered: impl IntoIterator<Item = Answered>) {
-        for (to, id, result) in answered {
-            if to == self.me {
-                self.handle_command_answer(id, result);
-            } else {
-                self.effects.push_back(ControlEffect::AnswerCommand { to, id, result });
             }
         }
     }

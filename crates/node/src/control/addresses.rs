@@ -10,7 +10,7 @@
 //! A node is identified by its id and its data directory, so it can return at any address: it connects to the
 //! other nodes and announces where it is. If all nodes have moved, they find each other through their seeds, as
 //! during the formation. An announcement is newer than the record that existed when it arrived, and gives way to a
-//! later record with other addresses.
+//! later record, unless that only changes the node's state.
 //!
 //! If two processes run on copies of one data directory, the one that answers at the recorded address is the node.
 //! The record therefore changes only after no process has answered there for some time. This gives a node that was
@@ -44,8 +44,8 @@ pub(super) struct AnnouncedAddresses {
 struct Announcement {
     /// The version of the record that the announcement is newer than.
     version: Version,
-    /// The addresses in that record.
-    recorded: Addresses,
+    /// That record.
+    recorded: NodeRecord,
     addresses: Addresses,
     /// The process that announces them.
     boot: BootId,
@@ -79,10 +79,7 @@ impl AnnouncedAddresses {
             _ => {
                 let announcement = Announcement {
                     version,
-                    recorded: Addresses {
-                        peer: record.info.peer.clone(),
-                        client: record.info.client.clone(),
-                    },
+                    recorded: record.clone(),
                     addresses,
                     boot,
                     probed_at: None,
@@ -142,12 +139,16 @@ impl AnnouncedAddresses {
         }
     }
 
-    /// Removes announcements that are older than the addresses in the node's record. A record also changes with the node's state.
+    /// Removes announcements that are older than the node's record, unless only the node's state has changed in it.
     pub(super) fn handle_records(&mut self, catalog: &CatalogCopy) {
         self.nodes.retain(|node, known| {
             let Some((version, record)) = catalog.node(*node) else { return false };
-            known.version = version;
-            is_recorded(record, &known.recorded)
+            if version == known.version {
+                return true;
+            }
+            let is_state = *record != known.recorded && record.info == known.recorded.info;
+            (known.version, known.recorded) = (version, record.clone());
+            is_state
         });
     }
 

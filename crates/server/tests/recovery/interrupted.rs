@@ -177,6 +177,11 @@ fn a_lost_node_sets_all_its_data_aside_in_spite_of_power_losses() -> Result<()> 
     put(&server, "key", "acknowledged")?;
     ensure!(server.terminate()?.success());
     let (data_dir, saved) = (server.data_dir().to_owned(), server.home().join("saved"));
+    // A node that stops right after its start may leave this incomplete file, which is no data.
+    let incomplete = data_dir.join("catalog.bin.tmp");
+    if incomplete.exists() {
+        std::fs::remove_file(incomplete)?;
+    }
     let old = files_of(&data_dir)?;
     let Identity::Current(identity) = Identity::decode(&old["identity.json"])? else {
         anyhow::bail!("an identity of an earlier format");

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_node::control::formation::{
     Formation, FormationConfig, FormationEffect, FormationResponse, IncomingId, InitError,
-    JoinRequest, RequestId, is_dns_seed,
+    Introduction, JoinRequest, RequestId, is_dns_seed,
 };
 use ringfort_node::control::{
     Addresses, CATALOG_FILE, CatalogCopy, FormationMessage, FormationRecord, IdentityContent,
@@ -255,6 +255,12 @@ impl FormationHost {
         other.cluster.is_some() && other.recovery.number < self.identity.borrow().recovery.number
     }
 
+    /// Whether a node claims this cluster, but another recovery. It is no member, so the addresses that it names are not taken.
+    fn is_of_other_recovery(&self, hello: &Hello, from: &Introduction) -> bool {
+        let own = self.core.borrow().formed().map(|record| record.cluster_id);
+        own.is_some() && from.cluster_id == own && hello.recovery != self.identity.borrow().recovery
+    }
+
     fn decided(&self, record: &FormationRecord) {
         for init in self.inits.borrow_mut().drain(..) {
             drop(init.send(Ok(record.cluster_id)));
@@ -275,10 +281,15 @@ impl FormationHost {
                 Ok(Answered { from, .. }) if host.is_behind(&from) => None,
                 Ok(Answered { from, message }) => {
                     if let Some(watch) = host.recovery_watch() {
-                        watch.handle_seed(&address, &from);
+                        let is_seed = host.core.borrow().is_seed(&address);
+                        watch.handle_contact(&address, is_seed, &from);
                     }
                     let answer = match decode(message) {
-                        Some(FormationMessage::Response(answer)) => Some((name_of(&from), answer)),
+                        Some(FormationMessage::Response(answer))
+                            if !host.is_of_other_recovery(&from, &answer.from) =>
+                        {
+                            Some((name_of(&from), answer))
+                        }
                         _ => None,
                     };
                     let (node, understood) = (from.node_id, answer.is_some());
@@ -296,7 +307,7 @@ impl FormationHost {
     }
 
     /// Answers a question of the node that sent the hello.
-    pub(crate) async fn answer(&self, from: &NodeName, question: Bytes) -> Option<Bytes> {
+    pub(crate) async fn answer(&self, from: &Hello, question: Bytes) -> Option<Bytes> {
         let Some(FormationMessage::Request(question)) = decode(question) else {
             return None;
         };
@@ -304,7 +315,12 @@ impl FormationHost {
         self.last_request.set(id.0);
         let (sender, receiver) = oneshot::channel();
         self.waiting.borrow_mut().insert(id, sender);
-        self.core.borrow_mut().handle_request(clock::now(), id, from, question);
+        if self.is_of_other_recovery(from, &question.from) {
+            // The answer shows a lost node where it can ask about the recovery.
+            self.core.borrow_mut().handle_ignored_request(clock::now(), id);
+        } else {
+            self.core.borrow_mut().handle_request(clock::now(), id, &name_of(from), question);
+        }
         self.changed.notify_one();
         let answer = receiver.await.ok()?;
         Some(wire::FormationMessage::from(&answer).encode_to_vec().into())
@@ -338,7 +354,7 @@ fn decode(message: Bytes) -> Option<FormationMessage> {
 }
 
 /// The node that sent a hello. With TLS, its certificate names it.
-pub(crate) fn name_of(hello: &Hello) -> NodeName {
+fn name_of(hello: &Hello) -> NodeName {
     NodeName { id: hello.node_id.clone(), incarnation: hello.incarnation }
 }
 
@@ -365,7 +381,7 @@ impl PeerHost for Unformed {
         from: &Hello,
         question: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>>>> {
-        let (host, from) = (Rc::clone(&self.0), name_of(from));
+        let (host, from) = (Rc::clone(&self.0), from.clone());
         Box::pin(async move { host.answer(&from, question).await })
     }
 }

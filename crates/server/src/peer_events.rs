@@ -13,7 +13,7 @@ use ringfort_serving::clock;
 use ringfort_types::NodeNumber;
 
 use crate::fatal;
-use crate::formation::{self, FormationHost};
+use crate::formation::FormationHost;
 use crate::host::{Host, WorkerInput};
 use crate::peers::{Channel, Hello, Loss, PeerHost, Received};
 
@@ -131,7 +131,7 @@ impl PeerHost for PeerEvents {
         if let Some(answer) = watch.and_then(|watch| watch.answer(from, question.clone())) {
             return Box::pin(std::future::ready(Some(answer)));
         }
-        let (formation, from) = (self.formation.clone(), formation::name_of(from));
+        let (formation, from) = (self.formation.clone(), from.clone());
         Box::pin(async move { formation?.answer(&from, question).await })
     }
 }

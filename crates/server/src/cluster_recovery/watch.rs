@@ -98,9 +98,9 @@ impl RecoveryWatch {
         }
     }
 
-    /// Handles a node that has answered at a seed.
-    pub(crate) fn handle_seed(&self, address: &str, from: &Hello) {
-        if self.is_ahead(from) {
+    /// Handles a node that has answered the formation. Without TLS, an address that is no seed may come from anyone.
+    pub(crate) fn handle_contact(&self, address: &str, is_seed: bool, from: &Hello) {
+        if (is_seed || self.has_tls) && self.is_ahead(from) {
             self.add([address.to_owned()]);
             self.woken.notify_one();
         }

@@ -5,8 +5,10 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
+use ringfort_node::control::Identity;
 use ringfort_proto::cluster::{
-    Fate, RecoveryAnswer, RecoveryId, RecoveryMessage, RecoveryQuestion,
+    Fate, FormationMessage, Introduction, NodeRecord, Nothing, RecoveryAnswer, RecoveryId,
+    RecoveryMessage, RecoveryQuestion, formation_message::What,
 };
 use ringfort_proto::peer::{Channel, Hello, HelloAnswer, hello_answer::Answer};
 use ringfort_proto::{PROTOCOL, id_to_wire};
@@ -104,4 +106,78 @@ fn neither_a_hello_nor_another_cluster_makes_a_node_give_up_its_data() -> Result
     // The same answer from its own cluster has an effect.
     answer_lost(&member, &hello(id, Channel::Formation), 2)?;
     await_log(cluster.node(0), "this node was lost in recovery 7")
+}
+
+/// What the sender of a hello says to the formation: it is at `address`, and knows a node there.
+fn introduction(hello: &Hello, address: &str, what: What) -> FormationMessage {
+    let node = NodeRecord {
+        node_id: hello.node_id.clone(),
+        incarnation: hello.incarnation.clone(),
+        peer_address: address.to_owned(),
+        client_address: address.to_owned(),
+        capacity_hundredths: 100,
+        ..NodeRecord::default()
+    };
+    let from = Introduction {
+        node: Some(node),
+        grant: None,
+        cluster_id: hello.cluster_id.clone(),
+        known: vec![address.to_owned()],
+        boot_id: hello.boot_id.clone(),
+    };
+    FormationMessage { from: Some(from), what: Some(what) }
+}
+
+#[test]
+fn a_node_asks_about_recoveries_at_no_address_that_was_passed_on() -> Result<()> {
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| with_small_segments(options).set("cluster.shards", "1"))?;
+    put(cluster.node(0), "key", "kept")?;
+    let id = cluster.document(0, "/v1/cluster")?["cluster_id"].take();
+    let id = u128::from_str_radix(id.as_str().context("no id")?, 16)?;
+    // While a member is missing, a node contacts the addresses that it hears of.
+    cluster.kill(2)?;
+    let identity = std::fs::read(cluster.node(2).data_dir().join("identity.json"))?;
+    let Identity::Current(member) = Identity::decode(&identity)? else {
+        anyhow::bail!("an identity of an earlier format");
+    };
+    let ahead = Hello {
+        incarnation: id_to_wire(member.name.incarnation.0),
+        ..hello(id, Channel::Formation)
+    };
+    let stranger = Hello {
+        node_id: "stranger".to_owned(),
+        number: 9,
+        recovery: None,
+        ..hello(id, Channel::Formation)
+    };
+    let (passed_on, moved) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
+    passed_on.set_nonblocking(true)?;
+    moved.set_nonblocking(true)?;
+    let moved_address = moved.local_addr()?.to_string();
+
+    let mut greetings = 0;
+    wait_until("greetings at the address that was passed on", PATIENCE, || {
+        for (from, listener) in [(&stranger, &passed_on), (&ahead, &moved)] {
+            let (mut stream, _) = greet(cluster.node(0).peer_port(), from)?;
+            let address = listener.local_addr()?.to_string();
+            send(&mut stream, &introduction(from, &address, What::Hello(Nothing {})))?;
+            let answer = receive::<FormationMessage>(&mut stream)?.what;
+            ensure!(
+                matches!(answer, Some(What::AnswerHello(_) | What::AnswerFormed(_))),
+                "{answer:?}"
+            );
+        }
+        ensure!(moved.accept().is_err(), "the node has taken an address from another recovery");
+        let Ok((mut stream, _)) = passed_on.accept() else { return Ok(None) };
+        receive::<Hello>(&mut stream)?;
+        send(&mut stream, &HelloAnswer { answer: Some(Answer::Accepted(ahead.clone())) })?;
+        let question = receive::<RecoveryMessage>(&mut stream)?.question;
+        ensure!(question.is_none(), "the node has asked at an address that a stranger gave");
+        send(&mut stream, &introduction(&ahead, &moved_address, What::AnswerHello(Nothing {})))?;
+        greetings += 1;
+        Ok((greetings == 5).then_some(()))
+    })?;
+    ensure!(get(cluster.node(0), "key")?.as_deref() == Some("kept"));
+    Ok(())
 }

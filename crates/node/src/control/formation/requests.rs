@@ -32,6 +32,12 @@ impl Formation {
         self.handle_tick(now);
     }
 
+    /// Responds to a request with an introduction, and takes nothing from it.
+    pub fn handle_ignored_request(&mut self, now: Monotonic, to: IncomingId) {
+        self.start(now);
+        self.respond(to, ResponseKind::Hello);
+    }
+
     pub(super) fn respond(&mut self, to: IncomingId, kind: ResponseKind) {
         let response = FormationResponse { from: self.introduction(), kind };
         self.effects.push_back(FormationEffect::SendResponse { to, response });

@@ -61,6 +61,12 @@ impl Formation {
         self.discovery.seeds.values().filter_map(|seed| seed.problem.clone()).collect()
     }
 
+    /// Whether an address comes from the configuration, directly or through DNS. Other nodes may have passed on all others.
+    #[must_use]
+    pub fn is_seed(&self, address: &str) -> bool {
+        self.config.seeds.iter().chain(self.discovery.resolved()).any(|seed| seed == address)
+    }
+
     /// Begins a round if one is due.
     pub(super) fn discover(&mut self, now: Monotonic) {
         let is_searching = self.is_searching();

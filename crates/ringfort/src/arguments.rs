@@ -23,8 +23,8 @@ pub(crate) use certs::{
     AuthorityArguments, CertsCommand, IssueArguments, RevokeArguments, ShowArguments,
 };
 pub(crate) use cluster::{
-    ChangeArguments, ClusterArguments, ClusterCommand, DrainArguments, RecoverArguments,
-    RemoveArguments, SetArguments,
+    ChangeArguments, ClusterArguments, ClusterCommand, DamageChoice, DrainArguments,
+    RecoverArguments, RemoveArguments, SetArguments,
 };
 pub(crate) use connection::Connection;
 

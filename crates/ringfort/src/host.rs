@@ -10,8 +10,8 @@ use ringfort_server::{
     memory_limit, node_id_of,
 };
 pub(crate) use ringfort_server::{
-    Certificates, CopySummary, GroupSummary, LOG_LINES_LOST, PLAN_FILE, RecoverError, Recovery,
-    RecoveryInput, RecoverySummary, ResetError, reset_root, write_report,
+    Certificates, CopySummary, GroupSummary, IfDamaged, LOG_LINES_LOST, PLAN_FILE, RecoverError,
+    Recovery, RecoveryInput, RecoverySummary, ResetError, reset_root, write_report,
 };
 use ringfort_tls::{FileSetting, ListenerFiles};
 use ringfort_types::request::Limits;

@@ -88,8 +88,8 @@ mod worker_thread;
 
 pub use accounts::{ResetError, reset_root};
 pub use cluster_recovery::{
-    CopySummary, GroupSummary, PLAN_FILE, RecoverError, Recovery, RecoveryInput, RecoverySummary,
-    write_report,
+    CopySummary, GroupSummary, IfDamaged, PLAN_FILE, RecoverError, Recovery, RecoveryInput,
+    RecoverySummary, write_report,
 };
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::bootstrap::Membership;
 use crate::cached_catalog;
 use crate::cluster_recovery::execute::{self, execute_plan, recovered_catalog};
+use crate::cluster_recovery::keep::keep_old_data;
 use crate::disk::FileDisk;
 use crate::engines::Engines;
 use crate::host::NodeInfo;
@@ -48,6 +49,9 @@ pub(crate) fn recover_node(
     memory: &MemoryWatch,
 ) -> Result<Recovered, StartError> {
     let Membership { identity, record, number, boot, .. } = &*membership;
+    if identity.is_plan_pending {
+        keep_old_data(&options.node.data_dir, identity).map_err(StartError::Recovery)?;
+    }
     let shards = record.settings.shards;
     let seed = random::u64().map_err(system("random bytes"))?;
     let mut engines = Engines::open(options, disk, seed)?;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_types::{GroupId, NodeNumber, ReplicaId, Term};
+use ringfort_types::{GroupId, NodeNumber, ReplicaId, ShardId, Term};
 
-use super::report::{ReplicaCopy, Report};
+use super::report::{CopyHealth, ReplicaCopy, Report};
 use crate::control::{CatalogCopy, RecoveryRecord};
 use crate::worker::name_of;
 
@@ -46,6 +46,14 @@ pub struct GroupPlan {
 }
 
 impl Plan {
+    /// The shards that continue from a damaged store, with that copy.
+    pub fn damaged_sources(&self) -> impl Iterator<Item = (ShardId, &ReplicaCopy)> {
+        let rebuilt = self.groups.iter().filter(|(_, plan)| plan.outcome == GroupOutcome::Rebuilt);
+        let sources =
+            rebuilt.filter_map(|(group, plan)| Some((group.shard()?, &plan.copies.first()?.1)));
+        sources.filter(|(_, copy)| copy.health == CopyHealth::StoreDamaged)
+    }
+
     /// Checks that a data directory can execute the plan. It may have changed since its report.
     ///
     /// # Errors
@@ -72,7 +80,7 @@ impl Plan {
         for (group, plan) in shards {
             if !plan.fits(report.number, report.copies.get(group)) {
                 return Err(format!(
-                    "{} on node {id} is not as the plan expects: the node has run with lost nodes since its report, or this is an older directory. To go on without this node, start the other survivors, stop them, and recover again",
+                    "{} on node {id} is not as the plan expects: the node has run with lost nodes or was damaged since its report, or this is an older directory. To go on without this node, start the other survivors, stop them, and recover again",
                     name_of(*group)
                 ));
             }
@@ -82,9 +90,19 @@ impl Plan {
 }
 
 impl GroupPlan {
-    /// Whether the source has at least what the plan says, and another copy no more.
+    /// Whether the source has at least what the plan says, and another copy no more. An intact group needs the replicas that were counted.
     fn fits(&self, node: NodeNumber, copy: Option<&ReplicaCopy>) -> bool {
-        let Some(new_replica) = self.new_replica else { return true };
+        let reported = self.copies.iter().find(|(of, _)| *of == node).map(|(_, copy)| copy);
+        let Some(new_replica) = self.new_replica else {
+            let whole =
+                |copy: &ReplicaCopy| (copy.health == CopyHealth::Whole).then_some(copy.replica);
+            return reported.and_then(whole).is_none_or(|id| copy.and_then(whole) == Some(id));
+        };
+        let is_damaged = copy.is_some_and(|copy| copy.health == CopyHealth::StoreDamaged);
+        if is_damaged && reported.is_some() && self.outcome == GroupOutcome::Emptied {
+            // The operator has given this copy up.
+            return true;
+        }
         let rank = copy.filter(|copy| copy.has_data()).map(ReplicaCopy::rank);
         let source = self.copies.first().filter(|_| self.outcome == GroupOutcome::Rebuilt);
         let planned = source.map(|(_, copy)| copy.rank());

@@ -199,6 +199,28 @@ fn a_directory_that_has_changed_since_its_report_refuses_the_plan() {
 }
 
 #[test]
+fn an_intact_shard_needs_the_replicas_that_were_counted() {
+    let plan = plan([0, 1, 2].map(|node| copy(node, 2, 10)));
+    assert_eq!(plan.groups[&SHARD].outcome, GroupOutcome::Intact);
+    let fits = |copy| plan.check(&report(copy)).is_ok();
+    assert!(fits(copy(1, 2, 10)) && fits(copy(1, 3, 20)));
+    assert!(!fits(ReplicaCopy { replica: id(2, 1), ..copy(1, 3, 20) }), "it is another replica");
+    assert!(!fits(ReplicaCopy { health: CopyHealth::LogDamaged, ..copy(1, 2, 10) }));
+    let moved_away = Report { copies: BTreeMap::new(), ..report(copy(1, 2, 10)) };
+    assert!(plan.check(&moved_away).is_err());
+}
+
+#[test]
+fn a_damaged_store_that_was_given_up_fits_the_plan() {
+    let with = |health| ReplicaCopy { health, ..copy(0, 2, 10) };
+    assert_eq!(plan([with(CopyHealth::StoreDamaged)]).damaged_sources().count(), 1);
+    assert_eq!(plan([with(CopyHealth::StoreDamaged), copy(1, 2, 5)]).damaged_sources().count(), 0);
+    let emptied = plan([with(CopyHealth::Unusable)]);
+    assert!(emptied.check(&report(with(CopyHealth::StoreDamaged))).is_ok());
+    assert!(emptied.check(&report(with(CopyHealth::Whole))).is_err(), "it was repaired");
+}
+
+#[test]
 fn only_lost_nodes_are_told_to_set_their_data_aside() {
     let removed = RecordValue::Node(NodeRecord::new(info(4), NodeState::Left));
     let mut reports = [0, 1].map(|node| report(copy(node, 2, 10)));

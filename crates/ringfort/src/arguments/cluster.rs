@@ -194,8 +194,19 @@ pub(crate) struct RecoverArguments {
     /// Take part in a recovery that was made on another machine: the file recovery.plan from a data directory there
     #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "data_dirs", conflicts_with = "reports")]
     pub(crate) plan: Option<PathBuf>,
+    /// What becomes of a shard whose only copies have damaged tables; without this the recovery refuses
+    #[arg(long, value_name = "CHOICE", requires = "data_dirs", conflicts_with_all = ["write_report", "plan"])]
+    pub(crate) if_damaged: Option<DamageChoice>,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum DamageChoice {
+    /// It serves until the damage is read, and gets no other replicas
+    Keep,
+    /// It begins without keys
+    Empty,
 }
 
 #[derive(Debug, Args)]

@@ -9,6 +9,7 @@ use ringfort_node::recovery::{BuiltStores, Plan, RecoveryFile, build_stores, swi
 use ringfort_serving::clock;
 
 use super::files::{self, PLAN_FILE, STORES_FILE, about};
+use super::keep::kept_directory;
 use crate::bootstrap::Membership;
 use crate::disk::FileDisk;
 use crate::engines::Engines;
@@ -40,7 +41,9 @@ pub(crate) fn execute_plan(
         None => {
             let (of_node, initial) = ((&plan, membership.number), membership.initial_groups());
             let built = build_stores(disk, of_node, &mut parts, &initial, &new_engine, seed);
-            let built = built.map_err(|error| error.to_string())?;
+            let built = built.map_err(|error| {
+                format!("{error}. {}", way_back(data_dir, &membership.identity))
+            })?;
             files::write(&stores_path, &built.encode())?;
             built
         }
@@ -63,6 +66,14 @@ pub(crate) fn execute_plan(
         "the cluster was recovered from a lost majority (recovery {number}): {rebuilt} shards may have lost their latest writes, {emptied} begin empty"
     );
     Ok(())
+}
+
+/// What to do about a plan that no start can execute.
+pub(super) fn way_back(data_dir: &Path, identity: &IdentityContent) -> String {
+    format!(
+        "If a damaged file keeps the plan from being executed, start each survivor once, and stop all nodes. Then recover again from their directories from before the plan, here {}, and run the nodes on those",
+        kept_directory(data_dir, identity.recovery).display()
+    )
 }
 
 /// The plan of the recovery that a data directory has taken part in.

@@ -3,12 +3,13 @@
 //! | file | runs | does |
 //! | --- | --- | --- |
 //! | `offline`, `survivor`, `probe`, `summary` | in `ringfort cluster recover` | makes a plan, and stores it in the surviving directories |
-//! | `execute` | at the next start of a survivor | executes that plan |
+//! | `keep`, `execute` | at the next start of a survivor | keeps its old data, and executes that plan |
 //! | `watch` | on every node | finds out whether the node has missed a recovery, and tells others |
 //! | `rejoin` | at the start of a lost node | sets its data aside |
 
 pub(crate) mod execute;
 mod files;
+pub(crate) mod keep;
 mod offline;
 mod probe;
 pub(crate) mod rejoin;
@@ -18,5 +19,5 @@ pub(crate) mod view;
 pub(crate) mod watch;
 
 pub use files::{PLAN_FILE, RecoverError};
-pub use offline::{Recovery, RecoveryInput, write_report};
+pub use offline::{IfDamaged, Recovery, RecoveryInput, write_report};
 pub use summary::{CopySummary, GroupSummary, RecoverySummary};

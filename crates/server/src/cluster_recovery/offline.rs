@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use ringfort_node::control::Addresses;
-use ringfort_node::recovery::{Plan, PlanError, RecoveryFile, Report, make_plan};
+use ringfort_node::recovery::{CopyHealth, Plan, PlanError, RecoveryFile, Report, make_plan};
 use ringfort_serving::random;
 use ringfort_types::{NodeId, join_names};
 
@@ -26,6 +26,17 @@ pub struct RecoveryInput<'a> {
     pub reports: &'a [PathBuf],
     /// A plan that was made on another machine.
     pub plan: Option<&'a Path>,
+    /// What becomes of a shard whose best copy has a damaged store. `None`: no plan is made.
+    pub if_damaged: Option<IfDamaged>,
+}
+
+/// What becomes of a shard whose best copy has a damaged store. A recovery cannot repair that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfDamaged {
+    /// It continues with the damage, and closes when that is read.
+    Keep,
+    /// It begins empty.
+    Empty,
 }
 
 /// A recovery that is ready to be executed. It keeps the directories locked.
@@ -77,7 +88,7 @@ impl Recovery {
             for survivor in &mut survivors {
                 reports.push(survivor.report()?);
             }
-            new_plan(&reports)?
+            plan_with_damage(reports, input.if_damaged)?
         };
         let mut recovery = Self { survivors, plan, silent: Vec::new() };
         recovery.check_lost_nodes()?;
@@ -192,6 +203,38 @@ fn check_not_separate(survivor: &Survivor, plan: &Plan) -> Result<(), RecoverErr
     Err(RecoverError::Input(about(&survivor.path)(format!(
         "node {id} has taken part in a separate recovery with the number {number}, and the two cannot be merged: start the nodes of only one of them"
     ))))
+}
+
+/// Makes a plan. It continues a shard from a damaged store only if the operator has chosen that.
+fn plan_with_damage(
+    mut reports: Vec<Report>,
+    choice: Option<IfDamaged>,
+) -> Result<Plan, RecoverError> {
+    let plan = new_plan(&reports)?;
+    let damaged: Vec<_> = plan.damaged_sources().collect();
+    let Some((first, copy)) = damaged.first() else { return Ok(plan) };
+    match choice {
+        Some(IfDamaged::Keep) => Ok(plan),
+        Some(IfDamaged::Empty) => {
+            for (group, copy) in reports.iter_mut().flat_map(|report| &mut report.copies) {
+                if copy.health == CopyHealth::StoreDamaged
+                    && damaged.iter().any(|(of, _)| group.shard() == Some(*of))
+                {
+                    copy.health = CopyHealth::Unusable;
+                }
+            }
+            new_plan(&reports)
+        }
+        None => {
+            let shards: Vec<_> = damaged.iter().map(|(shard, _)| shard.0.to_string()).collect();
+            Err(RecoverError::Refused(format!(
+                "no survivor has an undamaged store of shard {}, and a recovery cannot repair one (shard {}: {}). Put back the original files from a copy. Or give `--if-damaged keep`: such a shard serves until the damage is read, and gets no other replicas. Or give `--if-damaged empty`: it begins without keys",
+                join_names(&shards.iter().map(String::as_str).collect::<Vec<_>>(), "or"),
+                first.0,
+                copy.damage.escape_debug()
+            )))
+        }
+    }
 }
 
 fn new_plan(reports: &[Report]) -> Result<Plan, RecoverError> {

@@ -21,7 +21,7 @@ use crate::disk::FileDisk;
 use crate::identity;
 
 /// The beginning of the name of a directory with old data.
-const ASIDE_PREFIX: &str = "before-recovery-";
+pub(super) const ASIDE_PREFIX: &str = "before-recovery-";
 /// The data of a node. Other files in its directory, such as certificates, stay.
 const DATA_PREFIXES: [&str; 3] = ["log-", "snap-", "clocks-"];
 const DATA_NAMES: [&str; 5] = [CATALOG_FILE, PLAN_FILE, "root.reset", "tables", "rocksdb"];
@@ -128,6 +128,6 @@ fn set_aside(
     Ok(())
 }
 
-fn is_data(name: &str) -> bool {
+pub(super) fn is_data(name: &str) -> bool {
     DATA_NAMES.contains(&name) || DATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

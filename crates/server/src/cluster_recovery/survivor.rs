@@ -10,7 +10,7 @@ use ringfort_node::recovery::{Inspection, Plan, RecoveryFile, Report, inspect};
 use ringfort_serving::random;
 use ringfort_types::NodeNumber;
 
-use super::execute::recovered_catalog;
+use super::execute::{recovered_catalog, way_back};
 use super::files::{self, PLAN_FILE, RecoverError, about};
 use super::rejoin;
 use crate::data_dir::{AUTH_MARKER, DataDir};
@@ -62,7 +62,8 @@ impl Survivor {
         let number = self.identity.recovery.number;
         if self.identity.is_plan_pending {
             return Err(refused(format!(
-                "it has the plan of recovery {number}: start its node once, which executes that, and stop it again"
+                "it has the plan of recovery {number}: start its node once, which executes that, and stop it again. {}",
+                way_back(&self.path, &self.identity)
             )));
         }
         if rejoin::is_decided(&self.path) {

@@ -1,5 +1,6 @@
 //! `ringfort cluster recover`: clusters that have lost their majority, and nodes that return afterwards.
 
+mod damaged;
 mod interrupted;
 mod returning;
 mod strangers;

@@ -5,12 +5,12 @@ use std::path::Path;
 use ringfort_types::{NodeId, join_names};
 use serde_json::{Value, json};
 
-use crate::arguments::{ChangeArguments, RecoverArguments};
+use crate::arguments::{ChangeArguments, DamageChoice, RecoverArguments};
 use crate::commands::confirm::{Decision, confirm};
 use crate::exit::{self, Exit, Failure};
 use crate::host::{
-    CopySummary, GroupSummary, PLAN_FILE, RecoverError, Recovery, RecoveryInput, RecoverySummary,
-    write_report,
+    CopySummary, GroupSummary, IfDamaged, PLAN_FILE, RecoverError, Recovery, RecoveryInput,
+    RecoverySummary, write_report,
 };
 use crate::output::{self, Format};
 
@@ -59,7 +59,11 @@ fn report(data_dir: &Path, file: &Path, change: &ChangeArguments) -> Result<Exit
 
 fn recover(arguments: &RecoverArguments) -> Result<Exit, Failure> {
     let RecoverArguments { data_dirs, reports, change, .. } = arguments;
-    let input = RecoveryInput { data_dirs, reports, plan: arguments.plan.as_deref() };
+    let if_damaged = arguments.if_damaged.map(|choice| match choice {
+        DamageChoice::Keep => IfDamaged::Keep,
+        DamageChoice::Empty => IfDamaged::Empty,
+    });
+    let input = RecoveryInput { data_dirs, reports, plan: arguments.plan.as_deref(), if_damaged };
     let mut recovery = Recovery::prepare(&input).map_err(failure)?;
     let (summary, was_done) = (recovery.summary(), recovery.is_done());
     let is_json = change.connection.output == Format::Json;
@@ -173,6 +177,9 @@ fn loss(group: &GroupSummary) -> String {
     match (group.outcome, group.shard.and(source(group))) {
         ("intact", _) => "nothing".to_owned(),
         ("emptied", _) => "all keys".to_owned(),
+        (_, Some(copy)) if copy.health == "store_damaged" => {
+            format!("writes after version {}, and the damaged keys", copy.last_version)
+        }
         (_, Some(copy)) => format!("writes after version {}", copy.last_version),
         (_, None) => "the latest changes of users, roles, settings and nodes".to_owned(),
     }

@@ -9,7 +9,7 @@ use ringfort_node::recovery::{BuiltStores, Plan, RecoveryFile, build_stores, swi
 use ringfort_serving::clock;
 
 use super::files::{self, PLAN_FILE, STORES_FILE, about};
-use super::keep::kept_directory;
+use super::rejoin::kept_directory;
 use crate::bootstrap::Membership;
 use crate::disk::FileDisk;
 use crate::engines::Engines;

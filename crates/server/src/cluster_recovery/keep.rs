@@ -8,23 +8,18 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use ringfort_node::control::{IdentityContent, RecoveryId};
+use ringfort_node::control::IdentityContent;
 
 use super::execute::own_plan;
 use super::files::{self, PLAN_FILE, about};
-use super::rejoin::{ASIDE_PREFIX, is_data};
+use super::rejoin::{is_data, kept_directory};
 use crate::data_dir::AUTH_MARKER;
 use crate::identity;
 
 /// The name of the directory until it is complete.
 const INCOMPLETE: &str = "recovery.keep.tmp";
-
-/// Where a survivor keeps its data from before a recovery. No other recovery has this name.
-pub(super) fn kept_directory(data_dir: &Path, recovery: RecoveryId) -> PathBuf {
-    data_dir.join(format!("{ASIDE_PREFIX}{}-{:016x}", recovery.number, recovery.random))
-}
 
 /// Keeps the data of a directory with a pending plan, unless an earlier start has. Nothing of it may be open.
 pub(crate) fn keep_old_data(data_dir: &Path, identity: &IdentityContent) -> Result<(), String> {

@@ -8,7 +8,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringfort_node::control::{CATALOG_FILE, Identity, IdentityContent, NodeName, RecoveryId};
 use ringfort_node::recovery::{RecoveryFile, Rejoin};
@@ -21,7 +21,7 @@ use crate::disk::FileDisk;
 use crate::identity;
 
 /// The beginning of the name of a directory with old data.
-pub(super) const ASIDE_PREFIX: &str = "before-recovery-";
+const ASIDE_PREFIX: &str = "before-recovery-";
 /// The data of a node. Other files in its directory, such as certificates, stay.
 const DATA_PREFIXES: [&str; 3] = ["log-", "snap-", "clocks-"];
 const DATA_NAMES: [&str; 5] = [CATALOG_FILE, PLAN_FILE, "root.reset", "tables", "rocksdb"];
@@ -70,6 +70,11 @@ pub(crate) fn finish(data_dir: &Path) -> Result<(), String> {
 /// Whether the node in a directory has heard that it is lost.
 pub(super) fn is_decided(data_dir: &Path) -> bool {
     data_dir.join(REJOIN_FILE).exists()
+}
+
+/// Where a survivor keeps its data from before a recovery. No other recovery has this name.
+pub(super) fn kept_directory(data_dir: &Path, recovery: RecoveryId) -> PathBuf {
+    data_dir.join(format!("{ASIDE_PREFIX}{}-{:016x}", recovery.number, recovery.random))
 }
 
 /// A warning for each directory with old data.

@@ -26,6 +26,8 @@ pub(crate) const KEY_OVERHEAD_BYTES: u64 = 128;
 const MEMORY_MARGIN_SHARE: u64 = 2;
 /// The margin of the disk, as a fraction of the stores. A smaller one would have them written again more often.
 const DISK_MARGIN_SHARE: u64 = 8;
+/// The margin is raised for a put that needs at most this fraction of the room and the data together.
+const PUT_SHARE: u64 = 8;
 /// Freed space shows within this time, once no store is being written.
 const SHOWS_AFTER: Duration = Duration::from_secs(2);
 /// The same while stores are being written, or fail to be.
@@ -75,6 +77,8 @@ pub struct Room {
     pub free: u64,
     /// How much of that eviction keeps free.
     pub margin: u64,
+    /// The largest growth of one put that fits, or for which room is made.
+    pub put_max: u64,
 }
 
 impl Room {
@@ -82,22 +86,32 @@ impl Room {
     #[must_use]
     pub fn of_memory(memory: Memory, survey: &EvictionSurvey) -> Self {
         if !memory.holds_data {
-            return Self { free: u64::MAX, margin: 0 };
+            return Self { free: u64::MAX, margin: 0, put_max: u64::MAX };
         }
         let free = memory.share().growth_max.saturating_mul(memory.workers);
-        Self::new(free, memory.reserve() / MEMORY_MARGIN_SHARE, memory.workers, survey)
+        Self::new(free, survey.data, memory.reserve() / MEMORY_MARGIN_SHARE, memory.workers, survey)
     }
 
     /// The room on a disk with stores of this size.
     #[must_use]
     pub fn of_disk(space: &Space, stored: u64, survey: &EvictionSurvey) -> Self {
         let free = space.growth_max().saturating_mul(space.workers);
-        Self::new(free, (stored / DISK_MARGIN_SHARE).max(space.segment), space.workers, survey)
+        Self::new(
+            free,
+            stored,
+            (stored / DISK_MARGIN_SHARE).max(space.segment),
+            space.workers,
+            survey,
+        )
     }
 
-    /// A put that waits has to fit into the share of one worker.
-    fn new(free: u64, margin: u64, workers: u64, survey: &EvictionSurvey) -> Self {
-        Self { free, margin: margin.max(survey.wanted.saturating_mul(workers).saturating_mul(2)) }
+    /// A put has to fit into the share of one worker. One that waits raises the margin, unless it fits here, or would displace too much.
+    fn new(free: u64, data: u64, margin: u64, workers: u64, survey: &EvictionSurvey) -> Self {
+        let needed = survey.wanted.saturating_mul(workers);
+        let needed_max = margin.max(free.saturating_add(data) / PUT_SHARE);
+        let raised =
+            if free < needed && needed <= needed_max { needed.saturating_mul(2) } else { 0 };
+        Self { free, margin: margin.max(raised), put_max: needed_max.max(free) / workers.max(1) }
     }
 
     /// Whether less than the margin is free.
@@ -221,7 +235,7 @@ impl Credit {
 mod tests {
     use super::*;
 
-    const AMPLE: Room = Room { free: u64::MAX, margin: 0 };
+    const AMPLE: Room = Room { free: u64::MAX, margin: 0, put_max: u64::MAX };
 
     fn at(seconds: u64) -> Monotonic {
         Monotonic(0) + Duration::from_secs(100 + seconds)
@@ -232,7 +246,26 @@ mod tests {
     }
 
     fn room(free: u64) -> Room {
-        Room { free, margin: 100 }
+        Room { free, margin: 100, ..AMPLE }
+    }
+
+    #[test]
+    fn a_put_raises_the_margin_only_where_it_lacks_room_and_displaces_little() {
+        const KIB: u64 = 1 << 10;
+        const MIB: u64 = 1 << 20;
+        // 448 MiB are for data, and the margin is 32 MiB.
+        let room = |used: u64, wanted| {
+            let (limit, used) = (512 * MIB, used * MIB);
+            let memory = Memory { limit, used, workers: 16, holds_data: true, is_shared: false };
+            let room = Room::of_memory(memory, &survey(used, wanted));
+            (room.margin / MIB, room.put_max)
+        };
+        let largest = 3584 * KIB;
+        assert_eq!(room(448, 0), (32, largest));
+        assert_eq!(room(448, largest), (112, largest), "a quarter");
+        assert_eq!(room(448, largest + 1), (32, largest));
+        assert_eq!(room(448, u64::MAX), (32, largest));
+        assert_eq!(room(384, largest), (32, 4 * MIB), "it waits for another node");
     }
 
     #[test]

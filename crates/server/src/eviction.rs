@@ -53,7 +53,7 @@ impl Task {
             } else {
                 EvictionState::Off
             };
-            self.on_all(move |worker| worker.set_eviction(state, false)).await?;
+            self.on_all(move |worker| worker.set_eviction(state, false, u64::MAX)).await?;
             // A new cluster raises its feature level soon after its start.
             return Ok(if survey.awaits_upgrade { INTERVAL_NEAR } else { INTERVAL });
         };
@@ -77,7 +77,8 @@ impl Task {
             let own = chosen.iter().filter(|(group, _)| is_own(group));
             let own: Vec<_> = own.map(|(group, last)| (*group, last.clone())).collect();
             let execute = move |worker: &mut NodeWorker| {
-                worker.set_eviction(state, memory.is_short() || disk.is_short());
+                let put_max = memory.put_max.min(disk.put_max);
+                worker.set_eviction(state, memory.is_short() || disk.is_short(), put_max);
                 own.into_iter().for_each(|(group, last)| worker.evict(group, last));
                 if disk.is_short() {
                     worker.reclaim(survey.wanted > 0);

@@ -188,7 +188,7 @@ impl DiskAdmission {
         self.own() < self.peers.needed(now)
     }
 
-    /// The announcement that is due now, if any, without the numbers of the worker.
+    /// The announcement that is due now, if any, without the numbers of the worker and what depends on the receiver.
     fn announcement(
         &mut self,
         now: Monotonic,
@@ -211,7 +211,7 @@ impl DiskAdmission {
             memory_limit_bytes: self.memory.limit(),
             ..peer::DiskSpace::default()
         };
-        self.eviction.announce(now, &mut space);
+        self.eviction.announce(&mut space);
         Some(space)
     }
 }
@@ -249,8 +249,9 @@ impl<W> Worker<W> {
         let nodes = self.placement.nodes();
         let Some(announced) = self.disk.announcement(now, nodes) else { return };
         let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
-        let space = peer::DiskSpace { worker, workers, ..announced };
         for node in nodes {
+            let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
+            let space = peer::DiskSpace { worker, workers, wanted_bytes, ..announced };
             self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
         }
     }

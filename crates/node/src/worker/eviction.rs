@@ -29,16 +29,51 @@ const RECLAIM_SHARE_URGENT: u64 = 64;
 /// What a worker knows about the eviction of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
-    own: EvictionState,
+    own: Policy,
     /// This node is short of room.
     pub(super) is_short: bool,
     /// The other nodes whose state is not `Off`.
-    peers: BTreeMap<NodeNumber, EvictionState>,
+    peers: BTreeMap<NodeNumber, Policy>,
     wanted_here: Wanted,
+    /// The same for each node that has a replica of a waiting put's shard.
+    wanted_of: BTreeMap<NodeNumber, Wanted>,
     wanted_elsewhere: Wanted,
     /// Searches for candidates in a row that had to wait for the disk.
     pub(super) fetches: u32,
     pub(super) keys_evicted: u64,
+}
+
+/// Whether a node makes room, and for which puts.
+#[derive(Clone, Copy, Debug, Default)]
+struct Policy {
+    state: EvictionState,
+    /// The largest growth of one put. `None`: any.
+    put_max: Option<u64>,
+}
+
+/// What an evicting node does for a put that lacks room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Prospect {
+    /// It makes room.
+    Room,
+    /// It makes none, for this reason.
+    NoRoom(&'static str),
+}
+
+impl Policy {
+    /// `None` if the node does not evict.
+    fn prospect(self, growth: u64) -> Option<Prospect> {
+        let reason = match self.state {
+            EvictionState::Off => return None,
+            EvictionState::On if self.put_max.is_none_or(|max| growth <= max) => {
+                return Some(Prospect::Room);
+            }
+            EvictionState::On => "this write is so large that it would displace too many keys",
+            EvictionState::NoKeys => "no key with a time to live is left to evict",
+            EvictionState::AwaitsUpgrade => "eviction begins when all nodes are upgraded",
+        };
+        Some(Prospect::NoRoom(reason))
+    }
 }
 
 /// The largest growth that a put has lately waited for.
@@ -63,7 +98,7 @@ impl Wanted {
 impl Eviction {
     /// Whether any node is set to evict.
     fn is_anywhere(&self) -> bool {
-        self.own != EvictionState::Off || !self.peers.is_empty()
+        self.own.state != EvictionState::Off || !self.peers.is_empty()
     }
 
     /// Whether a put has lately waited for room on this worker.
@@ -71,10 +106,29 @@ impl Eviction {
         self.wanted_here.get(now) > 0
     }
 
-    /// Adds this worker's part to an announcement.
-    pub(super) fn announce(&self, now: Monotonic, space: &mut peer::DiskSpace) {
-        space.wanted_bytes = self.wanted_here.get(now);
-        space.set_eviction(match self.own {
+    /// The largest growth that a put has lately waited for in a shard of which this node has a replica.
+    pub(super) fn wanted_of(&self, now: Monotonic, node: NodeNumber) -> u64 {
+        self.wanted_of.get(&node).map_or(0, |wanted| wanted.get(now))
+    }
+
+    /// Notes that a put waits in a shard with replicas on these nodes. Returns whether that is news to one of them.
+    fn note_waiting(
+        &mut self,
+        now: Monotonic,
+        nodes: impl Iterator<Item = NodeNumber>,
+        growth: u64,
+    ) -> bool {
+        self.wanted_here.note(now, growth);
+        self.wanted_of.retain(|_, wanted| wanted.get(now) > 0);
+        let known = self.wanted_of.len();
+        nodes.for_each(|node| self.wanted_of.entry(node).or_default().note(now, growth));
+        self.wanted_of.len() > known
+    }
+
+    /// Adds this node's policy to an announcement.
+    pub(super) fn announce(&self, space: &mut peer::DiskSpace) {
+        space.put_max_bytes = self.own.put_max;
+        space.set_eviction(match self.own.state {
             EvictionState::Off => peer::EvictionState::Unspecified,
             EvictionState::On => peer::EvictionState::On,
             EvictionState::NoKeys => peer::EvictionState::NoKeys,
@@ -89,17 +143,19 @@ impl Eviction {
         space: &peer::DiskSpace,
     ) {
         self.wanted_elsewhere.note(now, space.wanted_bytes);
-        match space.eviction() {
-            peer::EvictionState::Unspecified => self.peers.remove(&from),
-            peer::EvictionState::On => self.peers.insert(from, EvictionState::On),
-            peer::EvictionState::NoKeys => self.peers.insert(from, EvictionState::NoKeys),
-            peer::EvictionState::AwaitsUpgrade => {
-                self.peers.insert(from, EvictionState::AwaitsUpgrade)
+        let state = match space.eviction() {
+            peer::EvictionState::Unspecified => {
+                self.peers.remove(&from);
+                return;
             }
+            peer::EvictionState::On => EvictionState::On,
+            peer::EvictionState::NoKeys => EvictionState::NoKeys,
+            peer::EvictionState::AwaitsUpgrade => EvictionState::AwaitsUpgrade,
         };
+        self.peers.insert(from, Policy { state, put_max: space.put_max_bytes });
     }
 
-    fn of_peer(&self, node: NodeNumber) -> EvictionState {
+    fn of_peer(&self, node: NodeNumber) -> Policy {
         self.peers.get(&node).copied().unwrap_or_default()
     }
 }
@@ -125,9 +181,10 @@ impl<W> Worker<W> {
         self.disk.eviction.keys_evicted
     }
 
-    /// Sets whether this node evicts, and whether it is short of room.
-    pub fn set_eviction(&mut self, state: EvictionState, is_short: bool) {
-        if std::mem::replace(&mut self.disk.eviction.own, state) != state {
+    /// Sets whether this node evicts, whether it is short of room, and the largest growth of a put that may wait for room.
+    pub fn set_eviction(&mut self, state: EvictionState, is_short: bool, put_max: u64) {
+        let policy = Policy { state, put_max: Some(put_max) };
+        if std::mem::replace(&mut self.disk.eviction.own, policy).state != state {
             self.disk.announce_soon();
         }
         self.disk.eviction.is_short = is_short;
@@ -173,14 +230,14 @@ impl<W> Worker<W> {
         }
     }
 
-    /// Whether a put has to wait for room. If so, all nodes learn how much it needs.
+    /// Whether a put has to wait for room. If so, the nodes of its shard learn how much it needs.
     pub(super) fn holds_for_room(&mut self, now: Monotonic, group: GroupId, growth: u64) -> bool {
         let waits = self.waits_for_room(group, growth);
-        if waits {
-            if !self.disk.eviction.has_waiting(now) {
+        if waits && let Ok(open) = self.replicas.get(group) {
+            let nodes = nodes_of(open.replica.configuration());
+            if self.disk.eviction.note_waiting(now, nodes, growth) {
                 self.disk.announce_soon();
             }
-            self.disk.eviction.wanted_here.note(now, growth);
         }
         waits
     }
@@ -195,51 +252,81 @@ impl<W> Worker<W> {
         };
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
-        full.is_some_and(|full| self.eviction_for(full, group, open, growth) == EvictionState::On)
+        full.is_some_and(|full| {
+            self.eviction_for(full, group, open, growth) == Some(Prospect::Room)
+        })
     }
 
     /// The explanation in the refusal of a put, with the reason why nothing is evicted.
     pub(super) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> Cow<'static, str> {
         let detail = self.disk.detail(full);
         let open = self.replicas.get(group).ok();
-        let reason = match open.map(|open| self.eviction_for(full, group, open, growth)) {
-            Some(EvictionState::NoKeys) => "no key with a time to live is left to evict",
-            Some(EvictionState::AwaitsUpgrade) => "eviction begins when all nodes are upgraded",
-            _ => return detail,
-        };
+        let prospect = open.and_then(|open| self.eviction_for(full, group, open, growth));
+        let Some(Prospect::NoRoom(reason)) = prospect else { return detail };
         format!("{detail}; storage.when_full is \"evict\", but {reason}").into()
     }
 
-    /// The state of the nodes that lack room. Of several, one that evicts counts.
+    /// What the nodes that lack room do for a put. Of several, one that makes room counts.
     fn eviction_for(
         &self,
         full: Full,
         group: GroupId,
         open: &OpenReplica,
         growth: u64,
-    ) -> EvictionState {
+    ) -> Option<Prospect> {
         let (eviction, disks) = (&self.disk.eviction, &self.disk.peers);
         let others = nodes_of(open.replica.configuration())
             .filter(|node| *node != self.config.node && !disks.is_silent(*node));
-        let states: Vec<_> = match full {
+        let policies: Vec<_> = match full {
             Full::Memory(FullMemory::Own) if !self.disk.memory.holds_data() => Vec::new(),
             Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
             Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
             // The next measurement shows which node it is, if any.
             Full::Memory(FullMemory::Unmeasured) => {
                 let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
-                all.filter(|state| *state == EvictionState::On).collect()
+                all.filter(|policy| policy.prospect(growth) == Some(Prospect::Room)).collect()
             }
             Full::QuorumOfDisks => {
                 let full = others.filter(|node| disks.of(*node, group) < growth);
                 full.map(|node| eviction.of_peer(node)).collect()
             }
         };
-        let set = states.into_iter().filter(|state| *state != EvictionState::Off);
-        set.min_by_key(|state| *state != EvictionState::On).unwrap_or_default()
+        let prospects = policies.into_iter().filter_map(|policy| policy.prospect(growth));
+        prospects.min_by_key(|prospect| *prospect != Prospect::Room)
     }
 }
 
 fn nodes_of(configuration: &Configuration) -> impl Iterator<Item = NodeNumber> {
     configuration.members().into_iter().map(ReplicaId::node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_nodes_of_its_shard_hear_of_a_waiting_put() {
+        let (mut eviction, now) = (Eviction::default(), Monotonic(1));
+        let mut is_news = |nodes: [_; 2], growth| {
+            eviction.note_waiting(now, nodes.map(NodeNumber).into_iter(), growth)
+        };
+        assert!(is_news([0, 1], 900));
+        assert!(is_news([0, 2], 300));
+        assert!(!is_news([0, 2], 200));
+        let wanted = |now| [1, 2, 3].map(|node| eviction.wanted_of(now, NodeNumber(node)));
+        assert_eq!(wanted(now), [900, 300, 0]);
+        assert_eq!(wanted(now + WANTED_FOR), [0, 0, 0]);
+    }
+
+    #[test]
+    fn a_leader_learns_for_which_puts_another_node_makes_room() {
+        let own = Policy { state: EvictionState::On, put_max: Some(100) };
+        let mut space = peer::DiskSpace::default();
+        Eviction { own, ..Eviction::default() }.announce(&mut space);
+        let mut leader = Eviction::default();
+        leader.handle_announced(Monotonic(1), NodeNumber(1), &space);
+        let policy = leader.of_peer(NodeNumber(1));
+        assert_eq!(policy.prospect(100), Some(Prospect::Room));
+        assert!(matches!(policy.prospect(101), Some(Prospect::NoRoom(_))));
+    }
 }

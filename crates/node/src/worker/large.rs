@@ -11,7 +11,7 @@
 //! A shard's log is replicated in order: a small write after thirty large ones would wait for all of them, and so would each follower's
 //! disk. While a large write waits here, it delays no other write, and if its deadline passes it was certainly not executed.
 //!
-//! Puts also wait here while a node [evicts](super::eviction) keys to make room for them.
+//! Puts also wait here while a node [evicts](super::eviction) keys to make room for them. Commands on other keys pass these.
 //!
 //! Operations on one key keep their order: those on the key of a waiting write wait for it. If that write is refused, so are the waiting
 //! ones on the same key.
@@ -187,15 +187,23 @@ impl<W> Worker<W> {
         Ok(())
     }
 
-    /// Enqueues waiting commands in order of arrival, as far as the limit allows.
+    /// Enqueues waiting commands in order of arrival, as far as the limit allows. Puts without room stay, and so do the commands
+    /// behind them on the same keys.
     pub(super) fn poll_large(&mut self, now: Monotonic) {
         self.redirect_large(now);
-        while let Some(first) = self.large.queue.front() {
-            let (group, growth) = (first.group, growth_of(&first.operations));
-            if self.holds_for_room(now, group, growth) || !self.has_capacity() {
+        let mut held: BTreeMap<GroupId, BTreeSet<Key>> = BTreeMap::new();
+        let mut position = 0;
+        while let Some(next) = self.large.queue.get(position) {
+            let (group, growth) = (next.group, growth_of(&next.operations));
+            let is_behind = held.get(&group).is_some_and(|keys| next.touches(group, keys));
+            if is_behind || self.holds_for_room(now, group, growth) {
+                let operations = self.large.queue[position].operations.iter();
+                held.entry(group).or_default().extend(operations.map(|each| each.key().clone()));
+                position += 1;
+            } else if !self.has_capacity() {
                 break;
-            }
-            if let Some(next) = self.large.remove(0) {
+            } else if let Some(next) = self.large.remove(position) {
+                // Its refusal removes only commands that share a key with it, and none of those is before `position`.
                 self.enqueue_waiting(now, next);
             }
         }

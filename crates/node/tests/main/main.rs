@@ -8,6 +8,7 @@ mod bit_flips;
 mod catalog;
 mod clocks;
 mod control;
+mod eviction;
 mod feature_levels;
 mod formation;
 mod forward;

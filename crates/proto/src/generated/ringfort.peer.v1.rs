@@ -962,9 +962,12 @@ pub struct DiskSpace {
     /// Whether the sender makes room by evicting keys.
     #[prost(enumeration = "EvictionState", tag = "10")]
     pub eviction: i32,
-    /// The growth for which a put waits at the sender until some node has evicted keys. 0: none waits.
+    /// The growth for which a put waits at the sender, in a shard of which the receiver has a replica. 0: none waits.
     #[prost(uint64, tag = "11")]
     pub wanted_bytes: u64,
+    /// The largest growth of one put for which the sender makes room. Absent: any.
+    #[prost(uint64, optional, tag = "12")]
+    pub put_max_bytes: ::core::option::Option<u64>,
 }
 /// A node with a replica asks the leader to evict keys, in the order of their deadlines.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -384,6 +384,8 @@ fn the_encoding_of_added_fields_never_changes() {
     let evicts = Frame { disk_space: Some(space), evictions, ..Frame::default() };
     let bytes = [0x5a, 5, 0x50, 1, 0x58, 0xac, 2, 0xa2, 1, 5, 0x08, 1, 0x12, 1, 2];
     assert_eq!(evicts.encode_to_vec(), bytes);
+    let space = DiskSpace { put_max_bytes: Some(300), ..DiskSpace::default() };
+    assert_eq!(space.encode_to_vec(), [0x60, 0xac, 2]);
     let led = LedGroup { group: 1, from: 4096, term: 3, ..LedGroup::default() };
     let leads = Frame { led_groups: vec![led], ..Frame::default() };
     assert_eq!(leads.encode_to_vec(), [0x52, 7, 0x08, 1, 0x10, 0x80, 0x20, 0x18, 3]);

@@ -1,7 +1,8 @@
-//! The addresses of machines. A node dials the address in its map, and finds others through its seeds only while it lacks a majority.
+//! The addresses of machines. A node dials the address in its map, and finds others through its seeds. Unlike a server, it asks them
+//! only while it lacks a majority or rumors, so that the rest is left to gossip.
 
 use ringfort_node::control::Addresses;
-use ringfort_types::NodeNumber;
+use ringfort_types::{FeatureLevel, NodeNumber};
 
 use super::node::ClusterNode;
 use super::report::Count;
@@ -23,7 +24,8 @@ impl Run {
         let reached = members().filter(|to| *to == node || self.network.is_up(node, *to)).count();
         let is_cut =
             self.network.is_partitioned(node, other) || self.network.is_partitioned(other, node);
-        if 2 * reached > members().count() || is_cut || !self.random.one_in(4) {
+        let has_rumors = process.map().settings().feature_level >= FeatureLevel::GOSSIP;
+        if has_rumors && 2 * reached > members().count() || is_cut || !self.random.one_in(4) {
             return;
         }
         let Some(boot) = self.machines[other].process.as_ref().map(ClusterNode::boot) else {

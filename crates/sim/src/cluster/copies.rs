@@ -56,16 +56,27 @@ impl Copies {
             }
         }
     }
+
+    /// Notes what a removed node has made durable. Until its group has replaced it, a leader with an old map may still count on it.
+    pub(super) fn note_removed(&mut self, process: &ClusterNode) {
+        for (group, held) in process.held() {
+            let copies = self.groups.get_mut(&group);
+            if let Some(known) = copies.and_then(|copies| copies.durable.get_mut(&held.replica)) {
+                *known = process.durable(group).unwrap_or_default().max(*known);
+            }
+        }
+    }
 }
 
 impl Run {
     pub(super) fn check_copies(&mut self) -> Result<(), Violation> {
         for node in 0..self.machines.len() {
-            if let Some(process) = &self.machines[node].process
-                && self.is_member(node)
-            {
+            let Some(process) = &self.machines[node].process else { continue };
+            if self.is_member(node) {
                 self.members.note(process);
                 self.copies.note(node, process);
+            } else {
+                self.copies.note_removed(process);
             }
         }
         let broken = |name, what| Err(Violation { name, what });

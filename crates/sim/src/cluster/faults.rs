@@ -177,6 +177,8 @@ impl Run {
         if self.is_member(node) {
             self.members.note(&process);
             self.copies.note(node, &process);
+        } else {
+            self.copies.note_removed(&process);
         }
         let machine = &mut self.machines[node];
         if power {

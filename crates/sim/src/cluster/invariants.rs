@@ -118,12 +118,14 @@ impl Run {
             }
             let machine = &self.machines[node];
             let Some(process) = &machine.process else { continue };
-            let is_placed = self.newest.map().is_none_or(|map| {
-                let mut placed = map.catalog().replicas().iter();
-                placed.any(|replica| usize::from(replica.id.node().0) == node)
-            });
-            let excused = machine.damaged || !is_placed;
-            if let Some(reason) = process.catalog_damage().filter(|_| !excused)
+            // With an old map, a node misses a replica that it has deleted. It may be about to get a new one.
+            let is_placed = || {
+                let held = process.held().get(&GroupId::CATALOG).map(|held| held.replica);
+                let map = self.newest.map();
+                map.zip(held).is_none_or(|(map, held)| map.catalog().replica(held).is_some())
+            };
+            if let Some(reason) =
+                process.catalog_damage().filter(|_| !machine.damaged && is_placed())
                 && self.members.has_member(&self.machines, GroupId::CATALOG, node)
             {
                 let what = format!("node {node}, catalog: {reason}");

@@ -268,6 +268,7 @@ pub fn creation_submission(created: Vec<GroupWrite>) -> Option<Submission> {
 /// | --- | --- | --- |
 /// | hard state not proven | closed | quarantined |
 /// | entries lost, hard state proven | closed | starts, and does not vote until a leader has sent them |
+/// | entries lost that the store contains | closed | quarantined |
 /// | store missing, damaged or unreadable | closed | quarantined |
 ///
 /// A closed replica must be restored from a backup, a quarantined one is replaced. Neither sends any
@@ -345,8 +346,10 @@ fn start_recovered<W>(
             || names_others(&entries, replica);
         let what =
             format!("{file} is damaged at offset {offset} and entries {first} to {last} are lost");
-        if !others {
-            close(opened, group, closed(replica, false, &what));
+        // A leader would continue after the store, which leaves a gap in the log.
+        let end = entries.last().map_or(base.applied.index, |entry| entry.index);
+        if !others || opened.worker.engine_mut().applied(group)?.index > end {
+            close(opened, group, closed(replica, others, &what));
             return Ok(());
         }
         lost = DataLoss::Entries(*last);

@@ -123,6 +123,12 @@ fn nodes_with_engines_on_disk() {
 }
 
 #[test]
+fn a_log_that_lost_entries_which_its_store_contains_is_replaced() {
+    let outcome = run_with(RunOptions { seconds: 60, outages: true, ..options(2019) });
+    assert!(outcome.totals.of(Count::Quarantines) > 0, "the seed no longer damages a log");
+}
+
+#[test]
 fn fresh_seeds() {
     let first = first_seed();
     println!("RINGFORT_SEED={first}");

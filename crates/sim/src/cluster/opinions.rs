@@ -1,7 +1,7 @@
 //! Checks what the nodes think of each other once the faults have ended, and when a node is lost.
 
 use ringfort_placement::{MemberState, Placement, ShardPlacement, target_placement};
-use ringfort_types::NodeCondition;
+use ringfort_types::{FeatureLevel, NodeCondition};
 
 use super::mix::SECOND;
 use super::node::ClusterNode;
@@ -29,6 +29,17 @@ impl Run {
     pub(super) fn condition(&self, node: usize, of: usize) -> Option<NodeCondition> {
         let id = &self.machines[of].info.name.id;
         self.conditions(node).into_iter().find(|condition| condition.node == *id)
+    }
+
+    /// Checks that the running members are at a feature level with a failure detector.
+    pub(super) fn members_probe(&self) -> Result<(), String> {
+        self.running().try_for_each(|node| {
+            let process = self.machines[node].process.as_ref();
+            match process.map(|process| process.map().settings().feature_level) {
+                Some(level) if level >= FeatureLevel::GOSSIP => Ok(()),
+                level => Err(format!("node {node} is at {level:?}")),
+            }
+        })
     }
 
     /// Checks that no node takes a running one for failed, and that all have its address.

@@ -128,6 +128,13 @@ fn a_log_that_lost_entries_which_its_store_contains_is_replaced() {
     assert!(outcome.totals.of(Count::Quarantines) > 0, "the seed no longer damages a log");
 }
 
+/// In this seed the level rises only after the faults, and the node is lost before any failure detector has learned of it.
+#[test]
+fn a_node_is_noticed_when_it_is_lost_just_after_the_level_has_risen() {
+    let outcome = run_seed(8_501_176_502_903_427_799);
+    assert_eq!(outcome.totals.of(Count::NodesLost), 1);
+}
+
 #[test]
 fn fresh_seeds() {
     let first = first_seed();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ringfort_check::{Outcome, Verdict, check};
+use ringfort_check::{Event, Operation, Outcome, Verdict, check};
 use ringfort_testkit::http::Request;
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
 use ringfort_testkit::{Cluster, ServerOptions, ShimOptions, node_id, wait_until};
@@ -144,6 +144,18 @@ fn change_everything(cluster: &mut Cluster, load: &Load) -> Result<()> {
     await_placed(cluster, 3, &[2, 3, 4])
 }
 
+/// Whether the event is a read that precedes a write of its key in a batch that is not atomic. The client refuses it after a retry,
+/// because it may have seen that write.
+fn is_early_read(event: &Event, history: &[Event]) -> bool {
+    let Some(read) = event.batch.filter(|read| !read.atomic) else { return false };
+    let is_later_write = |other: &Event| {
+        other.batch.is_some_and(|write| write.batch == read.batch && write.position > read.position)
+            && other.key == event.key
+            && other.operation != Operation::Get
+    };
+    event.operation == Operation::Get && history.iter().any(is_later_write)
+}
+
 #[test]
 fn a_cluster_grows_and_shrinks_under_load() -> Result<()> {
     let seed = ringfort_testkit::seed_from_environment()?;
@@ -170,7 +182,8 @@ fn a_cluster_grows_and_shrinks_under_load() -> Result<()> {
             history.iter().filter(|event| event.client % 2 == 1 && event.outcome == outcome);
         found.collect::<Vec<_>>()
     };
-    let (failed, unknown) = (ended(Outcome::NotApplied), ended(Outcome::Unknown));
+    let (mut failed, unknown) = (ended(Outcome::NotApplied), ended(Outcome::Unknown));
+    failed.retain(|event| !is_early_read(event, &history));
     println!("{} writes of {} have an unknown outcome", unknown.len(), report.acknowledged);
     ensure!(failed.is_empty(), "requests failed: {:?}", &failed[..failed.len().min(5)]);
     ensure!(unknown.len() * 200 < report.acknowledged, "{:?}", &unknown[..unknown.len().min(5)]);

@@ -15,8 +15,19 @@ use crate::auth::routes::sample;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 /// Members whose values depend on the process or the time.
-const VARYING: [&str; 8] =
-    ["cluster_id", "client", "peer", "session", "ttl_ms", "epoch", "checks", "warnings"];
+const VARYING: [&str; 11] = [
+    "cluster_id",
+    "client",
+    "peer",
+    "session",
+    "ttl_ms",
+    "epoch",
+    "checks",
+    "warnings",
+    "disk_free_bytes",
+    "since_unix_ms",
+    "requests_per_second",
+];
 
 struct Twins {
     direct: Server,

@@ -338,6 +338,7 @@ fn start_recovered<W>(
         close(opened, group, closed(replica, has_other_replicas(replica), &what));
         return Ok(());
     }
+    let end = entries.last().map_or(base.applied.index, |entry| entry.index);
     let mut lost = DataLoss::None;
     if let Some(Damage { kind: DamageKind::EntriesLost { first, last }, file, offset }) = &damage {
         // A configuration that cannot be read closes the replica in `start_replica`.
@@ -347,7 +348,6 @@ fn start_recovered<W>(
         let what =
             format!("{file} is damaged at offset {offset} and entries {first} to {last} are lost");
         // A leader would continue after the store, which leaves a gap in the log.
-        let end = entries.last().map_or(base.applied.index, |entry| entry.index);
         if !others || opened.worker.engine_mut().applied(group)?.index > end {
             close(opened, group, closed(replica, others, &what));
             return Ok(());
@@ -366,8 +366,7 @@ fn start_recovered<W>(
         && is_alone(opened.worker.engine_mut(), group, &initial_configuration, &entries, replica)
     {
         // Its own log is a quorum.
-        let last = entries.last().map_or(base.applied.index, |entry| entry.index);
-        hard_state.commit = hard_state.commit.max(last);
+        hard_state.commit = hard_state.commit.max(end);
     }
     let restoring =
         RecoveredReplica { replica, hard_state, base, entries, lost, initial_configuration };

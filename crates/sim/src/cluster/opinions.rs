@@ -31,15 +31,22 @@ impl Run {
         self.conditions(node).into_iter().find(|condition| condition.node == *id)
     }
 
-    /// Checks that the running members are at a feature level with a failure detector.
-    pub(super) fn members_probe(&self) -> Result<(), String> {
-        self.running().try_for_each(|node| {
-            let process = self.machines[node].process.as_ref();
-            match process.map(|process| process.map().settings().feature_level) {
-                Some(level) if level >= FeatureLevel::GOSSIP => Ok(()),
-                level => Err(format!("node {node} is at {level:?}")),
-            }
-        })
+    /// Checks that all machines run at a feature level with a failure detector.
+    pub(super) fn has_detectors(&self) -> Result<(), String> {
+        (0..self.machines.len()).try_for_each(|node| self.has_detector(node))
+    }
+
+    /// Checks that the running members do.
+    pub(super) fn members_have_detectors(&self) -> Result<(), String> {
+        self.running().try_for_each(|node| self.has_detector(node))
+    }
+
+    fn has_detector(&self, node: usize) -> Result<(), String> {
+        let process = self.machines[node].process.as_ref();
+        match process.map(|process| process.map().settings().feature_level) {
+            Some(level) if level >= FeatureLevel::GOSSIP => Ok(()),
+            level => Err(format!("node {node} is at {level:?}")),
+        }
     }
 
     /// Checks that no node takes a running one for failed, and that all have its address.

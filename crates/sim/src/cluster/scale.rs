@@ -3,12 +3,11 @@
 use ringfort_node::GOSSIP_ROUND;
 use ringfort_node::control::{Command, FOUNDERS_MAX, Verdict};
 use ringfort_placement::{DesiredNodes, ShardPlacement};
-use ringfort_types::{FeatureLevel, GroupId};
+use ringfort_types::GroupId;
 
 use super::clock::nanos;
-use super::machine::{Machine, Usage};
+use super::machine::Usage;
 use super::mix::{MILLI, SECOND};
-use super::node::ClusterNode;
 use super::report::Count;
 use super::script::usual_cluster;
 use super::{Run, number};
@@ -117,14 +116,6 @@ pub fn measure_gossip(seed: u64, nodes: usize) -> Vec<(&'static str, u64)> {
 }
 
 impl Run {
-    pub(super) fn has_detectors(&self) -> Result<(), String> {
-        let has_level = |machine: &Machine| {
-            let map = machine.process.as_ref().map(ClusterNode::map);
-            map.is_some_and(|map| map.settings().feature_level >= FeatureLevel::GOSSIP)
-        };
-        self.machines.iter().all(has_level).then_some(()).ok_or("the feature level is low".into())
-    }
-
     /// Waits until a condition holds and every group is on its desired nodes.
     fn until_placed(&mut self, condition: impl Fn(&Self) -> bool) {
         let is_placed = |(_, placed): (GroupId, &ShardPlacement)| {

@@ -159,9 +159,11 @@ impl FileLog {
     fn report_headroom(&mut self) {
         let why = self.pool.shortage();
         // Records are written in order, so compaction records come behind the pending ones.
-        let used_up =
-            self.headroom_bytes() <= self.options.exhausted_bytes() + self.pending.bytes();
+        let left = self.headroom_bytes().saturating_sub(self.pending.bytes());
+        let used_up = left <= self.options.exhausted_bytes();
+        let is_late = self.pool.ready() == 0 && left < self.chain.active().capacity / 2;
         let headroom = match why {
+            None if is_late => Headroom::Pending,
             None => Headroom::Ample,
             Some(_) if self.waits_for_segment || used_up => Headroom::Exhausted,
             Some(_) => Headroom::Short,

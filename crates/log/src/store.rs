@@ -108,11 +108,22 @@ pub enum Headroom {
     /// New segments can be created.
     #[default]
     Ample,
+    /// The next segment is not ready yet, and half of the current one is used. Writes that add data
+    /// should wait: if the segment cannot be created, the rest is needed to free space.
+    Pending,
     /// The last attempt to create a segment failed. The remaining space is for writes that free
     /// space, and for compaction records.
     Short,
     /// Almost nothing is left. New submissions may wait until a segment can be created.
     Exhausted,
+}
+
+impl Headroom {
+    /// Whether the last attempt to create a segment failed.
+    #[must_use]
+    pub fn is_short(self) -> bool {
+        matches!(self, Self::Short | Self::Exhausted)
+    }
 }
 
 /// An event of the log.
@@ -135,7 +146,7 @@ pub enum LogEvent {
     Headroom {
         /// The new value.
         headroom: Headroom,
-        /// Why no segment could be created, unless the headroom is ample.
+        /// Why no segment could be created, if the headroom [is short](Headroom::is_short).
         why: Option<DiskError>,
     },
     /// A write or sync failed. Nothing more becomes durable, and the process must end without

@@ -79,8 +79,8 @@ impl FullnessWatch {
         let is = match self.headroom {
             Headroom::Exhausted => Fullness::Nothing,
             Headroom::Short => Fullness::NoPuts,
-            Headroom::Ample if self.full.contains(&true) => Fullness::NoPuts,
-            Headroom::Ample => Fullness::HasSpace,
+            Headroom::Ample | Headroom::Pending if self.full.contains(&true) => Fullness::NoPuts,
+            Headroom::Ample | Headroom::Pending => Fullness::HasSpace,
         };
         if is >= self.reported {
             self.seen = now;

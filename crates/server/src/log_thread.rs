@@ -106,7 +106,7 @@ impl<L: LogListener> LogThread<L> {
 
     /// Whether the disk has too little space for the log or for a worker.
     fn is_short(&self, by_source: &BTreeMap<SourceId, Holdings>) -> bool {
-        self.headroom != Headroom::Ample || by_source.values().any(|holdings| holdings.is_short)
+        self.headroom.is_short() || by_source.values().any(|holdings| holdings.is_short)
     }
 
     /// The size that the log may have: the smallest possible if the disk is short of space, so that flushes free some.

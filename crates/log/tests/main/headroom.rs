@@ -56,6 +56,27 @@ fn delays_and_heals(full_at_sync: bool) {
     assert_eq!(recovered.groups[&GroupId(1)].entries.len() as u64, next - 1);
 }
 
+/// Otherwise puts could fill the log before it learns that the disk is full, and no delete would fit.
+#[test]
+fn a_late_segment_is_reported_while_the_log_has_room() {
+    let mut host = Host::fresh(1, small_options());
+    let mut client = Client::default();
+    host.submit(client.create(1));
+    host.settle();
+    host.disk.stall(Lane::Background, true);
+    let mut next = 1;
+    while host.said().headroom != [Headroom::Pending] {
+        assert!(next < 1000, "it is never reported");
+        host.submit(client.append(1, vec![entry(next, 1, 9000)]));
+        next += 1;
+        while host.step(Some(Lane::Log)) {}
+    }
+    let (left, segment) = (host.log.stats().headroom_bytes, small_options().segment_bytes);
+    assert!((segment / 3..segment / 2).contains(&left), "{left} of {segment}");
+    host.disk.stall(Lane::Background, false);
+    assert_eq!(host.settle().headroom, [Headroom::Ample]);
+}
+
 /// A log with a high target length. Only these entries of group 2 keep the oldest segment in use.
 fn held_back_by(entries: Vec<Entry>) -> (Host, Client, u64) {
     let options = LogOptions { log_bytes_target: 16 << 20, ..small_options() };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use ringfort_engine::{Generation, Retention, StorageEngine};
 use ringfort_env::{Disk, DiskCompletion};
-use ringfort_log::{Base, GroupWrite, Headroom, LogEvent, LogStore, RecoveredGroup};
+use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, RecoveredGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{Machine, NewHistory};
@@ -119,9 +119,7 @@ fn write_durably(
         match log.poll_event() {
             Some(LogEvent::Durable { .. }) => return Ok(()),
             Some(LogEvent::Failed(error)) => return Err(error.into()),
-            Some(LogEvent::Headroom { headroom, why }) => {
-                shortage = why.filter(|_| headroom != Headroom::Ample);
-            }
+            Some(LogEvent::Headroom { why, .. }) => shortage = why,
             Some(LogEvent::CompactionNeeded { .. }) => {}
             None => match (log.poll_disk(), log.poll_timer(), &shortage) {
                 (Some(request), ..) => {

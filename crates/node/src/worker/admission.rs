@@ -76,6 +76,11 @@ impl DiskAdmission {
         self.headroom == Headroom::Exhausted
     }
 
+    /// Whether a growth has to wait for the log's next segment. The catalog is exempt, as from a full disk.
+    pub(super) fn awaits_segment(&self, group: GroupId, growth: u64) -> bool {
+        self.headroom == Headroom::Pending && growth > 0 && group != GroupId::CATALOG
+    }
+
     /// Makes the next tick announce the free space.
     pub(super) fn announce_soon(&mut self) {
         self.announce_due = Monotonic::default();
@@ -83,7 +88,7 @@ impl DiskAdmission {
 
     /// How much shards may grow on this node.
     fn own(&self) -> u64 {
-        if self.headroom == Headroom::Ample { self.growth_max } else { 0 }
+        if self.headroom.is_short() { 0 } else { self.growth_max }
     }
 
     /// Applies a change. If space or memory ran out or came back by it, the next tick announces that.

@@ -11,7 +11,8 @@
 //! A shard's log is replicated in order: a small write after thirty large ones would wait for all of them, and so would each follower's
 //! disk. While a large write waits here, it delays no other write, and if its deadline passes it was certainly not executed.
 //!
-//! Puts also wait here while a node [evicts](super::eviction) keys to make room for them. Commands on other keys pass these.
+//! Puts also wait here while a node [evicts](super::eviction) keys to make room for them, and while the log's next segment is late. Commands
+//! on other keys pass these.
 //!
 //! Operations on one key keep their order: those on the key of a waiting write wait for it. If that write is refused, so are the waiting
 //! ones on the same key.
@@ -19,6 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_types::request::{Batch, Context, Identity, Operation, Request, Write};
@@ -134,7 +136,7 @@ impl<W> Worker<W> {
         if !self.large.keys.is_empty() && command.operations.iter().any(touched) {
             return true;
         }
-        if self.holds_for_room(now, command.group, growth_of(command.operations)) {
+        if self.lacks_room(now, command.group, growth_of(command.operations)) {
             return true;
         }
         let is_large = value_bytes(command.operations) > self.config.limits.bulk_write_bytes;
@@ -146,6 +148,11 @@ impl<W> Worker<W> {
             self.large.groups.insert(command.group);
         }
         waits
+    }
+
+    /// Whether a put has to wait for room that is about to be made.
+    fn lacks_room(&mut self, now: Monotonic, group: GroupId, growth: u64) -> bool {
+        self.holds_for_room(now, group, growth) || self.disk.awaits_segment(group, growth)
     }
 
     /// Whether another large write may enter the log.
@@ -196,7 +203,7 @@ impl<W> Worker<W> {
         while let Some(next) = self.large.queue.get(position) {
             let (group, growth) = (next.group, growth_of(&next.operations));
             let is_behind = held.get(&group).is_some_and(|keys| next.touches(group, keys));
-            if is_behind || self.holds_for_room(now, group, growth) {
+            if is_behind || self.lacks_room(now, group, growth) {
                 let operations = self.large.queue[position].operations.iter();
                 held.entry(group).or_default().extend(operations.map(|each| each.key().clone()));
                 position += 1;
@@ -314,7 +321,13 @@ impl<W> Worker<W> {
             )
         } else {
             self.stats.timeouts += late.len() as u64;
-            (Code::Timeout, "the request's time passed while it waited for other large writes")
+            let detail = match self.disk.headroom() {
+                Headroom::Pending => {
+                    "the request's time passed while the disk was preparing the log's next segment"
+                }
+                _ => "the request's time passed while it waited for other large writes",
+            };
+            (Code::Timeout, detail)
         };
         let refuse = |waiting: Waiting<W>| -> (Waiter<W>, RequestResult) {
             (waiting.waiter, Err(refused(waiting.kind, code, detail)))

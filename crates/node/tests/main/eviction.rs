@@ -1,8 +1,9 @@
-//! Puts that wait for eviction to make room, and the requests around them.
+//! Puts that wait for room, from eviction or in the log, and the requests around them.
 
 use std::time::Duration;
 
 use ringfort_node::EvictionState;
+use ringfort_node::host::Headroom;
 use ringfort_types::request::{Condition, Identity, Operation, Write};
 use ringfort_types::{Code, Outcome, Refusal};
 
@@ -88,4 +89,19 @@ fn a_large_put_with_room_passes_a_waiting_put_but_not_on_the_same_key() {
     driver.node.worker().set_growth_max(u64::MAX);
     assert_eq!(answers(&mut driver), [(1, None), (2, None)]);
     assert_eq!(driver.listing()[&key(1)].1.len(), 10);
+}
+
+#[test]
+fn only_puts_wait_for_a_late_segment_of_the_log() {
+    for (outcome, code) in [(Headroom::Ample, None), (Headroom::Short, Some("storage_full"))] {
+        let mut driver = Driver::new(1);
+        driver.node.worker().handle_headroom(Headroom::Pending);
+        write(&mut driver, 1, put(1, 10), LONG).unwrap();
+        write(&mut driver, 2, put(2, 10), Duration::from_millis(700)).unwrap();
+        write(&mut driver, 3, delete(3), LONG).unwrap();
+        assert_eq!(answers(&mut driver), [(3, None), (2, Some("timeout"))]);
+        assert!(!driver.node.worker().is_full());
+        driver.node.worker().handle_headroom(outcome);
+        assert_eq!(answers(&mut driver), [(1, code)]);
+    }
 }

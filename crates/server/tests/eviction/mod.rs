@@ -228,7 +228,7 @@ fn puts_wait_for_a_quota_while_only_the_margin_is_evicted() -> Result<()> {
         let key = format!("cache/{count}?ttl={}m", 60 + count);
         let response = impatient.put(&key, &writer.value(count))?;
         count += u64::from(response.status == 200);
-        // On a busy machine, the request's time can end before the worker refuses it.
+        // On a slow disk, the request's time can end before the log has noticed the quota.
         Ok((!matches!(response.status, 200 | 504)).then(|| response.json()))
     })?;
     ensure!(refusal["code"] == "overloaded" && refusal["outcome"] == "not_applied", "{refusal}");

@@ -1,7 +1,7 @@
 //! The turns of the threads, and the assembly of answers.
 
 use ringfort_env::{DiskOperation, DiskRequest, OperationId};
-use ringfort_log::{Headroom, LogEvent, LogStore, SourceId, SubmissionId};
+use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
 use ringfort_node::{DiskOwner, Input, Output, WorkerMessage, merge_pages};
 use ringfort_types::{Monotonic, RequestResult, Response};
 
@@ -69,7 +69,7 @@ impl ClusterNode {
                 LogEvent::Durable { source, id } => self.report_durable(source, id),
                 LogEvent::CompactionNeeded { groups } => self.want_flush(&groups),
                 LogEvent::Headroom { headroom, .. } => {
-                    self.log_has_space = headroom == Headroom::Ample;
+                    self.log_has_space = !headroom.is_short();
                     for inbox in &mut self.inboxes {
                         inbox.push(WorkerInput::Driver(Input::Headroom(headroom)));
                     }

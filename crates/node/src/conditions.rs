@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_placement::{MemberState, ShardPlacement};
-use ringfort_types::{FeatureLevel, Monotonic, NodeCondition, NodeNumber, format_duration};
+use ringfort_types::{Monotonic, NodeCondition, NodeNumber, format_duration};
 
 use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
 use crate::health::Monitor;
 
 /// Only this many of the nodes that have left are shown, those with the highest numbers.
 const LEFT_SHOWN: usize = 16;
-/// A node that fell silent before the failure detector learned of it is down after this time, about as soon as any other.
-const UNPROBED_DOWN_AFTER: Duration = Duration::from_secs(4);
 
 /// What the conditions follow from.
 pub(crate) struct Conditions<'a> {
@@ -85,16 +83,8 @@ impl Conditions<'_> {
             (Some((Verdict::Suspect, since)), None) => suspect("it has missed a probe", since),
             (Some((Verdict::Alive, _)), None) => None,
             (None, None) => {
-                let (why, heard) =
-                    ("it is connected, but sends nothing", self.control.heard(number)?);
-                let probes = self.control.map().settings().feature_level >= FeatureLevel::GOSSIP;
-                match now.since(heard) {
-                    silent if probes && silent > UNPROBED_DOWN_AFTER => {
-                        down(why, self.control.unix_ms(heard))
-                    }
-                    silent if silent > DEAD_AFTER => suspect(why, heard),
-                    _ => None,
-                }
+                let heard = self.control.heard(number).filter(|at| now.since(*at) > DEAD_AFTER)?;
+                suspect("it is connected, but sends nothing", heard)
             }
         }
     }

@@ -185,6 +185,7 @@ impl Detector {
         }
         self.suspect_silent();
         self.review();
+        self.declare_unlisted();
         let time = self.runtime.time;
         let has_news = self.foca.updates_backlog() + self.foca.custom_broadcast_backlog() > 0;
         if time >= self.next_round && (has_news || self.rounds_left > 0) {
@@ -272,12 +273,22 @@ impl Detector {
             return;
         }
         let silent = self.others.values_mut().filter_map(|other| {
-            other.heard.take_if(|at| time - *at >= SILENT_AFTER)?;
             let (entry, _) = other.seen.as_ref()?;
+            other.heard.take_if(|at| time - *at >= SILENT_AFTER)?;
             Some(Member::new(*entry.id(), entry.incarnation(), State::Suspect))
         });
         for suspect in silent.collect::<Vec<_>>() {
             self.apply(suspect);
+        }
+    }
+
+    /// Declares down the nodes that fell silent before they entered the list of members. No probe reaches those.
+    fn declare_unlisted(&mut self) {
+        let time = self.runtime.time;
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.seen.is_none()) {
+            if other.heard.take_if(|at| time - *at >= SILENT_AFTER + SUSPECT_FOR).is_some() {
+                self.verdicts.insert(*node, Verdict::Down);
+            }
         }
     }
 

@@ -76,7 +76,10 @@ impl Gossiper {
         match &mut self.detector {
             Some(detector) => detector.handle_map(map),
             None if map.settings().feature_level >= FeatureLevel::GOSSIP => {
-                self.detector = Some(Detector::new(now, self.me, self.own.boot(), map));
+                let mut detector = Detector::new(now, self.me, self.own.boot(), map);
+                let heard = map.members().filter(|member| control.heard(member.number).is_some());
+                heard.for_each(|member| detector.handle_heard(member.number));
+                self.detector = Some(detector);
                 control.handle_detector_started();
             }
             None => {}
@@ -212,6 +215,7 @@ impl Gossiper {
         let Some(id) = control.map().name_of(node) else { return };
         match (control.verdict(node), verdict) {
             (_, Verdict::Suspect) => self.stats.suspicions += 1,
+            (Some((Verdict::Down, _)), Verdict::Down) => {}
             (_, Verdict::Down) => {
                 self.stats.failures += 1;
                 self.messages.push_back(format!("node {id} is down: it answers no probes"));

@@ -188,6 +188,21 @@ fn a_node_that_the_map_lacks_is_not_accused() {
 }
 
 #[test]
+fn a_node_that_hangs_before_its_first_status_is_down_until_it_sends_one() {
+    let mut detector = detector(NODES[0], 10);
+    detector.handle_heard(NODES[1]);
+    let mut found = Vec::new();
+    for tick in 1..100 {
+        detector.handle_tick(Monotonic(tick * 100_000_000));
+        found.extend(detector.poll_verdict().map(|verdict| (tick, verdict)));
+    }
+    assert_eq!(found, [(43, (NODES[1], Verdict::Down))], "the other node may be starting");
+    detector.handle_status(NODES[1], &status(11, 1, 0)).unwrap();
+    detector.handle_tick(Monotonic(10_000_000_000));
+    assert_eq!(detector.poll_verdict(), Some((NODES[1], Verdict::Alive)));
+}
+
+#[test]
 fn the_largest_status_fits_into_a_rumor() {
     let mut control = control();
     let address = "a".repeat(TEXT_BYTES_MAX);

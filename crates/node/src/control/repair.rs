@@ -87,7 +87,8 @@ impl Absences {
     ) -> Vec<RecordUpdate> {
         let update = |member: &MapMember| {
             let is_given_up = match (self.time_left(map, member.number), liveness(member.number)) {
-                (None, _) => false,
+                // A dead node stays given up when repairs are switched off. Otherwise it would be promised its share again.
+                (None, Liveness::Alive) => false,
                 // Otherwise a copy that takes longer than one outage would never be completed.
                 (_, Liveness::Alive) => {
                     let absence = self.nodes.get(&member.number);

@@ -126,6 +126,36 @@ fn nothing_is_rebuilt_for_a_node_that_returns_in_time_or_if_repairs_are_off() {
     run.check();
 }
 
+/// With three live voters of five, one more failure would stop the catalog.
+#[test]
+fn after_two_repairs_the_catalog_tolerates_a_further_failure() {
+    let mut run = started(20, 5, 5, |formed| formed.with_repair_after(1_000));
+    run.power_off(4);
+    run.until(|run| run.holds_no_shard(4));
+    run.power_off(3);
+    run.until(|run| run.holds_nothing(3).and_then(|()| run.holds_nothing(4)));
+    assert_eq!(run.map().catalog().voters().count(), 3);
+    run.power_off(2);
+    run.pass(3 * SECOND);
+    run.command(repair_after(2_000)).unwrap();
+    (2..5).for_each(|node| run.power_on(node));
+    run.until_true("five voters again", |run| run.map().catalog().voters().count() == 5);
+    run.check();
+}
+
+#[test]
+fn a_dead_node_gets_no_share_back_when_repairs_are_switched_off() {
+    let mut run = started(21, 4, 4, |formed| formed.with_repair_after(1_000));
+    run.power_off(3);
+    run.until(|run| run.holds_nothing(3));
+    run.command(repair_after(0)).unwrap();
+    run.pass(3 * SECOND);
+    assert!(run.map().shards().iter().all(|shard| !shard.desired().contains(&id(3))));
+    run.power_on(3);
+    run.until_true("the node has its share again", |run| run.held_by(3) == 3);
+    run.check();
+}
+
 #[test]
 fn a_repair_stops_when_the_node_returns() {
     let mut run = usual_cluster(3, 5, 10, |formed| formed.with_repair_after(1_000));

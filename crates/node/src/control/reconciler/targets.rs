@@ -58,8 +58,8 @@ pub(super) fn placement_updates(
     updates.collect()
 }
 
-/// The nodes that should hold the catalog. A node that is given up loses its place only to another node: fewer voters would tolerate no
-/// more failures, and would cost a live one its replica.
+/// The nodes that should hold the catalog. A node that is given up loses its place to another node. The catalog gets fewer voters
+/// only if it then tolerates more failures: with three live ones of five, but not with four.
 fn desired_for_catalog(map: &ClusterMap) -> DesiredNodes {
     let vacated = map.vacated();
     let target = |replaced: &BTreeSet<NodeNumber>| {
@@ -81,7 +81,13 @@ fn desired_for_catalog(map: &ClusterMap) -> DesiredNodes {
             desired = without;
         }
     }
-    desired
+    let tolerated = |desired: &DesiredNodes| {
+        let nodes = numbers(map, desired);
+        let live = nodes.iter().filter(|node| !vacated.contains(node)).count();
+        live.saturating_sub(nodes.len() / 2 + 1)
+    };
+    let smaller = target(&vacated);
+    if tolerated(&smaller) > tolerated(&desired) { smaller } else { desired }
 }
 
 fn numbers(map: &ClusterMap, desired: &DesiredNodes) -> Vec<NodeNumber> {

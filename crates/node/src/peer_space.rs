@@ -117,6 +117,11 @@ impl PeerDiskSpace {
         counted.map(|(_, workers)| stays(workers).then_some(workers.of)).collect()
     }
 
+    /// Whether a node has announced that it is stopping.
+    pub(crate) fn stops(&self, node: NodeNumber) -> bool {
+        self.nodes.get(&node).is_some_and(|workers| workers.stops)
+    }
+
     /// Whether an expected node is silent.
     pub(crate) fn is_silent(&self, node: NodeNumber) -> bool {
         self.nodes.get(&node).is_some_and(|workers| workers.silent)

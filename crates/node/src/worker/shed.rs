@@ -34,8 +34,8 @@ impl<W> Worker<W> {
         if shedding.nodes.successors.is_empty() {
             return;
         }
-        let mut received: BTreeMap<_, usize> =
-            shedding.nodes.successors.iter().map(|node| (*node, 0)).collect();
+        let staying = shedding.nodes.successors.iter().filter(|of| !self.disk.peers.stops(**of));
+        let mut received: BTreeMap<_, usize> = staying.map(|node| (*node, 0)).collect();
         for (_, node) in shedding.begun.values() {
             received.entry(*node).and_modify(|count| *count += 1);
         }

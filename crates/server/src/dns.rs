@@ -82,7 +82,13 @@ pub(crate) async fn resolve(seed: &str, name_servers: Arc<[SocketAddr]>) -> Reso
 }
 
 fn failed(problem: &str) -> Resolution {
-    Resolution { addresses: None, problem: Some(problem.to_owned()) }
+    Resolution { problem: Some(problem.to_owned()), ..Resolution::default() }
+}
+
+fn resolved(addresses: BTreeSet<SocketAddr>) -> Resolution {
+    let addresses: BTreeSet<_> = some_of(addresses).into_iter().collect();
+    let addresses = addresses.iter().map(SocketAddr::to_string).collect();
+    Resolution { addresses: Some(addresses), ..Resolution::default() }
 }
 
 #[derive(Clone)]
@@ -120,22 +126,13 @@ impl Resolver {
 
     async fn resolve(&self, DnsSeed { name, port }: DnsSeed, deadline: Instant) -> Resolution {
         let (found, records) = match port {
-            Some(port) => {
-                let found = self.addresses(name, port, deadline).await;
-                (found.map(|addresses| (addresses, None)), "A or AAAA")
-            }
+            Some(port) => (self.addresses(name, port, deadline).await.map(resolved), "A or AAAA"),
             None => (self.services(name, deadline).await, "SRV"),
         };
-        match found {
-            Ok((addresses, problem)) => {
-                let addresses = some_of(addresses).iter().map(SocketAddr::to_string).collect();
-                Resolution { addresses: Some(addresses), problem }
-            }
-            Err(error) => Resolution {
-                addresses: error.is_no_records_found().then(Vec::new),
-                problem: Some(format!("cannot be resolved: {}", self.explain(&error, records))),
-            },
-        }
+        found.unwrap_or_else(|error| Resolution {
+            addresses: error.is_no_records_found().then(Vec::new),
+            ..failed(&format!("cannot be resolved: {}", self.explain(&error, records)))
+        })
     }
 
     async fn addresses(
@@ -150,11 +147,7 @@ impl Resolver {
     }
 
     /// The addresses of all targets, and why some are missing. Priorities and weights do not matter: all nodes are contacted.
-    async fn services(
-        &self,
-        name: Name,
-        deadline: Instant,
-    ) -> Result<(BTreeSet<SocketAddr>, Option<String>), NetError> {
+    async fn services(&self, name: Name, deadline: Instant) -> Result<Resolution, NetError> {
         let found = timeout_at(deadline, self.client.srv_lookup(name)).await;
         let found = found.unwrap_or(Err(NetError::Timeout))?;
         let targets = found.answers().iter().filter_map(|record| match &record.data {
@@ -164,19 +157,23 @@ impl Resolver {
         });
         let mut targets = some_of(targets.collect()).into_iter();
         let (mut addresses, mut failures) = (BTreeSet::new(), BTreeSet::new());
-        let mut lookups = JoinSet::new();
+        let (mut lookups, mut is_partial) = (JoinSet::new(), false);
         loop {
             for (target, port) in targets.by_ref().take(TARGETS_AT_ONCE - lookups.len()) {
                 let this = self.clone();
                 lookups.spawn(async move {
                     let found = this.addresses(target.clone(), port, deadline).await;
-                    found.map_err(|error| format!("{target} {}", this.of_target(&error)))
+                    found.map_err(|error| (target, error))
                 });
             }
             let Some(ended) = lookups.join_next().await else { break };
             match ended.map_err(|error| NetError::Msg(error.to_string()))? {
                 Ok(found) => addresses.extend(found),
-                Err(failure) => drop(failures.insert(failure)),
+                Err((target, error)) => {
+                    is_partial |= !error.is_no_records_found();
+                    let cause = self.explain(&error, "A or AAAA");
+                    failures.insert(format!("{target} cannot be resolved: {cause}"));
+                }
             }
         }
         let problem = match failures.first() {
@@ -185,11 +182,7 @@ impl Resolver {
             }
             None => addresses.is_empty().then(|| "has no SRV record with a target".to_owned()),
         };
-        Ok((addresses, problem))
-    }
-
-    fn of_target(&self, error: &NetError) -> String {
-        format!("cannot be resolved: {}", self.explain(error, "A or AAAA"))
+        Ok(Resolution { is_partial, problem, ..resolved(addresses) })
     }
 
     /// The cause of a failed query for these kinds of records.
@@ -214,15 +207,13 @@ fn name_server(address: &SocketAddr) -> NameServerConfig {
     server
 }
 
-/// At most [`RESOLVED_MAX`] items. If there are more, each call chooses others, so that none is left out for ever.
+/// At most [`RESOLVED_MAX`] items. Each call begins at another one, so that none is left out or last for ever.
 fn some_of<T>(all: BTreeSet<T>) -> Vec<T> {
     let mut all = Vec::from_iter(all);
-    if all.len() > RESOLVED_MAX {
-        // Without random bytes the choice is always the same, which is still useful.
-        let first = getrandom::u32().unwrap_or(0) as usize % all.len();
-        all.rotate_left(first);
-        all.truncate(RESOLVED_MAX);
-    }
+    // Without random bytes the choice is always the same, which is still useful.
+    let first = getrandom::u32().unwrap_or(0) as usize % all.len().max(1);
+    all.rotate_left(first);
+    all.truncate(RESOLVED_MAX);
     all
 }
 

@@ -14,7 +14,7 @@ async fn ask(server: &NameServer, seed: &str) -> Resolution {
 
 fn found(addresses: &[&str]) -> Resolution {
     let addresses = Some(addresses.iter().map(|address| (*address).to_owned()).collect());
-    Resolution { addresses, problem: None }
+    Resolution { addresses, ..Resolution::default() }
 }
 
 #[test]
@@ -59,10 +59,15 @@ async fn a_target_without_an_address_does_not_hide_the_others() {
     server.set_addresses("a.test", &[ONE]).unwrap();
     let targets = [("a.test", 1), ("gone.test", 2), ("a.test", 3)];
     server.set_services("_peer._tcp.test", &targets).unwrap();
-    let Resolution { addresses, problem } = ask(&server, "dns+srv://_peer._tcp.test").await;
+    let Resolution { addresses, is_partial, problem } =
+        ask(&server, "dns+srv://_peer._tcp.test").await;
+    assert!(!is_partial, "DNS says that there is no address");
     assert_eq!(addresses.unwrap(), ["127.0.0.1:1", "127.0.0.1:3"]);
     let expected = "lacks the addresses of 1 of its targets: gone.test. cannot be resolved: the name does not exist";
     assert!(problem.as_ref().unwrap().starts_with(expected), "{problem:?}");
+    server.set_behavior(Behavior::FailsForUnknownNames);
+    let partial = ask(&server, "dns+srv://_peer._tcp.test").await;
+    assert_eq!((partial.addresses.unwrap().len(), partial.is_partial), (2, true));
     server.set_services("_peer._tcp.test", &[(".", 0)]).unwrap();
     let problem = ask(&server, "dns+srv://_peer._tcp.test").await.problem;
     assert_eq!(problem.unwrap(), "has no SRV record with a target");
@@ -106,7 +111,8 @@ async fn failures_name_their_cause_and_the_name_server() {
             if behavior == Behavior::IsSilent { Duration::from_millis(200) } else { TIMEOUT };
         let resolution = resolver.resolve(seed.parse().unwrap(), Instant::now() + time).await;
         let problem = Some(format!("cannot be resolved: {cause} (asked {})", server.address()));
-        assert_eq!(resolution, Resolution { addresses: is_empty.then(Vec::new), problem });
+        let addresses = is_empty.then(Vec::new);
+        assert_eq!(resolution, Resolution { addresses, is_partial: false, problem });
     }
 }
 

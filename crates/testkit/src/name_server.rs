@@ -27,6 +27,8 @@ pub enum Behavior {
     Answers,
     /// It answers with SERVFAIL.
     Fails,
+    /// It does so only for names without records.
+    FailsForUnknownNames,
     /// It does not answer.
     IsSilent,
 }
@@ -167,9 +169,11 @@ fn answer(state: &Mutex<State>, query: &[u8], is_udp: bool) -> Option<Vec<u8>> {
     let state = lock(state);
     match (state.behavior, state.records.get(&question.name)) {
         (Behavior::IsSilent, _) => return None,
-        (Behavior::Fails, _) => answer.metadata.response_code = ResponseCode::ServFail,
+        (Behavior::Fails, _) | (Behavior::FailsForUnknownNames, None) => {
+            answer.metadata.response_code = ResponseCode::ServFail
+        }
         (Behavior::Answers, None) => answer.metadata.response_code = ResponseCode::NXDomain,
-        (Behavior::Answers, Some(records)) => {
+        (Behavior::Answers | Behavior::FailsForUnknownNames, Some(records)) => {
             let asked = records.iter().filter(|data| data.record_type() == question.query_type);
             let record =
                 |data: &RData| Record::from_rdata(question.name.clone(), TTL, data.clone());

@@ -35,6 +35,8 @@ pub fn is_dns_seed(seed: &str) -> bool {
 pub struct Resolution {
     /// The addresses, as `host:port`; at most [`RESOLVED_MAX`] are used. `None`: DNS gave no answer, and the earlier ones remain.
     pub addresses: Option<Vec<String>>,
+    /// DNS gave no answer for some targets, so the earlier addresses remain beside these.
+    pub is_partial: bool,
     /// Why there are no addresses, or why some are missing.
     pub problem: Option<String>,
 }

@@ -26,6 +26,10 @@ impl Formation {
         let Some(known) = self.discovery.seeds.get_mut(seed) else { return };
         (known.is_resolving, known.is_current) = (false, true);
         if let Some(mut addresses) = resolution.addresses {
+            if resolution.is_partial {
+                known.addresses.retain(|earlier| !addresses.contains(earlier));
+                addresses.append(&mut known.addresses);
+            }
             addresses.truncate(RESOLVED_MAX);
             known.addresses = addresses;
         }

@@ -22,6 +22,8 @@ struct Stage {
     now: Monotonic,
     /// The nodes that DNS names. `None`: it fails.
     in_dns: Option<Vec<usize>>,
+    /// It fails for some targets.
+    is_partial: bool,
     /// The nodes that answer, with the nodes whose addresses they pass on.
     running: BTreeMap<usize, Vec<usize>>,
     /// Since the last call of [`Stage::run`].
@@ -45,6 +47,7 @@ impl Stage {
             formation: Formation::new(config, FormationState { formed, ..Default::default() }),
             now: Monotonic(1),
             in_dns: None,
+            is_partial: false,
             running: BTreeMap::from([(0, Vec::new())]),
             asked: BTreeSet::new(),
             resolutions: 0,
@@ -76,8 +79,9 @@ impl Stage {
             FormationEffect::Resolve { seed } => {
                 self.resolutions += 1;
                 let problem = self.in_dns.is_none().then(|| "cannot be resolved".to_owned());
-                let resolution =
-                    Resolution { addresses: self.in_dns.as_ref().map(addresses), problem };
+                let (addresses, is_partial) =
+                    (self.in_dns.as_ref().map(addresses), self.is_partial);
+                let resolution = Resolution { addresses, is_partial, problem };
                 self.formation.handle_resolved(self.now, &seed, resolution);
             }
             FormationEffect::SendRequest { id, address: to, .. } => {
@@ -142,7 +146,10 @@ fn addresses_outlast_a_failure_of_dns_and_not_their_removal() {
     stage.in_dns = None;
     stage.run(5);
     assert_eq!((stage.run(5), stage.formation.seed_problems().len()), (vec![1, 2], 1));
-    stage.in_dns = Some(vec![3]);
+    (stage.in_dns, stage.is_partial) = (Some(vec![3]), true);
+    stage.run(5);
+    assert_eq!(stage.run(5), [1, 2, 3]);
+    stage.is_partial = false;
     stage.run(5);
     assert_eq!((stage.run(5), stage.formation.seed_problems().len()), (vec![3], 0));
 }

@@ -274,6 +274,7 @@ fn resolve(
         ));
     }
     let damage = merge(replayed.damage.take(), found);
+    replayed.discard_mixed();
     replayed.slots.truncate_lost();
     let base = replayed.base;
     if replayed.slots.base() != base.applied.index {

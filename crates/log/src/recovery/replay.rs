@@ -43,6 +43,16 @@ pub(super) struct ReplayedGroup {
     pub(super) doubt: Option<Location>,
     /// Records after this place are missing, and their content is unknown.
     pub(super) broken: Option<Location>,
+    /// The state before the first missing records that may have contained entries.
+    gap: Option<Gap>,
+}
+
+/// What a group had before some of its records are missing.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    /// The number of the last record before them.
+    sequence: u64,
+    commit: Index,
 }
 
 /// The origin of the records that are applied.
@@ -60,6 +70,18 @@ impl Source {
 }
 
 impl ReplayedGroup {
+    /// Goes back to the entries from before missing records, if a later leader may have replaced some
+    /// of them in these records. Otherwise the result would be a log that no replica ever had.
+    pub(super) fn discard_mixed(&mut self) {
+        let Some(Gap { sequence, commit }) = self.gap else { return };
+        let Some((index, term)) = self.slots.last_written_by(sequence) else { return };
+        let last = self.slots.get(self.slots.last()).map(|slot| slot.term);
+        if index > commit && self.hard_state.term.max(last.unwrap_or(term)) > term {
+            self.slots.truncate_after(index);
+            self.hard_state.commit = commit.max(self.base.applied.index);
+        }
+    }
+
     /// Applies a numbered record other than a creation or drop. All earlier records are applied, or
     /// known to be lost.
     fn apply(
@@ -258,6 +280,7 @@ impl Replay {
         group.damaged_in = state.hard_state.term;
         group.doubt = None;
         group.broken = None;
+        group.gap = None;
     }
 
     fn apply_numbered(&mut self, source: Source, location: Location, record: Record) {
@@ -317,6 +340,7 @@ impl Replay {
             return;
         };
         let missing = sequence - group.sequence - 1;
+        let gap = Gap { sequence: group.sequence, commit: group.hard_state.commit };
         group.sequence = sequence;
         // Only if the group was proven before this region, all missing records were in the region.
         let proven_before = group.doubt.is_none() && group.broken.is_none();
@@ -330,6 +354,9 @@ impl Replay {
             lose_entries(group, missing, append, location);
         } else {
             group.broken.get_or_insert(location);
+            if !proven_before || kinds.is_none_or(|kinds| kinds & kinds::APPEND != 0) {
+                group.gap.get_or_insert(gap);
+            }
         }
     }
 

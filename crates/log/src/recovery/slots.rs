@@ -188,6 +188,20 @@ impl Slots {
         Some((first, self.last(), known.or(damaged).or(self.expected_at)?))
     }
 
+    /// The last of the first entries that records up to this sequence number have written.
+    pub(super) fn last_written_by(&self, sequence: u64) -> Option<(Index, Term)> {
+        let is_earlier = |slot: &&Slot| slot.payload.is_some() && slot.sequence <= sequence;
+        let (at, slot) = self.slots.iter().take_while(is_earlier).enumerate().last()?;
+        Some((Index(self.base.0 + 1 + at as u64), slot.term))
+    }
+
+    /// Removes all entries after this one.
+    pub(super) fn truncate_after(&mut self, index: Index) {
+        if let Some(at) = self.at(index) {
+            self.slots.truncate(at + 1);
+        }
+    }
+
     /// Removes all entries from the first lost one on.
     pub(super) fn truncate_lost(&mut self) {
         if let Some(first) = self.slots.iter().position(|slot| slot.payload.is_none()) {

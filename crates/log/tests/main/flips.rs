@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 
 use ringfort_env::{Disk, FileName};
-use ringfort_log::{DamageKind, LogOptions, RecoveredLog};
+use ringfort_log::{DamageKind, GroupWrite, LogOptions, RecoveredLog};
 use ringfort_sim::{Random, SimDisk};
-use ringfort_types::{Entry, GroupId};
+use ringfort_types::{Entry, GroupId, HardState, Index, Term};
 
 use crate::support::campaign;
+use crate::support::client::{Client, entry, newest_used, restart};
 use crate::support::host::{Host, small_options};
 use crate::support::layout::{Layout, Part};
 use crate::support::model::{Groups, Model};
@@ -225,6 +226,36 @@ fn lost_sectors_are_always_reported() {
         }
     });
     println!("{tally:?}");
+}
+
+/// A recovery from a lost majority continues from these entries.
+#[test]
+fn entries_that_lost_records_may_have_replaced_are_not_continued() {
+    let with_lost_batch = |term| {
+        let mut host = Host::fresh(1, small_options());
+        let mut client = Client::default();
+        host.submit(client.create(1));
+        let mut append = |host: &mut Host, term, commit, entries| {
+            let hard_state =
+                Some(HardState { term: Term(term), vote: None, commit: Index(commit) });
+            let write = GroupWrite::Append { group: GroupId(1), hard_state, entries };
+            host.submit(client.submission(vec![write]));
+            host.settle();
+        };
+        append(&mut host, 2, 1, (1..=3).map(|index| entry(index, 2, 9)).collect());
+        append(&mut host, term, 1, vec![entry(2, term, 9), entry(3, term, 9)]);
+        append(&mut host, term, 4, vec![entry(4, term, 9)]);
+        let file = newest_used(&mut host);
+        let content = host.disk.content(&file).unwrap();
+        let at = content.windows(9).rposition(|bytes| bytes == [2; 9]).unwrap() as u64;
+        assert!(host.disk.overwrite(&file, at / 512 * 512, &[0; 512]));
+        let group = restart(host).1.groups.remove(&GroupId(1)).unwrap();
+        assert_eq!(group.damage.unwrap().kind, DamageKind::HardStateLost);
+        let terms: Vec<_> = group.entries.iter().map(|entry| entry.term.0).collect();
+        (terms, group.hard_state.commit.0)
+    };
+    assert_eq!(with_lost_batch(3), (vec![2, 2, 2], 1));
+    assert_eq!(with_lost_batch(2), (vec![2, 2, 2, 2], 4), "a leader replaces none of its own");
 }
 
 #[test]

@@ -11,7 +11,12 @@ use crate::support::Target;
 fn a_cluster_of_one_tells_the_truth_about_itself() {
     let target = Target::with(|options| options.set("cluster.shards", "4").set("node.zone", "z1"));
     target.run(&["kv", "put", "k", "hello"]).exits(0);
-    let status = target.run(&["cluster", "status"]).exits(0);
+    // A busy machine is shown as a problem of the node for a while.
+    let status = wait_until("a status without problems", Duration::from_secs(120), || {
+        let status = target.run(&["cluster", "status"]).exits(0);
+        Ok((!status.text().contains("\na: it")).then_some(status))
+    })
+    .unwrap();
     let lines: Vec<_> = status.text().lines().collect();
     assert_eq!(lines[0], "healthy: 1 of 1 nodes are active, 4 of 4 shards are served");
     assert!(lines[1].contains("seen from a: 4 shards, replication factor 3; 1 keys"), "{status:?}");

@@ -31,7 +31,11 @@ fn await_condition(
 
 fn set_repair_after(cluster: &Cluster, millis: u64) -> Result<(u16, Value)> {
     let body = format!("{{\"repair_after_ms\":{millis}}}");
-    change(cluster, 0, "PATCH", "/v1/cluster/settings", &body)
+    // A new cluster may not have its feature level yet.
+    wait_until("the setting to be decided", DEADLINE, || {
+        let answer = change(cluster, 0, "PATCH", "/v1/cluster/settings", &body)?;
+        Ok((!matches!(answer.0, 409 | 503 | 504)).then_some(answer))
+    })
 }
 
 fn led_by(cluster: &Cluster, at: usize, node: usize) -> Result<u64> {
@@ -79,9 +83,12 @@ fn a_dead_node_is_rebuilt_elsewhere_and_gets_its_share_when_it_returns() -> Resu
 #[test]
 fn a_node_that_hangs_is_down_until_it_refutes_that() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| options)?;
-    // Answered once all nodes run their failure detectors.
     ensure!(set_repair_after(&cluster, 0)?.0 == 200);
-    await_condition(&cluster, (0, 2), "the load", |shown| shown["disk_free_bytes"].is_u64())?;
+    wait_until("both nodes to run their failure detectors", DEADLINE, || {
+        let is_set = cluster.document(0, "/v1/cluster/settings")?["repair_after_ms"] == 0;
+        let nodes = cluster.document(0, "/v1/cluster/nodes")?["nodes"].take();
+        Ok((is_set && nodes[2]["epoch"] == nodes[0]["epoch"]).then_some(()))
+    })?;
     let (paused, began) = (SystemTime::UNIX_EPOCH.elapsed()?.as_millis(), Instant::now());
     cluster.node_mut(2).pause()?;
     let shown = await_condition(&cluster, (0, 2), "down", |shown| shown["state"] == "down")?;
@@ -101,7 +108,7 @@ fn a_node_that_hangs_is_down_until_it_refutes_that() -> Result<()> {
 #[test]
 fn a_node_with_a_slow_disk_gives_its_leaderships_away() -> Result<()> {
     let slow = |node, options: ServerOptions| match node {
-        0 => options.shim(ShimOptions { sync_delay_us: 150_000, ..ShimOptions::default() }),
+        0 => options.shim(ShimOptions { sync_delay_us: 400_000, ..ShimOptions::default() }),
         _ => options,
     };
     let cluster = Cluster::start(3, 3, slow)?;

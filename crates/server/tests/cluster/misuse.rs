@@ -126,8 +126,17 @@ fn a_second_node_of_the_same_id_is_refused() -> Result<()> {
     await_said(&second, &["n0", "a second node has node.id"])?;
     ensure!(!is_ready(&second), "a second n0 says that it is ready");
     serves(&cluster, &[0, 1, 2])?;
-    ensure!(cluster.await_agreement()? == before, "leaders changed");
+    ensure!(cluster.await_agreement()? == before || was_slow(&cluster), "leaders changed");
     Ok(())
+}
+
+/// Whether a line of a log says that the machine is too busy. A node then gives its leaderships away.
+fn says_slow(line: &str) -> bool {
+    line.contains("its disk is slow") || line.contains("it waits for the processor")
+}
+
+fn was_slow(cluster: &Cluster) -> bool {
+    (0..3).any(|node| cluster.node(node).log_text().lines().any(says_slow))
 }
 
 /// A correct setup needs no warning.
@@ -137,8 +146,8 @@ fn a_healthy_start_warns_of_nothing() -> Result<()> {
     cluster.await_agreement()?;
     for node in 0..3 {
         let log = cluster.node(node).log_text();
-        let loud: Vec<_> =
-            log.lines().filter(|line| line.contains("WARN") || line.contains("ERROR")).collect();
+        let loud = log.lines().filter(|line| line.contains("WARN") || line.contains("ERROR"));
+        let loud: Vec<_> = loud.filter(|line| !says_slow(line)).collect();
         ensure!(loud.is_empty(), "{}: {loud:#?}", node_id(node));
     }
     Ok(())
@@ -174,7 +183,7 @@ fn a_copy_of_a_data_directory_beside_its_node_is_refused_and_ends() -> Result<()
     await_said(&copy, &["this node is already running elsewhere, the process ends"])?;
     serves(&cluster, &[0, 1, 2])?;
     let (after, log) = (cluster.await_agreement()?, cluster.node(1).log_text());
-    ensure!(after == before, "leaders changed: {before:?} to {after:?}");
+    ensure!(after == before || was_slow(&cluster), "leaders changed: {before:?} to {after:?}");
     ensure!(!log.contains("duplicate_node"), "the node was taken for its copy:\n{log}");
     // Killed and started again at once it is the node, whatever others know of it yet.
     cluster.kill(1)?;

@@ -80,11 +80,30 @@ impl Writer {
             let first = *left.first().context("all keys were evicted")?;
             Ok(left.into_iter().eq(first..end).then_some(first))
         })?;
+        self.expect_permanent()?;
+        Ok(first)
+    }
+
+    /// Checks the keys after a crash, and returns their number. The crash may have interrupted a last eviction in some shards, so the
+    /// earliest ones can have gaps.
+    fn expect_after_crash(&mut self, before: Range<u64>) -> Result<u64> {
+        let left = self.numbers("cache/")?;
+        ensure!(left.iter().all(|number| before.contains(number)), "evicted keys are back");
+        let mut later = before.start.midpoint(before.end)..before.end;
+        ensure!(later.all(|number| left.contains(&number)), "of {before:?}, {left:?} are left");
+        self.expect_permanent()?;
+        Ok(left.len() as u64)
+    }
+
+    fn expect_permanent(&mut self) -> Result<()> {
         for number in PERMANENT {
-            let response = self.http.get(&format!("/v1/kv/kept/{number}"))?;
+            let response = wait_until("a leader to answer", PATIENCE, || {
+                let response = self.http.get(&format!("/v1/kv/kept/{number}"))?;
+                Ok((response.status != 503).then_some(response))
+            })?;
             ensure!(response.body == self.value(number), "kept/{number}: {}", response.status);
         }
-        Ok(first)
+        Ok(())
     }
 
     /// Writes permanent keys until one is refused. Returns their number and the refusal.
@@ -130,7 +149,7 @@ fn run(server: &mut Server, value_bytes: usize, count: u64) -> Result<()> {
     server.kill()?;
     server.restart()?;
     let mut writer = Writer::new(server, value_bytes);
-    ensure!(writer.expect_latest(count)? >= first, "evicted keys are back");
+    writer.expect_after_crash(first..count)?;
     let (fit, refusal) = writer.fill_permanently()?;
     ensure!(refusal.contains("no key with a time to live is left to evict"), "{refusal}");
     ensure!(writer.numbers("cache/")?.is_empty());
@@ -198,14 +217,13 @@ fn a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() 
         .set_options(|options| options.unset("storage.when_full").unset("limits.memory_bytes"));
     cluster.start_all()?;
     let mut writer = Writer::new(cluster.node(2), 200_000);
-    let after = writer.expect_latest(COUNT)?;
-    ensure!(after >= first, "evicted keys are back");
+    let left = writer.expect_after_crash(first..COUNT)?;
     for node in 0..3 {
         wait_until("each replica to have the same keys", PATIENCE, || {
             let keys = metric(cluster.node(node), "ringfort_keys")?;
-            Ok((keys == COUNT - after + PERMANENT.end).then_some(()))
+            Ok((keys == left + PERMANENT.end).then_some(()))
         })?;
-        let stale = format!("/v1/kv/cache/{}?consistency=stale", after - 1);
+        let stale = format!("/v1/kv/cache/{}?consistency=stale", first - 1);
         wait_until("each replica to lack the last evicted key", PATIENCE, || {
             Ok((cluster.node(node).client().get(&stale)?.status == 404).then_some(()))
         })?;

@@ -15,7 +15,7 @@ use crate::auth::routes::sample;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 /// Members whose values depend on the process or the time.
-const VARYING: [&str; 11] = [
+const VARYING: [&str; 12] = [
     "cluster_id",
     "client",
     "peer",
@@ -24,6 +24,7 @@ const VARYING: [&str; 11] = [
     "epoch",
     "checks",
     "warnings",
+    "problems",
     "disk_free_bytes",
     "since_unix_ms",
     "requests_per_second",

@@ -78,6 +78,9 @@ pub struct TableOptions {
     pub part_bytes: usize,
     /// Memory for records that were read or written recently.
     pub cache_bytes: usize,
+    /// Stores whose damage the operator has accepted. They fail when a caller reads it, but not when
+    /// a compaction does.
+    pub known_damaged: BTreeSet<GroupId>,
 }
 
 /// Flushes at the same time: a flush consists mostly of syncs, which share their cost.

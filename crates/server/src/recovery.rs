@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::bootstrap::Membership;
 use crate::cached_catalog;
-use crate::cluster_recovery::execute::{self, execute_plan, recovered_catalog};
+use crate::cluster_recovery::execute::{self, execute_plan, kept_with_damage, recovered_catalog};
 use crate::cluster_recovery::keep::keep_old_data;
 use crate::disk::FileDisk;
 use crate::engines::Engines;
@@ -55,6 +55,7 @@ pub(crate) fn recover_node(
     let shards = record.settings.shards;
     let seed = random::u64().map_err(system("random bytes"))?;
     let mut engines = Engines::open(options, disk, seed)?;
+    engines.set_known_damaged(kept_with_damage(&options.node.data_dir, identity, *number));
     let log_options = LogOptions {
         log_bytes_target: options.storage.log_bytes.max(engines.log_bytes(disk)?),
         salt: identity.log_salt,

@@ -234,8 +234,11 @@ impl Server {
     }
 
     /// Under the library the end of a process acts as a power loss: names without a sync are lost, except perhaps the
-    /// first few.
-    fn lose_names(&mut self) -> Result<()> {
+    /// first few. Each start does this; call it to see the result before.
+    ///
+    /// # Errors
+    /// The library's journal or the directory cannot be used.
+    pub fn lose_names(&mut self) -> Result<()> {
         let Some(shim) = &self.shim else {
             return Ok(());
         };

@@ -188,6 +188,9 @@ impl TableEngine {
             }
             // The next flush tries again.
             Err(TableError::Full(_)) => self.stats.compactions_failed += 1,
+            Err(TableError::Damaged(_)) if self.options.known_damaged.contains(&group) => {
+                self.stats.compactions_failed += 1;
+            }
             Err(error @ TableError::Damaged(_)) => self.fail(group, error),
         }
         Ok(())

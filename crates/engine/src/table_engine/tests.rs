@@ -17,6 +17,7 @@ fn engine_with(tables: &ModelTables, buffer_bytes: usize) -> TableEngine {
         buffer_bytes,
         part_bytes: buffer_bytes / 8,
         cache_bytes: 1 << 20,
+        known_damaged: BTreeSet::new(),
     })
 }
 
@@ -125,6 +126,22 @@ fn damage_is_reported_even_if_nothing_is_read() {
     let reported = engine.poll_flushed();
     assert!(matches!(reported, Some(Err((GROUP, EngineError::Damaged { .. })))), "{reported:?}");
     assert!(engine.get(GROUP, b"a").is_err());
+}
+
+/// A compaction that is due would otherwise close the store at each start, before any key is read.
+#[test]
+fn a_compaction_reports_no_damage_that_is_known() {
+    for is_known in [false, true] {
+        let tables = ModelTables::default();
+        let mut engine = restarted(&tables, &[("a", "1"), ("b", "2")]);
+        engine.options.known_damaged.extend(is_known.then_some(GROUP));
+        assert!(tables.damage(false, |_| 0));
+        engine.reclaim(GROUP);
+        run_jobs(&mut engine);
+        assert_eq!(engine.poll_flushed().is_none(), is_known);
+        assert_eq!(engine.get(GROUP, b"b").is_ok(), is_known);
+        assert!(engine.get(GROUP, b"a").is_err());
+    }
 }
 
 /// Otherwise its replica would stay leader, and begin snapshots again and again that cannot be completed.

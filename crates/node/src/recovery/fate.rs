@@ -26,11 +26,18 @@ pub struct Rejoin {
     pub seeds: Vec<String>,
 }
 
-/// The fate of a node with a lower recovery number than `own`. `None`: the node was removed by an operator and stays out, or this copy
-/// of the catalog is too old to tell.
+/// The fate of a node whose recovery has a lower number than `own`. `None`: the node was removed by an operator and stays out, or it
+/// belongs to a separate recovery, or this copy of the catalog is too old to tell.
 #[must_use]
-pub fn fate_of(catalog: &CatalogCopy, own: RecoveryId, node: &NodeName) -> Option<Fate> {
-    catalog.recoveries().find(|recovery| recovery.id == own)?;
+pub fn fate_of(
+    catalog: &CatalogCopy,
+    own: RecoveryId,
+    (node, theirs): (&NodeName, RecoveryId),
+) -> Option<Fate> {
+    let is_known = |id| catalog.recoveries().any(|recovery| recovery.id == id);
+    if !is_known(own) || (theirs.number > 0 && !is_known(theirs)) {
+        return None;
+    }
     let known = catalog.records().find_map(|record| match (record.key, record.value) {
         (RecordKey::Node(number), RecordValue::Node(known)) => {
             (known.info.name == *node).then_some((number, known.state))

@@ -9,13 +9,12 @@ use ringfort_log::{DamageKind, RecoveredGroup, RecoveredLog};
 use ringfort_replica::Machine;
 use ringfort_types::{Epoch, GroupId, Version};
 
-use super::replay::{CopyError, replay};
+use super::replay::{CopyError, open_source, replay};
 use super::report::{CopyHealth, ReplicaCopy};
 use crate::control::{
     CatalogCopy, CatalogDelta, FormationRecord, InitialGroups, RawRecord, Record,
 };
 use crate::conversion::{EngineFiles, ListedDisk};
-use crate::open::open_store;
 use crate::worker::name_of;
 
 /// What an inspection needs to know about a node.
@@ -106,9 +105,9 @@ impl Inspection<'_> {
         let mut reasons = Vec::new();
         for files in self.engines {
             let mut engine = files.engine();
-            match open_store(disk, &mut *engine, group, recovered.base)? {
-                None => return Ok(engine),
-                Some(reason) => reasons.push(reason),
+            match open_source(disk, &mut *engine, group, recovered) {
+                Err(CopyError::Damaged(reason)) => reasons.push(reason),
+                opened => return opened.map(|_| engine),
             }
         }
         Err(CopyError::Damaged(reasons.join("; ")))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_types::{GroupId, NodeNumber, ReplicaId, ShardId, Term};
+use ringfort_types::{ClusterId, GroupId, NodeId, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::report::{CopyHealth, ReplicaCopy, Report};
 use crate::control::{CatalogCopy, RecoveryRecord};
@@ -54,16 +54,24 @@ impl Plan {
         sources.filter(|(_, copy)| copy.health == CopyHealth::StoreDamaged)
     }
 
+    /// Checks that the plan is for the cluster of a node.
+    ///
+    /// # Errors
+    /// It is for another one.
+    pub fn check_cluster(&self, id: &NodeId, theirs: ClusterId) -> Result<(), String> {
+        match self.catalog.cluster_id() {
+            ours if ours == theirs => Ok(()),
+            ours => Err(format!("node {id} belongs to cluster {theirs}, the plan to {ours}")),
+        }
+    }
+
     /// Checks that a data directory can execute the plan. It may have changed since its report.
     ///
     /// # Errors
     /// Why it cannot.
     pub fn check(&self, report: &Report) -> Result<(), String> {
         let (id, number) = (&report.name.id, self.record.id.number);
-        let (theirs, ours) = (report.cached_catalog.cluster_id(), self.catalog.cluster_id());
-        if theirs != ours {
-            return Err(format!("node {id} belongs to cluster {theirs}, the plan to {ours}"));
-        }
+        self.check_cluster(id, report.cached_catalog.cluster_id())?;
         let is_named = self.catalog.node(report.number).map(|(_, node)| &node.info.name);
         if is_named != Some(&report.name) || !self.record.survivors.contains(&report.number) {
             return Err(format!(

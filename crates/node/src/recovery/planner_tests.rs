@@ -226,9 +226,13 @@ fn only_lost_nodes_are_told_to_set_their_data_aside() {
     let mut reports = [0, 1].map(|node| report(copy(node, 2, 10)));
     reports[0].cached_catalog = changed(catalog(), RecordKey::Node(NodeNumber(4)), removed);
     let plan = make_plan(&reports, NOW, 9).unwrap();
-    let fates = [1, 2, 4, 9].map(|node| fate_of(&plan.catalog, plan.record.id, &name(node)));
+    let (own, none) = (plan.record.id, RecoveryId::default());
+    let fates = [1, 2, 4, 9].map(|node| fate_of(&plan.catalog, own, (&name(node), none)));
     assert_eq!(fates, [Some(Fate::Survivor), Some(Fate::Lost), None, Some(Fate::Lost)]);
-    assert_eq!(fate_of(&catalog(), plan.record.id, &name(9)), None, "the copy is too old");
+    assert_eq!(fate_of(&catalog(), own, (&name(9), none)), None, "the copy is too old");
+    // A copy of a directory that was recovered twice must not make the real cluster give up its data.
+    let separate = RecoveryId { random: own.random + 1, ..own };
+    assert_eq!(fate_of(&plan.catalog, own, (&name(2), separate)), None);
     let with_removed = [reports[0].clone(), report(copy(4, 2, 10))];
     assert_eq!(make_plan(&with_removed, NOW, 9), Err(PlanError::NoMember(name(4).id)));
 }

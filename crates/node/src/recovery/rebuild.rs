@@ -20,10 +20,10 @@ use ringfort_types::{
 };
 
 use super::plan::{GroupOutcome, Plan};
-use super::replay::{CopyError, replay};
+use super::replay::{CopyError, open_source, replay};
 use crate::control::{InitialGroups, Record, RecoveryId};
 use crate::conversion::{ListedDisk, finish_flush};
-use crate::open::{WorkerPart, creation_submission, open_store};
+use crate::open::{WorkerPart, creation_submission};
 use crate::worker::catalog::record_key;
 use crate::worker::name_of;
 
@@ -155,10 +155,8 @@ impl Builder<'_> {
         old: RecoveredGroup,
         initial_groups: &InitialGroups,
     ) -> Result<(), CopyError> {
-        if let Some(reason) = open_store(self.disk, self.engine, self.group, old.base)? {
-            return Err(CopyError::Damaged(reason));
-        }
-        self.keep_only(Generation(old.base.generation))?;
+        let generation = open_source(self.disk, self.engine, self.group, &old)?;
+        self.keep_only(generation)?;
         let applied = self.engine.applied(self.group)?;
         if applied.term == self.plan.term {
             // The generations of this engine share their files, and an earlier attempt has flushed the store.

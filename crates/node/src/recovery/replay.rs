@@ -1,8 +1,8 @@
 //! Brings the store of a stopped replica up to date, in memory.
 
-use ringfort_engine::{EngineError, StorageEngine};
+use ringfort_engine::{EngineError, Generation, StorageEngine};
 use ringfort_env::{Disk, DiskError};
-use ringfort_log::RecoveredGroup;
+use ringfort_log::{Base, DamageKind, RecoveredGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::DecodeError;
 use ringfort_replica::{Machine, MachineError};
@@ -10,11 +10,13 @@ use ringfort_types::{Entry, FeatureLevel, GroupId, ReplicaId};
 
 use crate::control::InitialGroups;
 use crate::long_log::{LongLogOptions, apply_long_log};
-use crate::open::OpenError;
+use crate::open::{OpenError, open_store};
 use crate::worker::describe;
 
 /// About this many bytes of a long log are read at once.
 const LOADED_BYTES_MAX: u64 = 16 << 20;
+/// Lost records of the log hide at most this many flushes.
+const LATER_GENERATIONS_MAX: u64 = 64;
 
 /// Why a replica cannot be read or rebuilt.
 #[derive(Debug, thiserror::Error)]
@@ -63,6 +65,37 @@ impl From<MachineError> for CopyError {
     }
 }
 
+/// Opens the store of a stopped replica. Returns its generation, or why it cannot be opened.
+///
+/// If the log has lost records, it may name a generation that a later flush has replaced. Then the next one that fits the log is taken.
+pub(super) fn open_source(
+    disk: &mut dyn Disk,
+    engine: &mut dyn StorageEngine,
+    group: GroupId,
+    recovered: &RecoveredGroup,
+) -> Result<Generation, CopyError> {
+    let base = recovered.base;
+    let Some(reason) = open_store(disk, engine, group, base)? else {
+        return Ok(Generation(base.generation));
+    };
+    let has_lost = recovered.damage.as_ref().is_some_and(|of| of.kind == DamageKind::HardStateLost);
+    let later = (1..=LATER_GENERATIONS_MAX).map(|step| base.generation.saturating_add(step));
+    for generation in later.filter(|_| has_lost) {
+        if engine.applied(group).is_ok() {
+            // A store is open, and does not fit.
+            break;
+        }
+        if open_store(disk, engine, group, Base { generation, ..base })?.is_none() {
+            let applied = engine.applied(group)?;
+            let entry = recovered.entries.iter().find(|entry| entry.index == applied.index);
+            if entry.is_none_or(|entry| entry.term == applied.term) {
+                return Ok(Generation(generation));
+            }
+        }
+    }
+    Err(CopyError::Damaged(reason))
+}
+
 /// Applies the entries that are known to be committed to the open store of a group. Returns its state machine and the other entries.
 pub(super) fn replay(
     disk: &mut dyn Disk,
@@ -86,4 +119,40 @@ pub(super) fn replay(
     let unconfirmed = entries.split_off(entries.partition_point(|entry| entry.index <= commit));
     machine.apply_all(engine, &entries)?;
     Ok((machine, unconfirmed))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_engine::suite::MemoryDisk;
+    use ringfort_engine::{MemoryEngine, MemoryOptions, WriteBatch};
+    use ringfort_env::FileName;
+    use ringfort_log::Damage;
+    use ringfort_types::{Applied, Index, Term};
+
+    use super::*;
+    use crate::conversion::finish_flush;
+
+    #[test]
+    fn a_snapshot_is_found_although_the_log_has_lost_its_record() {
+        const GROUP: GroupId = GroupId(1);
+        let new_engine = || MemoryEngine::new(MemoryOptions { hash_seed: 1 });
+        let (mut disk, mut engine) = (MemoryDisk::default(), new_engine());
+        let applied = Applied { index: Index(5), term: Term(2) };
+        engine.create(GROUP).unwrap();
+        engine.write(GROUP, &WriteBatch { operations: Vec::new(), applied }).unwrap();
+        engine.flush(GROUP, Generation(3)).unwrap();
+        finish_flush(&mut disk, &mut engine).unwrap();
+        let mut open = |kind, term| {
+            let mut recovered = RecoveredGroup::default();
+            recovered.base =
+                Base { applied: Applied { index: Index(4), ..applied }, generation: 1 };
+            recovered.entries = vec![Entry { index: Index(5), term, payload: Default::default() }];
+            recovered.damage = Some(Damage { file: FileName::new("log"), offset: 0, kind });
+            open_source(&mut disk, &mut new_engine(), GROUP, &recovered).ok()
+        };
+        assert_eq!(open(DamageKind::HardStateLost, Term(2)), Some(Generation(3)));
+        assert_eq!(open(DamageKind::HardStateLost, Term(1)), None, "it belongs to another log");
+        let entries = DamageKind::EntriesLost { first: Index(6), last: Index(6) };
+        assert_eq!(open(entries, Term(2)), None, "the log knows its generation");
+    }
 }

@@ -1,5 +1,6 @@
 //! The part of a survivor's start that executes the plan in its data directory.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use ringfort_node::WorkerPart;
@@ -7,8 +8,9 @@ use ringfort_node::control::{CATALOG_FILE, CatalogCopy, CreatedGroups, IdentityC
 use ringfort_node::host::FileLog;
 use ringfort_node::recovery::{BuiltStores, Plan, RecoveryFile, build_stores, switch_log};
 use ringfort_serving::clock;
+use ringfort_types::{GroupId, NodeNumber};
 
-use super::files::{self, PLAN_FILE, STORES_FILE, about};
+use super::files::{self, OUTDATED_MARKER, PLAN_FILE, STORES_FILE, about};
 use super::rejoin::kept_directory;
 use crate::bootstrap::Membership;
 use crate::disk::FileDisk;
@@ -54,6 +56,8 @@ pub(crate) fn execute_plan(
         .map_err(|error| error.to_string())?;
     atomic_file::replace(disk, CATALOG_FILE, "catalog.bin.tmp", plan.catalog.encode())
         .map_err(|error| error.to_string())?;
+    let marker = data_dir.join(OUTDATED_MARKER);
+    files::remove(&marker).map_err(about(&marker))?;
     let identity = &mut membership.identity;
     (identity.is_plan_pending, identity.created_groups) = (false, CreatedGroups::All);
     identity::write(disk, identity).map_err(|error| error.to_string())?;
@@ -85,6 +89,18 @@ pub(super) fn own_plan(data_dir: &Path, identity: &IdentityContent) -> Result<Pl
         true => Ok(plan),
         false => Err(about(&path)(format!("it belongs to another recovery; {remedy}"))),
     }
+}
+
+/// The groups that continue from damaged tables of this node, as the operator has chosen in the latest recovery.
+pub(crate) fn kept_with_damage(
+    data_dir: &Path,
+    identity: &IdentityContent,
+    node: NodeNumber,
+) -> BTreeSet<GroupId> {
+    // Only survivors have a plan. If a pending one cannot be read, its execution says so.
+    let Ok(plan) = own_plan(data_dir, identity) else { return BTreeSet::new() };
+    let own = plan.damaged_sources().filter(|(_, copy)| copy.replica.node() == node);
+    own.map(|(shard, _)| GroupId::of_shard(shard)).collect()
 }
 
 /// The cached copy of the catalog, or that of the plan if the cache is lost. Otherwise a survivor would begin with the catalog of the

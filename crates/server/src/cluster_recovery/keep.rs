@@ -13,7 +13,7 @@ use std::path::Path;
 use ringfort_node::control::IdentityContent;
 
 use super::execute::own_plan;
-use super::files::{self, PLAN_FILE, about};
+use super::files::{self, OUTDATED_MARKER, PLAN_FILE, about};
 use super::rejoin::{is_data, kept_directory};
 use crate::data_dir::AUTH_MARKER;
 use crate::identity;
@@ -53,6 +53,7 @@ fn fill(data_dir: &Path, new: &Path, old: &IdentityContent) -> Result<(), String
             duplicate(&path, &new.join(name)).map_err(about(&path))?;
         }
     }
+    files::write(&new.join(OUTDATED_MARKER), b"")?;
     // This syncs the directory too.
     files::write(&new.join(identity::FILE), &old.encode())
 }

@@ -52,13 +52,15 @@ pub struct Recovery {
 /// # Errors
 /// The directory cannot be used, or the file cannot be written.
 pub fn write_report(data_dir: &Path, file: &Path, dry_run: bool) -> Result<NodeId, RecoverError> {
-    // Any other file is left alone.
-    files::read::<Report>(file).map_err(|error| {
-        RecoverError::Input(format!("{error}; choose another file for the report"))
-    })?;
+    // Any other file with content is left alone.
+    if !file.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
+        files::read::<Report>(file).map_err(|error| {
+            RecoverError::Input(format!("{error}; choose another file for the report"))
+        })?;
+    }
     let report = Survivor::open(data_dir)?.report()?;
     if !dry_run {
-        files::write(file, &report.encode()).map_err(RecoverError::Refused)?;
+        files::write(file, &report.encode()).map_err(RecoverError::Incomplete)?;
     }
     Ok(report.name.id)
 }
@@ -79,7 +81,7 @@ impl Recovery {
         };
         let plan = if let Some(plan) = begun {
             for survivor in survivors.iter_mut().filter(|survivor| !survivor.has(&plan)) {
-                check_not_separate(survivor, &plan)?;
+                check_belongs(survivor, &plan)?;
                 let checked = plan.check(&survivor.report()?);
                 checked.map_err(about(&survivor.path)).map_err(RecoverError::Refused)?;
             }
@@ -189,14 +191,19 @@ fn begun_plan(survivors: &[Survivor], reports: &[Report]) -> Result<Option<Plan>
         ))
     })?;
     for report in reports.iter().filter(|report| report.recovery != plan.record.id) {
+        let of_cluster = plan.check_cluster(&report.name.id, report.cached_catalog.cluster_id());
+        of_cluster.map_err(RecoverError::Input)?;
         plan.check(report).map_err(RecoverError::Refused)?;
     }
     Ok(Some(plan))
 }
 
-/// Refuses a directory that has taken another plan with the same number: the command was run for each survivor alone.
-fn check_not_separate(survivor: &Survivor, plan: &Plan) -> Result<(), RecoverError> {
+/// Refuses a directory of another cluster, and one that has taken another plan with the same number: then the command was run for each
+/// survivor alone.
+fn check_belongs(survivor: &Survivor, plan: &Plan) -> Result<(), RecoverError> {
     let (id, number) = (&survivor.identity.name.id, plan.record.id.number);
+    let of_cluster = plan.check_cluster(id, survivor.formation.cluster_id);
+    of_cluster.map_err(about(&survivor.path)).map_err(RecoverError::Input)?;
     if survivor.identity.recovery.number != number {
         return Ok(());
     }

@@ -15,7 +15,7 @@ use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_serving::random;
 use ringfort_types::Incarnation;
 
-use super::files::{self, PLAN_FILE, REJOIN_FILE, about};
+use super::files::{self, OUTDATED_MARKER, PLAN_FILE, REJOIN_FILE, about};
 use crate::data_dir::AUTH_MARKER;
 use crate::disk::FileDisk;
 use crate::identity;
@@ -24,7 +24,8 @@ use crate::identity;
 const ASIDE_PREFIX: &str = "before-recovery-";
 /// The data of a node. Other files in its directory, such as certificates, stay.
 const DATA_PREFIXES: [&str; 3] = ["log-", "snap-", "clocks-"];
-const DATA_NAMES: [&str; 5] = [CATALOG_FILE, PLAN_FILE, "root.reset", "tables", "rocksdb"];
+const DATA_NAMES: [&str; 6] =
+    [CATALOG_FILE, PLAN_FILE, OUTDATED_MARKER, "root.reset", "tables", "rocksdb"];
 
 /// Records durably that the next start sets the data aside.
 pub(super) fn decide(

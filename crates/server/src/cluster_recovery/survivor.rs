@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use ringfort_node::control::{CatalogCopy, FormationRecord, Identity, IdentityContent};
 use ringfort_node::host::{LogOptions, inspect_log};
-use ringfort_node::recovery::{Inspection, Plan, RecoveryFile, Report, inspect};
+use ringfort_node::recovery::{CopyHealth, Inspection, Plan, RecoveryFile, Report, inspect};
 use ringfort_serving::random;
 use ringfort_types::NodeNumber;
 
 use super::execute::{recovered_catalog, way_back};
-use super::files::{self, PLAN_FILE, RecoverError, about};
+use super::files::{self, OUTDATED_MARKER, PLAN_FILE, RecoverError, about};
 use super::rejoin;
 use crate::data_dir::{AUTH_MARKER, DataDir};
 use crate::disk::FileDisk;
@@ -25,7 +25,7 @@ const LOG_BYTES_HELD: u64 = 64 << 20;
 pub(super) struct Survivor {
     pub(super) path: PathBuf,
     pub(super) identity: IdentityContent,
-    formation: FormationRecord,
+    pub(super) formation: FormationRecord,
     number: NodeNumber,
     disk: FileDisk,
     _lock: DataDir,
@@ -94,7 +94,14 @@ impl Survivor {
         let engines = engines::existing(&options, disk, seed)?;
         let inspection =
             Inspection { formation, initial_groups: &initial_groups, engines: &engines, seed };
-        let (copies, replicated_catalog) = inspect(disk, log, &inspection)?;
+        let (mut copies, replicated_catalog) = inspect(disk, log, &inspection)?;
+        if path.join(OUTDATED_MARKER).try_exists()? {
+            // No group may count as intact: it would issue versions again that clients have seen.
+            for copy in copies.values_mut().filter(|copy| copy.health == CopyHealth::Whole) {
+                copy.health = CopyHealth::LogDamaged;
+                "it lacks the writes since an earlier recovery".clone_into(&mut copy.damage);
+            }
+        }
         Ok(Report {
             name: identity.name.clone(),
             number: *number,

@@ -1,5 +1,6 @@
 //! The files of one engine in the data directory.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,6 +13,7 @@ use ringfort_node::host::{
 };
 use ringfort_node::{EngineFiles, OpenError};
 use ringfort_tables::{LsmOptions, LsmTables};
+use ringfort_types::GroupId;
 
 use crate::disk::FileDisk;
 use crate::options::{EngineKind, ServerOptions};
@@ -64,6 +66,7 @@ pub(super) struct TableFiles {
     existing: Arc<[TablesId]>,
     /// Memory of one engine for changes, and as much for records.
     share: usize,
+    pub(super) known_damaged: BTreeSet<GroupId>,
 }
 
 impl Files {
@@ -88,7 +91,8 @@ impl Files {
             EngineKind::RocksDb => open_rocksdb(&root, bytes / 2)?,
         };
         let existing = store.list().map_err(unusable(kind))?.into();
-        Ok(Self { kind, hash_seed, tables: Some(TableFiles { store, existing, share }) })
+        let tables = TableFiles { store, existing, share, known_damaged: BTreeSet::new() };
+        Ok(Self { kind, hash_seed, tables: Some(tables) })
     }
 
     /// Whether an engine has stored something in the data directory.
@@ -132,7 +136,7 @@ impl EngineFiles for Files {
         let hash_seed = self.hash_seed;
         match &self.tables {
             None => Box::new(MemoryEngine::new(MemoryOptions { hash_seed })),
-            Some(TableFiles { store, existing, share }) => {
+            Some(TableFiles { store, existing, share, known_damaged }) => {
                 Box::new(TableEngine::new(TableOptions {
                     tables: Arc::clone(store),
                     existing: Arc::clone(existing),
@@ -140,6 +144,7 @@ impl EngineFiles for Files {
                     buffer_bytes: *share,
                     part_bytes: PART_BYTES.min(*share),
                     cache_bytes: *share,
+                    known_damaged: known_damaged.clone(),
                 }))
             }
         }

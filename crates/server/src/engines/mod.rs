@@ -2,6 +2,7 @@
 
 mod files;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use ringfort_node::host::{EngineError, StorageEngine, TableStore};
 use ringfort_node::{
     ConversionError, ConversionProgress, EngineFiles, ExclusiveEngine, WorkerPart, convert_stores,
 };
+use ringfort_types::GroupId;
 
 use self::files::{Files, snapshot_bytes};
 use crate::disk::{self, FileDisk};
@@ -49,6 +51,13 @@ impl Engines {
         }
         let chosen = Files::open(chosen, options, cache_bytes(options), seed)?;
         Ok(Self { chosen, others })
+    }
+
+    /// Names the stores that continue with damaged tables.
+    pub(crate) fn set_known_damaged(&mut self, groups: BTreeSet<GroupId>) {
+        if let Some(tables) = &mut self.chosen.tables {
+            tables.known_damaged = groups;
+        }
     }
 
     /// Converts the stores that another engine has written.

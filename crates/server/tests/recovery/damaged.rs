@@ -1,9 +1,10 @@
 //! Damaged stores and lost logs: what a recovery gives up stays in the data directory.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::{Server, ServerOptions, wait_until};
 
 use super::support::{PATIENCE, files_of, get, put, recover};
@@ -18,6 +19,10 @@ fn options(engine: &str) -> ServerOptions {
         .set("storage.engine", engine)
 }
 
+fn find_mark(content: &[u8]) -> Option<usize> {
+    content.windows(MARK.len()).position(|of| of == MARK.as_bytes())
+}
+
 /// The files of stores that contain the mark, with its offset.
 fn marked_files(directory: &Path) -> Result<Vec<(PathBuf, usize)>> {
     let mut found = Vec::new();
@@ -29,9 +34,7 @@ fn marked_files(directory: &Path) -> Result<Vec<(PathBuf, usize)>> {
         }
         if path.is_dir() {
             found.extend(marked_files(&path)?);
-        } else if let Some(at) =
-            fs::read(&path)?.windows(MARK.len()).position(|of| of == MARK.as_bytes())
-        {
+        } else if let Some(at) = find_mark(&fs::read(&path)?) {
             found.push((path, at));
         }
     }
@@ -49,18 +52,37 @@ fn flip(files: &[(PathBuf, usize)]) -> Result<()> {
     Ok(())
 }
 
+/// The segment of the log that has the mark.
+fn marked_segment(server: &Server) -> Result<PathBuf> {
+    for entry in fs::read_dir(server.data_dir())? {
+        let entry = entry?;
+        // A running node may rename a prepared segment while it is searched.
+        if entry.file_name().to_string_lossy().starts_with("log-")
+            && fs::read(entry.path()).is_ok_and(|content| find_mark(&content).is_some())
+        {
+            return Ok(entry.path());
+        }
+    }
+    bail!("the log does not have the mark")
+}
+
 /// A stopped node whose log no longer has the marked value. The key `late` was written last.
 fn filled(engine: &str) -> Result<Server> {
     let mut server = options(engine).start()?;
     let filler = "x".repeat(200 << 10);
-    for number in 0..40 {
-        let mark = if number == 5 { MARK } else { "" };
-        put(&server, &format!("key-{number:02}"), &format!("{mark}{filler}"))?;
-    }
-    wait_until("a flush", PATIENCE, || {
+    let put_all = |mut numbers: Range<u32>| {
+        numbers.try_for_each(|number| {
+            let mark = if number == 5 { MARK } else { "" };
+            put(&server, &format!("key-{number:02}"), &format!("{mark}{filler}")).map(drop)
+        })
+    };
+    put_all(0..6)?;
+    let segment = marked_segment(&server)?;
+    put_all(6..40)?;
+    // A file with the mark is not enough: its flush may still be given up. The log frees the segment only after that has ended.
+    wait_until("the log to free the segment with the mark", PATIENCE, || {
         put(&server, "more", &filler)?;
-        // A running node may remove a file while it is searched.
-        Ok(marked_files(server.data_dir()).ok().filter(|files| !files.is_empty()))
+        Ok((!segment.exists()).then_some(()))
     })?;
     put(&server, "late", "1")?;
     ensure!(server.terminate()?.success());
@@ -68,7 +90,7 @@ fn filled(engine: &str) -> Result<Server> {
 }
 
 /// The directory in which a survivor has kept its data from before a recovery.
-fn kept(server: &Server, number: u32) -> Result<PathBuf> {
+pub(super) fn kept(server: &Server, number: u32) -> Result<PathBuf> {
     let prefix = format!("before-recovery-{number}-");
     let mut entries = fs::read_dir(server.data_dir())?.flatten();
     let entry = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
@@ -85,7 +107,10 @@ fn expect_all_kept(
     let kept = kept(server, number)?;
     let moved =
         |(path, at): &(PathBuf, usize)| Ok((kept.join(path.strip_prefix(server.data_dir())?), *at));
-    flip(&damaged.iter().map(moved).collect::<Result<Vec<_>>>()?)?;
+    let mut files = damaged.iter().map(moved).collect::<Result<Vec<_>>>()?;
+    // A start removes what an interrupted flush or compaction has left.
+    files.retain(|(path, _)| path.exists());
+    flip(&files)?;
     let old = options(engine).data_dir(&kept).start()?;
     ensure!(get(&old, "key-05")?.is_some_and(|value| value.starts_with(MARK)));
     ensure!(get(&old, "late")?.as_deref() == Some("1"));
@@ -137,6 +162,13 @@ fn the_operator_decides_about_damaged_tables() -> Result<()> {
 
     recover(&[&data_dir], &["--yes", "--if-damaged", "keep"])?.expect(0, "and the damaged keys")?;
     server.restart()?;
+    wait_until("a compaction to meet the damage", PATIENCE, || {
+        put(&server, "more", &"z".repeat(200 << 10))?;
+        let metrics = server.client().get("/metrics")?.text();
+        let failed = "ringfort_engine_compactions_failed_total ";
+        let failed = metrics.lines().find_map(|line| line.strip_prefix(failed));
+        Ok((failed.context("no such metric")? != "0").then_some(()))
+    })?;
     ensure!(get(&server, "late")?.as_deref() == Some("1"));
     ensure!(server.client().get("/v1/kv/key-05")?.status >= 500);
     server.kill()?;

@@ -177,7 +177,8 @@ fn a_lost_node_sets_all_its_data_aside_in_spite_of_power_losses() -> Result<()> 
     put(&server, "key", "acknowledged")?;
     ensure!(server.terminate()?.success());
     let (data_dir, saved) = (server.data_dir().to_owned(), server.home().join("saved"));
-    // A node that stops right after its start may leave this incomplete file, which is no data.
+    // A node that stops right after its start may leave a name without a sync, or this incomplete file, which is no data.
+    server.lose_names()?;
     let incomplete = data_dir.join("catalog.bin.tmp");
     if incomplete.exists() {
         std::fs::remove_file(incomplete)?;

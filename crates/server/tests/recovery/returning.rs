@@ -8,7 +8,7 @@ use ringfort_testkit::load::{LoadOptions, Recorder};
 use ringfort_testkit::{Cluster, binary, free_ports, node_id};
 
 use super::support::{
-    PATIENCE, await_applied, await_three_copies, get, key_of_each_shard, put, recover, run,
+    PATIENCE, await_applied, await_three_copies, get, key_of_each_shard, put, recover, run, served,
 };
 use crate::auth::support::await_log;
 use crate::{disk_engine, with_small_segments};
@@ -30,7 +30,7 @@ fn matches(cluster: &Cluster, key: &str, version: u64) -> Result<bool> {
     let (target, tag) = (format!("/v1/kv/{key}"), format!("\"{version}\""));
     let headers = &[("If-Match", tag.as_str())];
     let request = Request { method: "PUT", target: &target, headers, body: b"stale" };
-    let response = cluster.node(0).client().send(&request)?;
+    let response = served(|| Ok(cluster.node(0).client().send(&request)?))?;
     ensure!(matches!(response.status, 200 | 412), "{response:?}");
     Ok(response.status == 200)
 }
@@ -63,6 +63,7 @@ fn the_history_is_that_of_one_store_when_the_lost_majority_returns() -> Result<(
     ensure!(get(cluster.node(0), "only-there")?.is_none());
     ensure!(put(cluster.node(0), "only-there", "anew")? > lost_version);
     ensure!(!matches(&cluster, "only-there", lost_version)?);
+    ensure!(get(cluster.node(0), "only-there")?.as_deref() == Some("anew"));
 
     // Clients use all nodes while the old majority returns.
     let load = recorder.start_load_on(&cluster.ports(), &options)?;

@@ -14,7 +14,7 @@ use ringfort_proto::peer::{Channel, Hello, HelloAnswer, hello_answer::Answer};
 use ringfort_proto::{PROTOCOL, id_to_wire};
 use ringfort_testkit::{Cluster, wait_until};
 
-use super::support::{PATIENCE, files_of, get, put};
+use super::support::{PATIENCE, get, put};
 use crate::auth::support::await_log;
 use crate::with_small_segments;
 
@@ -101,7 +101,7 @@ fn neither_a_hello_nor_another_cluster_makes_a_node_give_up_its_data() -> Result
     ensure!(elsewhere.accept().is_err(), "the node has asked at an address that a stranger gave");
     ensure!(get(cluster.node(0), "key")?.as_deref() == Some("kept"));
     for node in [0, 1] {
-        ensure!(!files_of(cluster.node(node).data_dir())?.contains_key("recovery.rejoin"));
+        ensure!(!cluster.node(node).data_dir().join("recovery.rejoin").try_exists()?);
     }
     // The same answer from its own cluster has an effect.
     answer_lost(&member, &hello(id, Channel::Formation), 2)?;

@@ -54,7 +54,7 @@ pub(super) fn run(mut command: Command) -> Result<Ran> {
 }
 
 /// Repeats a request while no leader serves it.
-fn served(mut request: impl FnMut() -> Result<Response>) -> Result<Response> {
+pub(super) fn served(mut request: impl FnMut() -> Result<Response>) -> Result<Response> {
     wait_until("a request to be served", PATIENCE, || {
         let response = request()?;
         Ok((!matches!(response.status, 503 | 504)).then_some(response))
@@ -91,12 +91,19 @@ pub(super) fn key_of_each_shard(server: &Server, prefix: &str) -> Result<Vec<Str
     Ok(keys.into_values().collect())
 }
 
-/// Waits until a node has applied a value, so that its disk has it too.
+/// Waits until a node has applied a value, and its disk has it too.
 pub(super) fn await_applied(server: &Server, key: &str, value: &str) -> Result<()> {
     let mut http = server.client();
     wait_until("a write to be applied", PATIENCE, || {
         let response = http.get(&format!("/v1/kv/{key}?consistency=stale"))?;
         Ok((response.text() == value).then_some(()))
+    })?;
+    // A replica applies what the others have committed, even before its own log has it.
+    wait_until("a write to be durable", PATIENCE, || {
+        let route = http.get(&format!("/v1/cluster/route?key={key}"))?.json();
+        let mut replicas = route["replicas"].as_array().into_iter().flatten();
+        let own = replicas.find(|replica| replica["apply_lag"].is_u64());
+        Ok(own.filter(|own| own["commit_lag"] == 0).map(drop))
     })
 }
 

@@ -4,12 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use ringfort_testkit::{Cluster, ServerOptions};
+use ringfort_testkit::{Cluster, ServerOptions, wait_until};
 use serde_json::Value;
 
+use super::damaged::kept;
 use super::support::{
-    await_applied, await_three_copies, copy_directory, files_of, get, key_of_each_shard, put,
-    recover,
+    PATIENCE, await_applied, await_three_copies, copy_directory, files_of, get, key_of_each_shard,
+    put, recover,
 };
 use crate::{disk_engine, with_small_segments};
 
@@ -64,7 +65,9 @@ fn two_of_five_nodes_continue_by_way_of_a_report_and_a_plan() -> Result<()> {
 
     // The other survivor starts too early.
     cluster.spawn(0)?;
-    crate::auth::support::await_log(cluster.node(0), "serving clients")?;
+    wait_until("the second start of n0", PATIENCE, || {
+        Ok(cluster.node(0).log_text().matches("serving clients").nth(1).map(drop))
+    })?;
     cluster.spawn(1)?;
     ensure!(cluster.node_mut(1).wait()?.code() == Some(3));
     cluster.stopped(1);
@@ -127,6 +130,14 @@ fn the_only_copies_continue_with_what_damage_has_left() -> Result<()> {
     let second = put(&server, &keys[0], "anew")?;
     ensure!(second > lost_version);
 
+    // The undamaged shard has gone on since. From the old data, it must not issue the same versions again.
+    let again = recover(&[&kept(&server, 1)?], &["--dry-run", "-o", "json"])?.json()?;
+    ensure!(again["shards"][1]["result"] == "rebuilt", "{again}");
+    let mut stranger = with_small_segments(ServerOptions::new()).start()?;
+    stranger.kill()?;
+    let plan = server.data_dir().join("recovery.plan");
+    recover(&[stranger.data_dir()], &["--plan", text(&plan)?])?.expect(2, "belongs to cluster")?;
+
     // Now the store of that shard is lost, and the cached catalog too.
     server.kill()?;
     for name in files_of(server.data_dir())?.keys() {
@@ -160,6 +171,10 @@ fn directories_and_files_that_do_not_belong_are_refused() -> Result<()> {
 
     let (report, identity) = (one.home().join("report"), data_dir.join("identity.json"));
     recover(&[data_dir], &["--write-report", text(&identity)?])?.expect(2, "another file")?;
+    let nowhere = missing.join("report");
+    recover(&[data_dir], &["--write-report", text(&nowhere)?])?.expect(4, "again")?;
+    // As `mktemp` leaves it.
+    fs::write(&report, "")?;
     recover(&[data_dir], &["--write-report", text(&report)?])?.expect(0, "")?;
     recover(&[data_dir], &["--plan", text(&report)?])?.expect(2, "it is not the plan")?;
     let bytes = fs::read(&report)?;

@@ -170,7 +170,7 @@ fn answer(state: &Mutex<State>, query: &[u8], is_udp: bool) -> Option<Vec<u8>> {
     match (state.behavior, state.records.get(&question.name)) {
         (Behavior::IsSilent, _) => return None,
         (Behavior::Fails, _) | (Behavior::FailsForUnknownNames, None) => {
-            answer.metadata.response_code = ResponseCode::ServFail
+            answer.metadata.response_code = ResponseCode::ServFail;
         }
         (Behavior::Answers, None) => answer.metadata.response_code = ResponseCode::NXDomain,
         (Behavior::Answers | Behavior::FailsForUnknownNames, Some(records)) => {

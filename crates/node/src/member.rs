@@ -356,6 +356,9 @@ impl Member {
         self.send_check(now);
         self.answer_checks(now, worker);
         self.freshness.handle_epoch(self.catalog().epoch());
+        if self.confirmed().is_some() {
+            self.control.presume_authentication(false);
+        }
     }
 
     /// Sends a check, if one is due, to every node that may lead the catalog.

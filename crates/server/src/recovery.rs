@@ -16,6 +16,7 @@ use crate::bootstrap::Membership;
 use crate::cached_catalog;
 use crate::cluster_recovery::execute::{self, execute_plan, kept_with_damage, recovered_catalog};
 use crate::cluster_recovery::keep::keep_old_data;
+use crate::data_dir::AUTH_MARKER;
 use crate::disk::FileDisk;
 use crate::engines::Engines;
 use crate::host::NodeInfo;
@@ -68,6 +69,8 @@ pub(crate) fn recover_node(
     let mut control = ControlPlane::new(*number, record.clone(), cached).map_err(|error| {
         StartError::Setting { setting: "identity.json", reason: error.to_string() }
     })?;
+    let is_guarded = data_dir.join(AUTH_MARKER).try_exists();
+    control.presume_authentication(is_guarded.map_err(system("the data directory"))?);
     let initial_groups =
         expected_groups(membership.initial_groups(), *number, control.map(), &recovered);
     let sizes = Sizes::of(options, &log_options);

@@ -38,6 +38,8 @@ pub struct ControlPlane {
     catalog: CatalogCopy,
     saving: Saving,
     map: Arc<ClusterMap>,
+    /// Authentication counts as on, whatever the copy of the catalog says.
+    presumes_authentication: bool,
     /// This process and its configured addresses.
     own: Option<(BootId, Addresses)>,
     announced: AnnouncedAddresses,
@@ -81,6 +83,7 @@ impl ControlPlane {
             catalog,
             saving: Saving::default(),
             map,
+            presumes_authentication: false,
             own: None,
             announced: AnnouncedAddresses::default(),
             peers: Peers::default(),
@@ -126,6 +129,16 @@ impl ControlPlane {
     /// Sets the wall clock, in milliseconds of Unix time.
     pub fn set_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
         self.wall_clock = Some((unix_ms, now));
+    }
+
+    /// Sets whether the map demands identities although the copy of the catalog does not. That copy is saved late, so after a start it
+    /// may be from before authentication was turned on.
+    pub fn presume_authentication(&mut self, presumes: bool) {
+        if std::mem::replace(&mut self.presumes_authentication, presumes) != presumes {
+            // No worker may get the earlier map first.
+            self.effects.retain(|effect| !matches!(effect, ControlEffect::Map(_)));
+            self.update_map();
+        }
     }
 
     /// Sets the configured addresses of this process. They take precedence over the catalog's record.
@@ -312,7 +325,10 @@ impl ControlPlane {
 
     fn update_map(&mut self) {
         match self.catalog.map() {
-            Ok(map) => self.map = Arc::new(self.announced.apply(map)),
+            Ok(map) => {
+                let needs_identity = map.needs_identity() || self.presumes_authentication;
+                self.map = Arc::new(self.announced.apply(map.with_identities(needs_identity)));
+            }
             // A copy without a valid map is never accepted.
             Err(error) => unreachable!("the copy was checked: {error}"),
         }

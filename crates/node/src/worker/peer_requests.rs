@@ -95,6 +95,9 @@ impl<W> Worker<W> {
         let Forwarded { deadline, principal, trace, request, .. } = forwarded;
         let context = Context { arrived: now, deadline, principal, trace };
         let waiter = Waiter::Returned { waiter: Box::new(waiter), attempts };
+        if let Some(refusal) = self.refuse_anonymous(&context) {
+            return self.answer(waiter, Err(refusal));
+        }
         if let Request::List { list, shards } = request {
             return self.list_returned(now, &context, &list, shards, waiter);
         }
@@ -105,6 +108,14 @@ impl<W> Worker<W> {
         if let (Some(result), Some(waiter)) = (result, waiter) {
             self.answer(waiter, result);
         }
+    }
+
+    /// Refuses a forwarded request whose permissions were not checked: its node did not know that authentication is on.
+    fn refuse_anonymous(&self, context: &Context) -> Option<Refusal> {
+        let detail = "authentication was turned on or off, and not every node knows it yet";
+        let is_needed = self.placement.map().is_some_and(ClusterMap::needs_identity);
+        (is_needed && context.principal.0.is_none())
+            .then(|| Refusal::not_applied(Code::Unavailable, detail))
     }
 
     /// Handles another node's answer.
@@ -159,15 +170,9 @@ impl<W> Worker<W> {
         if let Some(shard) = elsewhere {
             return self.reply_not_leader(from, id, shard);
         }
-        // The sender has checked no permission: it does not know that authentication is on.
-        if context.principal.0.is_none()
-            && self.placement.map().is_some_and(ClusterMap::needs_identity)
+        if let Some(refusal) =
+            self.refuse_anonymous(&context).or_else(|| self.refuse_fetch(&request))
         {
-            let detail = "authentication was turned on or off, and not every node knows it yet";
-            let refusal = Refusal::not_applied(Code::Unavailable, detail);
-            return self.reply(from, id, ForwardResult::Refused(refusal));
-        }
-        if let Some(refusal) = self.refuse_fetch(&request) {
             return self.reply(from, id, ForwardResult::Refused(refusal));
         }
         let waiter = peer_waiter(from, id, &request);

@@ -159,6 +159,10 @@ fn start_alone_without(
         Command::new("cp").arg("-a").arg(cluster.node(2).data_dir()).arg(&old).status()?.success()
     );
     cluster.start_all()?;
+    // With this write missing, the node cannot be elected before it has the catalog.
+    wait_until("a write", PATIENCE, || {
+        Ok((cluster.node(0).client().put("a", b"0")?.status == 200).then_some(()))
+    })?;
     manage(cluster.node(0), method, rest, body)?;
     cluster.kill_all()?;
     std::fs::remove_dir_all(cluster.node(2).data_dir())?;
@@ -174,6 +178,10 @@ fn a_node_from_before_authentication_passes_no_anonymous_request_on() -> Result<
     let mut cluster = Cluster::start(3, 3, |_, options| options)?;
     add_user(cluster.node(0), "app")?;
     start_alone_without(&mut cluster, "POST", "enable", &json!({"password": password("root")}))?;
+    // The other nodes have crashed before they saved their copies of the catalog.
+    for node in 0..2 {
+        std::fs::remove_file(cluster.node(node).data_dir().join("catalog.bin"))?;
+    }
     let requests = [
         ("PUT", "/v1/auth/users/app", json!({"roles": ["root"]})),
         ("PATCH", "/v1/cluster/settings", json!({"moves_max": 7})),

@@ -29,8 +29,8 @@ fn put(server: &Server, numbers: std::ops::Range<u64>) -> Result<()> {
     Ok(())
 }
 
-/// The size of the snapshots, which are the newest ones of their shards.
-fn snapshot_bytes(server: &Server) -> Result<usize> {
+/// The size of a snapshot of each shard that has one.
+fn snapshot_sizes(server: &Server) -> Result<BTreeMap<String, usize>> {
     let mut sizes = BTreeMap::new();
     for entry in fs::read_dir(server.data_dir())? {
         let path = entry?.path();
@@ -42,7 +42,7 @@ fn snapshot_bytes(server: &Server) -> Result<usize> {
             sizes.insert(shard.to_owned(), usize::try_from(file.len())?);
         }
     }
-    Ok(sizes.values().sum())
+    Ok(sizes)
 }
 
 /// Writes keys until most of them are in snapshots. The log may be as long as the data, so that takes more than one round.
@@ -50,7 +50,7 @@ fn put_until_flushed(server: &Server, numbers: std::ops::Range<u64>) -> Result<(
     let wanted = numbers.clone().count() * VALUE_BYTES * 4 / 5;
     wait_until("snapshots of most keys", DEADLINE, || {
         put(server, numbers.clone())?;
-        Ok((snapshot_bytes(server)? >= wanted).then_some(()))
+        Ok((snapshot_sizes(server)?.values().sum::<usize>() >= wanted).then_some(()))
     })
 }
 
@@ -96,6 +96,15 @@ fn a_damaged_copy_closes_its_shard_and_is_kept() -> Result<()> {
     put_until_flushed(&server, KEYS)?;
     ensure!(!server.data_dir().join("tables").exists(), "the engine in memory has no tables");
     ensure!(server.terminate()?.success());
+    // A stop may interrupt a flush, which leaves a second file. A start removes that.
+    wait_until("one snapshot of each shard", DEADLINE, || {
+        if copies(server.data_dir(), "memory") == snapshot_sizes(&server)?.len() {
+            return Ok(Some(()));
+        }
+        server.restart()?;
+        ensure!(server.terminate()?.success());
+        Ok(None)
+    })?;
     let (file, intact) = damage_a_snapshot(&server)?;
     server.set_options(|options| options.set("storage.engine", "lsm"));
     server.spawn()?;

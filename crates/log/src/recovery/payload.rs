@@ -88,6 +88,12 @@ impl RecoveredGroup {
         !self.on_disk.is_empty()
     }
 
+    /// Removes all entries.
+    pub fn discard_entries(&mut self) {
+        self.entries.clear();
+        self.on_disk.clear();
+    }
+
     /// Number of entries at the beginning whose payloads are all in memory.
     #[must_use]
     pub fn loaded(&self) -> usize {

@@ -43,8 +43,8 @@ pub(super) struct ReplayedGroup {
     pub(super) doubt: Option<Location>,
     /// Records after this place are missing, and their content is unknown.
     pub(super) broken: Option<Location>,
-    /// The state before the first missing records that may have contained entries.
-    gap: Option<Gap>,
+    /// The states before missing records that may have contained entries, in order.
+    gaps: Vec<Gap>,
 }
 
 /// What a group had before some of its records are missing.
@@ -73,12 +73,17 @@ impl ReplayedGroup {
     /// Goes back to the entries from before missing records, if a later leader may have replaced some
     /// of them in these records. Otherwise the result would be a log that no replica ever had.
     pub(super) fn discard_mixed(&mut self) {
-        let Some(Gap { sequence, commit }) = self.gap else { return };
-        let Some((index, term)) = self.slots.last_written_by(sequence) else { return };
         let last = self.slots.get(self.slots.last()).map(|slot| slot.term);
-        if index > commit && self.hard_state.term.max(last.unwrap_or(term)) > term {
-            self.slots.truncate_after(index);
-            self.hard_state.commit = commit.max(self.base.applied.index);
+        let newest = self.hard_state.term.max(last.unwrap_or_default());
+        for &Gap { sequence, commit } in &self.gaps {
+            let Some((index, term)) = self.slots.last_written_by(sequence) else { continue };
+            // An entry of the same term proves all before it.
+            let is_continued = self.slots.get(index.next()).is_some_and(|next| next.term == term);
+            if index > commit && newest > term && !is_continued {
+                self.slots.truncate_after(index);
+                self.hard_state.commit = commit.max(self.base.applied.index);
+                return;
+            }
         }
     }
 
@@ -280,7 +285,7 @@ impl Replay {
         group.damaged_in = state.hard_state.term;
         group.doubt = None;
         group.broken = None;
-        group.gap = None;
+        group.gaps.clear();
     }
 
     fn apply_numbered(&mut self, source: Source, location: Location, record: Record) {
@@ -355,7 +360,7 @@ impl Replay {
         } else {
             group.broken.get_or_insert(location);
             if !proven_before || kinds.is_none_or(|kinds| kinds & kinds::APPEND != 0) {
-                group.gap.get_or_insert(gap);
+                group.gaps.push(gap);
             }
         }
     }

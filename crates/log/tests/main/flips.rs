@@ -245,6 +245,7 @@ fn entries_that_lost_records_may_have_replaced_are_not_continued() {
         append(&mut host, 2, 1, (1..=3).map(|index| entry(index, 2, 9)).collect());
         append(&mut host, term, 1, vec![entry(2, term, 9), entry(3, term, 9)]);
         append(&mut host, term, 4, vec![entry(4, term, 9)]);
+        append(&mut host, 4, 4, vec![entry(5, 4, 9)]);
         let file = newest_used(&mut host);
         let content = host.disk.content(&file).unwrap();
         let at = content.windows(9).rposition(|bytes| bytes == [2; 9]).unwrap() as u64;
@@ -255,7 +256,7 @@ fn entries_that_lost_records_may_have_replaced_are_not_continued() {
         (terms, group.hard_state.commit.0)
     };
     assert_eq!(with_lost_batch(3), (vec![2, 2, 2], 1));
-    assert_eq!(with_lost_batch(2), (vec![2, 2, 2, 2], 4), "a leader replaces none of its own");
+    assert_eq!(with_lost_batch(2), (vec![2, 2, 2, 2, 4], 4), "a leader replaces none of its own");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use ringfort_log::{Base, DamageKind, RecoveredGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::DecodeError;
 use ringfort_replica::{Machine, MachineError};
-use ringfort_types::{Entry, FeatureLevel, GroupId, ReplicaId};
+use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, ReplicaId};
 
 use crate::control::InitialGroups;
 use crate::long_log::{LongLogOptions, apply_long_log};
@@ -67,7 +67,7 @@ impl From<MachineError> for CopyError {
 
 /// Opens the store of a stopped replica. Returns its generation, or why it cannot be opened.
 ///
-/// If the log has lost records, it may name a generation that a later flush has replaced. Then the next one that fits the log is taken.
+/// If the log has lost records, it may name a generation that a later flush has replaced. Then the next one is taken.
 pub(super) fn open_source(
     disk: &mut dyn Disk,
     engine: &mut dyn StorageEngine,
@@ -82,18 +82,22 @@ pub(super) fn open_source(
     let later = (1..=LATER_GENERATIONS_MAX).map(|step| base.generation.saturating_add(step));
     for generation in later.filter(|_| has_lost) {
         if engine.applied(group).is_ok() {
-            // A store is open, and does not fit.
+            // A store is open, and ends before the log begins.
             break;
         }
         if open_store(disk, engine, group, Base { generation, ..base })?.is_none() {
-            let applied = engine.applied(group)?;
-            let entry = recovered.entries.iter().find(|entry| entry.index == applied.index);
-            if entry.is_none_or(|entry| entry.term == applied.term) {
-                return Ok(Generation(generation));
-            }
+            return Ok(Generation(generation));
         }
     }
     Err(CopyError::Damaged(reason))
+}
+
+/// Removes all entries if the store has applied another one in their place. The log has lost the record that replaced them.
+fn discard_replaced(recovered: &mut RecoveredGroup, stored: Applied) {
+    let is_replaced = |entry: &Entry| entry.index == stored.index && entry.term != stored.term;
+    if recovered.entries.iter().any(is_replaced) {
+        recovered.discard_entries();
+    }
 }
 
 /// Applies the entries that are known to be committed to the open store of a group. Returns its state machine and the other entries.
@@ -109,6 +113,7 @@ pub(super) fn replay(
     let initial = initial.map_or_else(Configuration::default, |of| of.configuration.clone());
     let known = FeatureLevel::NEWEST;
     let options = LongLogOptions { initial, known, seed, loaded_bytes_max: LOADED_BYTES_MAX };
+    discard_replaced(&mut recovered, engine.applied(group)?);
     ringfort_log::load_payloads_of(disk, [&mut recovered], LOADED_BYTES_MAX);
     apply_long_log(disk, engine, group, &mut recovered, &options);
     recovered.load_payloads(disk).map_err(|error| CopyError::Failed(describe(&error)))?;
@@ -127,7 +132,7 @@ mod tests {
     use ringfort_engine::{MemoryEngine, MemoryOptions, WriteBatch};
     use ringfort_env::FileName;
     use ringfort_log::Damage;
-    use ringfort_types::{Applied, Index, Term};
+    use ringfort_types::{Index, Term};
 
     use super::*;
     use crate::conversion::finish_flush;
@@ -142,17 +147,23 @@ mod tests {
         engine.write(GROUP, &WriteBatch { operations: Vec::new(), applied }).unwrap();
         engine.flush(GROUP, Generation(3)).unwrap();
         finish_flush(&mut disk, &mut engine).unwrap();
-        let mut open = |kind, term| {
+        // The number of entries behind the snapshot.
+        let mut read = |kind, term| {
             let mut recovered = RecoveredGroup::default();
             recovered.base =
                 Base { applied: Applied { index: Index(4), ..applied }, generation: 1 };
-            recovered.entries = vec![Entry { index: Index(5), term, payload: Default::default() }];
+            let entry = |index| Entry { index: Index(index), term, payload: Default::default() };
+            recovered.entries = vec![entry(5), entry(6)];
             recovered.damage = Some(Damage { file: FileName::new("log"), offset: 0, kind });
-            open_source(&mut disk, &mut new_engine(), GROUP, &recovered).ok()
+            let mut engine = new_engine();
+            assert_eq!(open_source(&mut disk, &mut engine, GROUP, &recovered).ok()?, Generation(3));
+            let replayed =
+                replay(&mut disk, &mut engine, (GROUP, recovered), &InitialGroups::default(), 1);
+            Some(replayed.unwrap().1.len())
         };
-        assert_eq!(open(DamageKind::HardStateLost, Term(2)), Some(Generation(3)));
-        assert_eq!(open(DamageKind::HardStateLost, Term(1)), None, "it belongs to another log");
-        let entries = DamageKind::EntriesLost { first: Index(6), last: Index(6) };
-        assert_eq!(open(entries, Term(2)), None, "the log knows its generation");
+        assert_eq!(read(DamageKind::HardStateLost, Term(2)), Some(1));
+        assert_eq!(read(DamageKind::HardStateLost, Term(1)), Some(0), "they were replaced");
+        let entries = DamageKind::EntriesLost { first: Index(7), last: Index(7) };
+        assert_eq!(read(entries, Term(2)), None, "the log knows its generation");
     }
 }

@@ -161,7 +161,9 @@ impl FileLog {
         // Records are written in order, so compaction records come behind the pending ones.
         let left = self.headroom_bytes().saturating_sub(self.pending.bytes());
         let used_up = left <= self.options.exhausted_bytes();
-        let is_late = self.pool.ready() == 0 && left < self.chain.active().capacity / 2;
+        // Half of a start's short segment would leave nothing above what is kept for compaction.
+        let kept = (self.chain.active().capacity / 2).max(self.options.exhausted_bytes() * 3 / 2);
+        let is_late = self.pool.ready() == 0 && left < kept;
         let headroom = match why {
             None if is_late => Headroom::Pending,
             None => Headroom::Ample,

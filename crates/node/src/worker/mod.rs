@@ -171,7 +171,7 @@ pub struct WorkerStats {
     pub frames_foreign: u64,
     /// Frames that were full before the end of a turn.
     pub frames_split: u64,
-    /// Writes that waited for large ones under way.
+    /// Writes that waited for large ones under way, or for room.
     pub writes_put_off: u64,
     /// Appends that were sent over the connection for snapshots, because they are large or follow a large one.
     pub appends_apart: u64,

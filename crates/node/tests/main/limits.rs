@@ -383,6 +383,8 @@ fn commands_count_against_the_limit_after_their_requests_timed_out() {
         }
         // Every request times out. Its command stays until the disk works again.
         driver.node.pass(Duration::from_millis(2)).unwrap();
+        // Segments are still prepared. Otherwise puts would wait for one, outside the log.
+        driver.node.settle().unwrap();
     };
     assert_eq!(refusal.code, Code::Overloaded);
     assert!((16_000_000..18_000_000).contains(&admitted), "{admitted}");

@@ -191,7 +191,7 @@ impl Situation<'_> {
             return conflict(reason).into();
         }
         // A node that misses this change has no reason to distrust its copy.
-        if new.is_enabled && !self.map.needs_identity() {
+        if new.is_enabled && present.is_none_or(|(_, record)| !record.is_enabled) {
             let members = self.map.members();
             let silent = members.filter(|member| !(self.nodes)(member.number).is_heard);
             let silent: Vec<_> = silent.map(|member| member.info.name.id.as_str()).collect();
@@ -537,7 +537,7 @@ impl Situation<'_> {
             }
             new.balancer.repair_after_ms = Some(after_ms);
             texts.push(match new.balancer.repair_after().map(format_duration) {
-                None => "the replicas of a node that is down stay where they are".into(),
+                None => "no further repair begins for a node that is down".into(),
                 Some(after) => {
                     format!("the replicas of a node that is down for {after} are rebuilt")
                 }

@@ -129,10 +129,11 @@ pub(super) fn replay(
 #[cfg(test)]
 mod tests {
     use ringfort_engine::suite::MemoryDisk;
-    use ringfort_engine::{MemoryEngine, MemoryOptions, WriteBatch};
+    use ringfort_engine::{MemoryEngine, MemoryOptions};
     use ringfort_env::FileName;
     use ringfort_log::Damage;
-    use ringfort_types::{Index, Term};
+    use ringfort_replica::NewHistory;
+    use ringfort_types::{Index, Term, Version};
 
     use super::*;
     use crate::conversion::finish_flush;
@@ -144,7 +145,10 @@ mod tests {
         let (mut disk, mut engine) = (MemoryDisk::default(), new_engine());
         let applied = Applied { index: Index(5), term: Term(2) };
         engine.create(GROUP).unwrap();
-        engine.write(GROUP, &WriteBatch { operations: Vec::new(), applied }).unwrap();
+        let (configuration, known) = (Configuration::initial([ReplicaId(1)]), FeatureLevel::NEWEST);
+        let mut machine = Machine::open(&engine, GROUP, configuration.clone(), known, 1).unwrap();
+        let history = NewHistory { position: applied, configuration, revision: Version(1) };
+        machine.begin_history(&mut engine, &[], history).unwrap();
         engine.flush(GROUP, Generation(3)).unwrap();
         finish_flush(&mut disk, &mut engine).unwrap();
         // The number of entries behind the snapshot.

@@ -2,7 +2,7 @@
 //!
 //! The oldest segment has to become free. If only a few of its entries are still needed, the log
 //! reads them and writes them again in the active segment. Otherwise it asks their groups to flush
-//! their stores and compact their logs. It does the same if no new segment can be created, unless
+//! their stores and compact their logs. It does the same if no further segment is ready, unless
 //! the remaining headroom suffices both for these entries and for the compaction records.
 //!
 //! Some groups never compact their logs: those that lost their hard state, and those that were

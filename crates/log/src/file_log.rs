@@ -327,7 +327,9 @@ impl FileLog {
         // Twice the headroom reserved for compaction records: a batch is a little longer than its
         // records.
         let needed = self.chain.oldest().live_bytes + 2 * self.options.exhausted_bytes();
-        let fits = self.pool.shortage().is_none() || needed <= self.headroom_bytes();
+        // The creation of a segment that is not ready may still fail.
+        let has_more = self.pool.shortage().is_none() && self.pool.ready() > 0;
+        let fits = has_more || needed <= self.headroom_bytes();
         if let Some(groups) = self.compactor.decide(&self.chain, &self.groups, fits) {
             self.events.push_back(LogEvent::CompactionNeeded { groups });
         }

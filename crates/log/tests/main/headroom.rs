@@ -159,7 +159,7 @@ fn pending_submissions_count_against_the_headroom() {
     assert_eq!(some_minutes(&mut host).durable.last(), Some(&(0, client.id)));
 }
 
-/// The same, if the creation of a segment fails only after the rewriting began.
+/// The same, if it is not known yet that the creation of a segment will fail.
 #[test]
 fn rewrites_leave_headroom_for_compaction_records() {
     let entries = (1..=28).map(|index| entry(index, 1, 900)).collect();
@@ -171,11 +171,12 @@ fn rewrites_leave_headroom_for_compaction_records() {
     let used = host.disk.used();
     host.disk.set_capacity(Some(used));
     host.disk.stall(Lane::Background, false);
-    while host.log.stats().entries_rewritten == 0 {
-        assert!(host.step(Some(Lane::Background)), "they begin");
-        while host.step(Some(Lane::Log)) {}
-    }
-    assert!(some_minutes(&mut host).compaction_needed.contains(&GroupId(2)));
+    let said = some_minutes(&mut host);
+    assert!(said.compaction_needed.contains(&GroupId(2)));
+    assert_eq!(
+        (host.log.stats().entries_rewritten, said.headroom.last()),
+        (0, Some(&Headroom::Short))
+    );
     host.submit(client.compact(2, 28, 1));
     assert_eq!(some_minutes(&mut host).durable, [(0, client.id)]);
 }

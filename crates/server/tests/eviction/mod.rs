@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::http::{HttpClient, Response};
 use ringfort_testkit::{Cluster, Random, Server, ServerOptions, ShimOptions, Tmpfs, wait_until};
 
-use crate::{disk_engine, skip, with_small_segments};
+use crate::{skip, with_small_segments};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
@@ -188,9 +188,10 @@ fn a_full_disk_evicts_with_the_engine_in_memory() -> Result<()> {
     on_a_small_disk("memory")
 }
 
+/// Not with `rocksdb`, whose own compactions take the reserve of so small a disk. The manual names that limit.
 #[test]
 fn a_full_disk_evicts_with_an_engine_on_disk() -> Result<()> {
-    on_a_small_disk(disk_engine())
+    on_a_small_disk("lsm")
 }
 
 /// Only the small node is set to evict. The others lead most shards, and have memory to spare.

@@ -43,7 +43,8 @@ fn undo(line: &str) -> io::Result<()> {
         ["C", path] => fs::remove_file(path)?,
         ["U", path, saved] => fs::rename(saved, path)?,
         ["D", path] => fs::remove_dir_all(path)?,
-        ["X", path] => fs::create_dir(path)?,
+        // The directory may have been created again, by the last change of the process.
+        ["X", path] => fs::create_dir_all(path)?,
         ["R", from, to, saved] => {
             fs::rename(to, from)?;
             if saved != "-" {

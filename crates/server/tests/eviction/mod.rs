@@ -188,7 +188,7 @@ fn a_full_disk_evicts_with_the_engine_in_memory() -> Result<()> {
     on_a_small_disk("memory")
 }
 
-/// Not with `rocksdb`, whose own compactions take the reserve of so small a disk. The manual names that limit.
+/// Not with `rocksdb`, with which this fails in most runs. The manual names that limit.
 #[test]
 fn a_full_disk_evicts_with_an_engine_on_disk() -> Result<()> {
     on_a_small_disk("lsm")

@@ -117,11 +117,8 @@ impl RecoveryWatch {
         let mut answer = wire::RecoveryAnswer::default();
         if from.cluster == own.cluster && from.recovery.number < own.recovery.number {
             let name = NodeName { id: from.node_id.clone(), incarnation: from.incarnation };
-            match with_catalog(&host, |catalog| {
-                fate_of(catalog, own.recovery, (&name, from.recovery))
-            })
-            .flatten()
-            {
+            let asking = (&name, from.recovery);
+            match with_catalog(&host, |catalog| fate_of(catalog, own.recovery, asking)).flatten() {
                 None => {}
                 Some(Fate::Survivor) => answer.set_fate(wire::Fate::Survivor),
                 Some(Fate::Lost) => answer.set_fate(wire::Fate::Lost),

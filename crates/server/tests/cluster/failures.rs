@@ -89,6 +89,7 @@ fn a_node_that_hangs_is_down_until_it_refutes_that() -> Result<()> {
         let nodes = cluster.document(0, "/v1/cluster/nodes")?["nodes"].take();
         Ok((is_set && nodes[2]["epoch"] == nodes[0]["epoch"]).then_some(()))
     })?;
+    await_condition(&cluster, (0, 2), "the load", |shown| shown["disk_free_bytes"].is_u64())?;
     let (paused, began) = (SystemTime::UNIX_EPOCH.elapsed()?.as_millis(), Instant::now());
     cluster.node_mut(2).pause()?;
     let shown = await_condition(&cluster, (0, 2), "down", |shown| shown["state"] == "down")?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::{Server, ServerOptions, wait_until};
 
-use super::support::{PATIENCE, files_of, get, put, recover};
+use super::support::{PATIENCE, files_of, get, kept, put, recover};
 use crate::with_small_segments;
 
 /// The beginning of the value of `key-05`. Compression leaves it as it is.
@@ -87,14 +87,6 @@ fn filled(engine: &str) -> Result<Server> {
     put(&server, "late", "1")?;
     ensure!(server.terminate()?.success());
     Ok(server)
-}
-
-/// The directory in which a survivor has kept its data from before a recovery.
-pub(super) fn kept(server: &Server, number: u32) -> Result<PathBuf> {
-    let prefix = format!("before-recovery-{number}-");
-    let mut entries = fs::read_dir(server.data_dir())?.flatten();
-    let entry = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-    Ok(entry.context("the old data is gone")?.path())
 }
 
 /// Repairs the kept files, and expects all data in them.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -126,6 +126,14 @@ pub(super) fn await_three_copies(cluster: &Cluster, at: usize) -> Result<Value> 
         let logs: Vec<_> = cluster.live().iter().map(|of| cluster.node(*of).log_text()).collect();
         format!("{last}\n{}", logs.join("\n"))
     })
+}
+
+/// The directory in which a survivor has kept its data from before a recovery.
+pub(super) fn kept(server: &Server, number: u32) -> Result<PathBuf> {
+    let prefix = format!("before-recovery-{number}-");
+    let mut entries = fs::read_dir(server.data_dir())?.flatten();
+    let entry = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
+    Ok(entry.context("the old data is gone")?.path())
 }
 
 /// Replaces a directory by a copy of another one.

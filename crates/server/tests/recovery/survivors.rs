@@ -7,10 +7,9 @@ use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Cluster, ServerOptions, wait_until};
 use serde_json::Value;
 
-use super::damaged::kept;
 use super::support::{
-    PATIENCE, await_applied, await_three_copies, copy_directory, files_of, get, key_of_each_shard,
-    put, recover,
+    PATIENCE, await_applied, await_three_copies, copy_directory, files_of, get, kept,
+    key_of_each_shard, put, recover,
 };
 use crate::{disk_engine, with_small_segments};
 

@@ -146,7 +146,7 @@ fn own(
         incarnation: name.incarnation,
         boot_id,
         number,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: crate::VERSION.to_owned(),
     }
 }
 

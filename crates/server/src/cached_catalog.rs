@@ -90,9 +90,10 @@ mod tests {
         let known = catalog(FeatureLevel::NEWEST);
         assert_eq!(read_back(&known.encode()).unwrap(), Some(known));
         assert_eq!(read_back(b"of no use").unwrap(), None);
-        let newer = catalog(FeatureLevel(FeatureLevel::NEWEST.0 + 1));
-        let error = read_back(&newer.encode()).unwrap_err().to_string();
-        assert!(error.contains("catalog.bin: feature level 5 is unknown"), "{error}");
+        let newer = FeatureLevel(FeatureLevel::NEWEST.0 + 1);
+        let error = read_back(&catalog(newer).encode()).unwrap_err().to_string();
+        let expected = format!("catalog.bin: feature level {newer} is unknown");
+        assert!(error.contains(&expected), "{error}");
         assert!(error.contains("start a newer version"), "{error}");
     }
 }

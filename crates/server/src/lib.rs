@@ -106,3 +106,6 @@ pub use peers::{PeerTlsFiles, TlsError};
 pub use ringfort_serving::certificates::Certificates;
 pub use server::Server;
 pub use start_error::StartError;
+
+/// The version of the executable, which nodes and routers report. A test of the package `ringfort` compares it with its own.
+pub const VERSION: &str = "0.2.0";

@@ -19,7 +19,7 @@ impl ServerOptions {
     pub fn for_clients(&self) -> ListenerOptions {
         let http = HttpOptions {
             build: BuildInfo {
-                version: env!("CARGO_PKG_VERSION").to_owned(),
+                version: crate::VERSION.to_owned(),
                 // Both from build.rs.
                 revision: env!("RINGFORT_REVISION").to_owned(),
                 target: env!("RINGFORT_TARGET").to_owned(),

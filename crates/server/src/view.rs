@@ -260,7 +260,7 @@ fn node_view(
     let state = condition.map_or("left", |condition| condition.state);
     let own_epoch = || Some(host.shared.map().epoch());
     let own_engine = || host.shared.info.engine.name().to_owned();
-    let own_version = || env!("CARGO_PKG_VERSION").to_owned();
+    let own_version = || crate::VERSION.to_owned();
     NodeView {
         id: member.info.name.id.clone(),
         state,

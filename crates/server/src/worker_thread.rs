@@ -101,7 +101,7 @@ impl WorkerStart {
         let Some((control, membership)) = self.member.take() else { return (None, None) };
         let Membership { identity, formation, shell, number, boot, .. } = membership;
         let formation = FormationHost::new(formation, shell, identity, self.disk.clone());
-        let mut member = Member::new(number, control, boot, env!("CARGO_PKG_VERSION"));
+        let mut member = Member::new(number, control, boot, crate::VERSION);
         member.set_warnings(&self.shared.warnings());
         member.set_engine(self.shared.info.engine.name());
         (Some(member), Some(Rc::new(formation)))

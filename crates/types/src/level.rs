@@ -29,7 +29,7 @@ impl FeatureLevel {
     /// The catalog records recoveries from a lost majority.
     pub const RECOVERY: Self = Self::GOSSIP;
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
-    pub const NEWEST: Self = Self::GOSSIP;
+    pub const NEWEST: Self = Self(5);
 }
 
 /// The feature levels of a replica.

@@ -131,7 +131,7 @@ fn version_says_what_the_executable_was_built_from() -> Result<()> {
     let server = ServerOptions::new().start()?;
     let version = server.client().get("/version")?.json();
     ensure!(version["name"] == "ringfort", "{version}");
-    ensure!(version["version"] == env!("CARGO_PKG_VERSION"), "{version}");
+    ensure!(version["version"] == ringfort_server::VERSION, "{version}");
     if std::env::var_os("RINGFORT_TEST_BINARY").is_some() {
         // It may have been built from another revision and for another target.
         return Ok(());

@@ -96,17 +96,12 @@ fn a_damaged_copy_closes_its_shard_and_is_kept() -> Result<()> {
     put_until_flushed(&server, KEYS)?;
     ensure!(!server.data_dir().join("tables").exists(), "the engine in memory has no tables");
     ensure!(server.terminate()?.success());
-    // A stop may interrupt a flush, which leaves a second file. A start removes that.
-    wait_until("one snapshot of each shard", DEADLINE, || {
-        if copies(server.data_dir(), "memory") == snapshot_sizes(&server)?.len() {
-            return Ok(Some(()));
-        }
-        server.restart()?;
-        ensure!(server.terminate()?.success());
-        Ok(None)
-    })?;
+    // A stop may interrupt a flush, which leaves a second file. A start removes that, and repeats the flush unless the log may be longer.
+    server.restart_with(|options| options.set("storage.log_bytes", "1GiB"))?;
+    ensure!(server.terminate()?.success());
+    ensure!(copies(server.data_dir(), "memory") == 2, "one snapshot of each shard");
     let (file, intact) = damage_a_snapshot(&server)?;
-    server.set_options(|options| options.set("storage.engine", "lsm"));
+    server.set_options(|options| with_small_segments(options).set("storage.engine", "lsm"));
     server.spawn()?;
     let mut client = server.client();
     let all = KEYS.count();

@@ -17,6 +17,8 @@ pub enum NodeGuard {
     OldVoterStays,
     /// A leader's membership change is compared with the configuration for which the catalog's leader decided it.
     ChangeIsConditional,
+    /// A command waits while a put has expired that is not applied yet.
+    PendingPutsExpire,
 }
 
 /// Which guards are in place.

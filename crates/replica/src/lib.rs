@@ -29,7 +29,8 @@
 //!   ([`ClockMark`]). Only an eviction ([`Replica::evict`]) removes a key before its deadline.
 //! - **Expired keys stay invisible.** Once a time stamp at or after a key's deadline is applied, no
 //!   read returns the key. For commands it exists until an entry removes it; the leader therefore puts
-//!   that removal in front of every command that touches an expired key.
+//!   that removal in front of every command that touches an expired key. A command waits while the
+//!   deadline of a put has passed that is not applied yet.
 //! - **Versions only rise.** The versions of a key keep rising when it is deleted or expires and is
 //!   then written again.
 //! - **Leadership changes.** A new leader accepts commands once it has applied everything that earlier

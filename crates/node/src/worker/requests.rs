@@ -290,6 +290,9 @@ impl<W> Worker<W> {
         self.disk.admit(growth);
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
         let enqueued = self.replicas.update(group, |open, engine| {
+            if !self.config.guards.has(NodeGuard::PendingPutsExpire) {
+                open.replica.forget_pending_deadlines();
+            }
             open.replica.enqueue(engine, now, ticket, identity, atomic, operations)
         })?;
         if let Err(error) = enqueued {

@@ -145,6 +145,6 @@ impl Replica {
 
     fn pending_retry_bytes(&self) -> u64 {
         let proposed = self.proposed.iter().map(|proposed| proposed.remembered);
-        self.queue_memory.remembered + proposed.sum::<u64>()
+        self.queue_memory.remembered + self.deferred.remembered() + proposed.sum::<u64>()
     }
 }

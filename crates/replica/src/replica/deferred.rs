@@ -1,20 +1,30 @@
-//! Commands that arrive before a new leader has applied everything that earlier leaders committed.
+//! Commands that wait until the store shows which of their keys have expired.
 //!
 //! With a command, the leader writes the removal of expired keys that it touches, each with its
-//! version. A leader that has not applied everything would miss a key that was written last and
-//! that readers already see as expired. The command would then find the key.
+//! version. It finds them in the store, so it would miss a put that is only in the log. Readers may
+//! see that key as expired before the command is applied, and the command would then find it:
 //!
-//! Deferring the command does not delay its answer: the log is applied in order, so the answer has
-//! to wait for the same entries anyway.
+//! ```text
+//!   log    put, due at 50 ─── any entry with time stamp 60 ──────────── put if the key exists
+//!                                                           ▲ applied up to here: a read finds no key
+//! ```
+//!
+//! Commands therefore wait in two cases:
+//! - A new leader has not applied everything that earlier leaders committed.
+//! - The deadline of a pending put has passed. That takes a time to live below the time of a commit.
+//!   A put without a condition does not wait for this, because it does not depend on the old value.
+//!
+//! Commands keep their order: all wait while one does.
 
 use std::mem::size_of;
 
 use ringfort_engine::StorageEngine;
 use ringfort_raft::ProposeError;
 use ringfort_types::Monotonic;
-use ringfort_types::request::Operation;
+use ringfort_types::request::{Condition, Operation};
 
-use super::Replica;
+use super::pending_deadlines::PendingDeadlines;
+use super::{CommandMemory, Replica};
 use crate::command::CommandIdentity;
 use crate::interface::Ticket;
 use crate::machine::MachineError;
@@ -23,8 +33,10 @@ use crate::machine::MachineError;
 #[derive(Debug, Default)]
 pub(super) struct DeferredCommands {
     commands: Vec<DeferredCommand>,
-    /// Approximate memory of the commands.
+    /// Approximate memory of the commands, and of the values that they will read.
     bytes: usize,
+    /// Bytes of the answers that will be remembered.
+    remembered: u64,
 }
 
 #[derive(Debug)]
@@ -48,14 +60,20 @@ impl DeferredCommands {
         self.bytes
     }
 
+    pub(super) fn remembered(&self) -> u64 {
+        self.remembered
+    }
+
     pub(super) fn push(
         &mut self,
         ticket: Ticket,
         identity: &CommandIdentity,
         atomic: bool,
         operations: &[Operation],
+        memory: CommandMemory,
     ) {
-        self.bytes += operations.iter().map(bytes_of).sum::<usize>();
+        self.bytes += operations.iter().map(bytes_of).sum::<usize>() + memory.read;
+        self.remembered += memory.remembered;
         let (identity, operations) = (identity.clone(), operations.to_vec());
         self.commands.push(DeferredCommand { ticket, identity, atomic, operations });
     }
@@ -76,17 +94,43 @@ fn bytes_of(operation: &Operation) -> usize {
 
 impl Replica {
     /// Whether this replica is leader, but has not applied everything from earlier terms.
-    pub(super) fn is_new_leader(&self) -> bool {
+    fn is_new_leader(&self) -> bool {
         self.leads() && !self.raft.has_applied_to_current_term()
     }
 
-    /// Queues the deferred commands when this replica has applied everything from earlier terms.
+    /// Whether the deadline of a put may have passed before the put is applied.
+    fn has_expired_pending_put(&self, now: Monotonic) -> bool {
+        self.expiry.deadlines.earliest().is_some_and(|due| due <= self.clock.now(now))
+    }
+
+    /// Whether a new command has to wait.
+    pub(super) fn has_to_defer(&self, now: Monotonic, operations: &[Operation]) -> bool {
+        let is_blind = |operation: &Operation| {
+            matches!(operation, Operation::Put { condition: Condition::Always, .. })
+        };
+        !self.deferred.is_empty()
+            || self.is_new_leader()
+            || (self.has_expired_pending_put(now) && !operations.iter().all(is_blind))
+    }
+
+    /// Whether commands wait that no longer have to.
+    pub(super) fn can_release_deferred(&self, now: Monotonic) -> bool {
+        !self.deferred.is_empty() && !self.is_new_leader() && !self.has_expired_pending_put(now)
+    }
+
+    /// Makes commands ignore the deadlines of pending puts. That is a fault, which a simulation has to detect.
+    #[doc(hidden)]
+    pub fn forget_pending_deadlines(&mut self) {
+        self.expiry.deadlines = PendingDeadlines::default();
+    }
+
+    /// Queues the deferred commands if they no longer have to wait.
     pub(super) fn release_deferred(
         &mut self,
         engine: &dyn StorageEngine,
         now: Monotonic,
     ) -> Result<(), MachineError> {
-        if self.deferred.is_empty() || self.is_new_leader() {
+        if !self.can_release_deferred(now) {
             return Ok(());
         }
         for command in std::mem::take(&mut self.deferred).commands {
@@ -96,9 +140,8 @@ impl Replica {
         Ok(())
     }
 
-    /// This replica is no longer leader. The deferred commands had no effect and never will.
-    pub(super) fn refuse_deferred(&mut self) {
-        let error = ProposeError::NotLeader(self.raft.leader());
+    /// Refuses the deferred commands. They had no effect and never will.
+    pub(super) fn refuse_deferred(&mut self, error: ProposeError) {
         self.refused.extend(self.deferred.take_tickets().map(|ticket| (ticket, error)));
     }
 }

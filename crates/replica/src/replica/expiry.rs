@@ -16,8 +16,8 @@
 //! request waits for their removal.
 //!
 //! Applying entries does not depend on this. It reads no clock, and every record exists for a
-//! command. That is why an Expire command contains the key's version, and why a new leader first
-//! applies everything that earlier ones committed (see [`deferred`](super::deferred)).
+//! command. That is why an Expire command contains the key's version, and why a command waits while
+//! the log may have an expired key that the store lacks (see [`deferred`](super::deferred)).
 //!
 //! # How keys are removed
 //!
@@ -34,6 +34,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_types::request::Operation;
 use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
 
+use super::pending_deadlines::PendingDeadlines;
 use super::{EvictionPlace, Replica};
 use crate::fetch;
 use crate::machine::{ExpiredKeys, MachineError};
@@ -67,6 +68,7 @@ pub(super) struct ExpiryState {
     fetches: u32,
     /// Raft refused a command. The next tick tries again, so that turns do not repeat it at once.
     refused: bool,
+    pub(super) deadlines: PendingDeadlines,
 }
 
 #[derive(Clone, Debug)]
@@ -99,6 +101,7 @@ impl ExpiryState {
     /// The queue was proposed.
     pub(super) fn handle_proposed(&mut self, index: Index, stamp: ShardTime) {
         self.last_stamp = stamp;
+        self.deadlines.handle_proposed(index, stamp);
         if std::mem::take(&mut self.queued) {
             self.pending.push_back(index);
         }
@@ -106,6 +109,7 @@ impl ExpiryState {
 
     /// The queue was refused.
     pub(super) fn handle_refused(&mut self) {
+        self.deadlines.handle_refused();
         if std::mem::take(&mut self.queued) {
             (self.refused, self.round) = (true, None);
         }
@@ -117,6 +121,7 @@ impl ExpiryState {
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
+        self.deadlines.handle_applied(index);
         while self.pending.pop_front_if(|proposed| *proposed <= index).is_some() {}
     }
 }

@@ -51,6 +51,7 @@ mod expiry;
 mod fetches;
 mod idempotency;
 mod log_size;
+mod pending_deadlines;
 mod proposals;
 mod quiesce;
 mod reads;
@@ -89,7 +90,7 @@ pub struct Replica {
     expire_keys_max: usize,
     expires_full: u64,
     queue: PayloadBuilder,
-    /// Commands that arrived before this replica had applied everything from earlier terms.
+    /// Commands that wait until the store shows which of their keys have expired.
     deferred: DeferredCommands,
     /// Memory that the queued commands need.
     queue_memory: CommandMemory,
@@ -438,10 +439,9 @@ impl Replica {
             self.continue_expiry(engine)?;
             self.propose(now);
             self.poll_proposed(engine, out)?;
-            // The poll may have completed the change of leadership, or made space for more Expire
-            // commands.
-            let waits = self.deferred.is_empty() || self.is_new_leader();
-            if waits && !self.expiry.can_continue() {
+            // The poll may have applied what deferred commands wait for, or made space for more
+            // Expire commands.
+            if !self.can_release_deferred(now) && !self.expiry.can_continue() {
                 return Ok(());
             }
         }
@@ -475,8 +475,9 @@ impl Replica {
         out: &mut Output,
     ) -> Result<(), MachineError> {
         out.commands += std::mem::take(&mut self.new_commands);
-        if self.queue.is_empty() {
-            self.refusing = None;
+        if let Some(error) = self.refusing.take_if(|_| self.queue.is_empty()) {
+            // They may follow a refused operation of their batch on the same key.
+            self.refuse_deferred(error);
         }
         // A chunk that was read or staged causes further messages, which are sent in the same turn.
         while self.execute_effects(engine, out)? {}

@@ -28,11 +28,12 @@ impl Replica {
         operations: &[Operation],
     ) -> Result<(), MachineError> {
         let now = self.advance(now);
-        if self.is_new_leader() {
-            self.deferred.push(ticket, identity, atomic, operations);
+        self.release_deferred(engine, now)?;
+        if self.has_to_defer(now, operations) {
+            let memory = self.command_memory(engine, identity, operations);
+            self.deferred.push(ticket, identity, atomic, operations, memory);
             return Ok(());
         }
-        self.release_deferred(engine, now)?;
         self.queue_operations(engine, now, ticket, identity, atomic, operations)
     }
 
@@ -60,6 +61,7 @@ impl Replica {
         self.queue_memory.remembered += memory.remembered;
         self.queue_large_puts.extend(command_memory::large_puts(operations));
         self.register_keyed(identity, operations);
+        self.expiry.deadlines.handle_queued(operations);
         self.queue.operations(NamespaceId::default(), identity, atomic, operations);
         self.tickets.push_back(Some(ticket));
         self.propose_if_large(now);
@@ -100,7 +102,7 @@ impl Replica {
         out.lost.extend(self.tickets.drain(..proposed).flatten());
         self.keyed.end(self.proposed.drain(..).flat_map(|proposed| proposed.keyed));
         self.proposed_bytes = 0;
-        self.refuse_deferred();
+        self.refuse_deferred(ProposeError::NotLeader(self.raft.leader()));
     }
 
     /// Removes all pending requests and returns them: the replica stops.

@@ -11,10 +11,10 @@ use ringfort_types::request::{
 use ringfort_types::{Code, Key, Refusal, Version};
 
 use super::clients::Call;
-use super::lease_attack::Probe;
 use super::listings::Listing;
 use super::mix::Mix;
 use super::node::{Reply, RequestBody};
+use super::probes::TTL_MIN_MS;
 use super::report::Violation;
 use crate::Random;
 
@@ -68,21 +68,6 @@ pub(super) fn list(listing: Listing, until_answered: bool) -> Call {
     }
 }
 
-/// A probe client's call during a lease attack: a read at the old leader, or a write at another node.
-pub(super) fn probe(random: &mut Random, probe: &Probe, writes: bool, number: u64) -> Call {
-    let (node, operation) = if writes {
-        let (value, condition) = (format!("{number}.0.20"), Condition::Always);
-        let node = probe.others[random.index(probe.others.len())];
-        (node, Operation::Put { value, condition, ttl_ms: None })
-    } else {
-        (probe.leader, Operation::Get)
-    };
-    let operations = vec![(probe.key.clone(), operation)];
-    let node = Some(node);
-    let (stale, keyed, list) = (false, false, None);
-    Call { operations, batch: None, stale, keyed, list, node, until_answered: false }
-}
-
 fn choose_one(
     random: &mut Random,
     known: &BTreeMap<String, u64>,
@@ -101,7 +86,8 @@ fn choose_one(
     let operation = match random.below(100) {
         0..50 => {
             let value = value_name(random, mix, number, position);
-            let ttl_ms = random.one_in(6).then(|| random.between(100, TTL_MAX_MS));
+            let ttl_max_ms = if random.one_in(3) { 100 } else { TTL_MAX_MS };
+            let ttl_ms = random.one_in(6).then(|| random.between(TTL_MIN_MS, ttl_max_ms));
             Operation::Put { value, condition, ttl_ms }
         }
         50..62 => Operation::Delete { condition },

@@ -19,11 +19,11 @@ use ringfort_types::{NamespaceId, ShardId, shard_of_token};
 use super::Run;
 use super::calls;
 use super::clock::nanos;
-use super::lease_attack::Probe;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
 use super::mutants::Mutant;
 use super::node::{ClientRequest, Reply};
+use super::probes::Probe;
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::session::Session;
@@ -39,7 +39,7 @@ const MAKE_UP_SECONDS: u64 = 2;
 /// An answered write is repeated after one second, doubled at most this many times. That is well within ten minutes,
 /// even with drifting clocks and many attempts.
 const DOUBLINGS_MAX: u64 = 7;
-/// Additional clients that are active only during a lease attack. The first ones read, the others write, because writes
+/// Additional clients that are active only during a [`Probe`]. The first ones read, the others write, because writes
 /// take longer.
 const PROBES: usize = 8;
 const READERS: usize = 2;
@@ -147,6 +147,11 @@ impl Clients {
         }
     }
 
+    /// Whether the probe clients are active, or about to be.
+    pub(super) fn is_probing(&self, now: u64) -> bool {
+        self.probe.as_ref().is_some_and(|probe| now < probe.until)
+    }
+
     /// Whether any client waits for an answer.
     pub(super) fn is_busy(&self) -> bool {
         self.list.iter().any(|client| client.pending.is_some())
@@ -247,7 +252,7 @@ impl Run {
                 .filter(|probe| self.now < probe.until && !clients.script_only);
             let random = &mut clients.list[client].random;
             let writes = client >= self.mix.clients + READERS;
-            probe.map(|probe| calls::probe(random, probe, writes, number))
+            probe.map(|probe| probe.call(random, writes, number))
         } else if clients.script_only {
             clients.script.pop_front().map(|call| calls::renamed(call, number))
         } else {

@@ -32,10 +32,11 @@ pub(super) enum Fault {
     Flush,
     ClientCut,
     LeaseAttack,
+    ShortLives,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 16] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::Crash,
         Self::Power,
         Self::AllPower,
@@ -52,6 +53,7 @@ impl Fault {
         Self::Flush,
         Self::ClientCut,
         Self::LeaseAttack,
+        Self::ShortLives,
     ];
 
     /// The shortest mean time between two faults of this kind.
@@ -65,7 +67,7 @@ impl Fault {
             | Self::Slow
             | Self::ClientCut
             | Self::LeaseAttack => 3 * SECOND,
-            Self::Pause | Self::Stall | Self::CrashAtOperation => 4 * SECOND,
+            Self::Pause | Self::Stall | Self::CrashAtOperation | Self::ShortLives => 4 * SECOND,
             Self::FailSync => 6 * SECOND,
             Self::AllPower | Self::FullDisk => 15 * SECOND,
             Self::Damage => 10 * SECOND,
@@ -145,6 +147,7 @@ impl Run {
             Fault::Flush => self.flush(node),
             Fault::ClientCut => self.cut_client(node),
             Fault::LeaseAttack => self.begin_lease_attack(),
+            Fault::ShortLives => self.begin_short_lives(),
         }
     }
 

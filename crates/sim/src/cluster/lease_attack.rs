@@ -16,6 +16,7 @@ use super::Run;
 use super::clients::shard_of;
 use super::faults::Undo;
 use super::mix::{MILLI, SECOND};
+use super::probes::Probe;
 use super::queue::Event;
 use super::report::Count;
 
@@ -40,18 +41,6 @@ pub(super) struct LeaseAttack {
     rest: Vec<usize>,
     /// The key that the probe clients use.
     key: String,
-}
-
-/// What the probe clients do, and when.
-#[derive(Clone, Debug)]
-pub(super) struct Probe {
-    pub(super) key: String,
-    /// The node for reads.
-    pub(super) leader: usize,
-    /// The nodes for writes.
-    pub(super) others: Vec<usize>,
-    pub(super) from: u64,
-    pub(super) until: u64,
 }
 
 impl Run {
@@ -118,7 +107,7 @@ impl Run {
         let from = self.now + if method == Method::Clocks { 3 * election / 4 } else { 0 };
         let until = self.now + 3 * election / 2;
         let others = first.into_iter().chain(rest).collect();
-        self.begin_probes(Probe { key, leader, others, from, until });
+        self.begin_probes(Probe { key, leader, others, ttl_max_ms: None, from, until });
     }
 
     /// Makes the leader's clock as slow, and all other clocks as fast, as the bound allows.

@@ -69,6 +69,7 @@ mod node;
 mod operator;
 mod opinions;
 mod outages;
+mod probes;
 mod queue;
 mod report;
 mod scale;

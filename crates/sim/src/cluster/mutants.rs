@@ -85,6 +85,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("clocks drift beyond the bound", Mutant::Drift),
         ("a stale map is accepted", Mutant::WithoutNode(NodeGuard::OnlyLeadersServe)),
         ("a sleeper is forgotten", Mutant::WithoutNode(NodeGuard::QuiescedAreWatched)),
+        ("a pending put cannot expire", Mutant::WithoutNode(NodeGuard::PendingPutsExpire)),
         ("acknowledged before a quorum has it", Mutant::Without(G::CommitByQuorum)),
         ("acknowledged before it is durable", Mutant::Without(G::AckDurable)),
         ("votes for older logs", Mutant::Without(G::VoteComparesLogs)),

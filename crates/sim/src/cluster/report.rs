@@ -161,6 +161,8 @@ counts! {
     Partitions = "partitions",
     /// Leaders deposed while they may hold a lease.
     LeaseAttacks = "lease_attacks",
+    /// Bursts of puts that expire while they are pending.
+    ShortLives = "short_lives",
     /// Nodes lost for good after the faults had ended.
     NodesLost = "nodes_lost_for_good",
     /// Commands of the operator and of joining nodes that were executed.

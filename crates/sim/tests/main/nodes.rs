@@ -149,8 +149,9 @@ fn fresh_seeds() {
 /// Mutants that need more or longer runs are left to `--mutants`.
 const MUTANT_SEEDS_MAX: u64 = 60;
 const MUTANT_SECONDS: u64 = 30;
-const QUICK: [&str; 10] = [
+const QUICK: [&str; 11] = [
     "a sync is skipped",
+    "a pending put cannot expire",
     "tables are opened without their last flush",
     "rows and applied position are apart",
     "buffers end before their flush",

@@ -1,4 +1,4 @@
-//! Keys that readers saw as expired, across changes of leadership.
+//! Keys that readers saw as expired, while their puts are pending and across changes of leadership.
 
 use std::time::Duration;
 
@@ -9,7 +9,53 @@ use ringfort_replica::command::CommandIdentity;
 use ringfort_types::request::{Condition, Operation};
 
 use super::node::Node;
-use super::{Asked, Cluster, key_of};
+use super::{Asked, Cluster, End, key_of};
+
+/// A put has expired before it is applied, and a later entry has a time stamp behind its deadline. Readers will see it as expired, so a
+/// command behind both must not find it.
+#[test]
+fn a_key_that_expires_while_its_put_is_pending_is_absent_for_commands() {
+    for (condition, is_written) in [(Condition::Exists, false), (Condition::Absent, true)] {
+        let mut cluster = Cluster::new(3, Settings::default(), 10);
+        let leader = cluster.elect();
+        cluster.settle();
+        let key = key_of(cluster.write_for(leader, Some(Duration::from_millis(10))));
+        cluster.turn(leader);
+        cluster.now = cluster.now + Duration::from_millis(20);
+        cluster.write(leader);
+        cluster.turn(leader);
+        assert_eq!(cluster.replica(leader).load().proposed, 2, "a plain put does not wait");
+        let (ticket, now) = (cluster.ask(leader, Asked::Write(None)), cluster.now);
+        let value = Bytes::from_static(b"new");
+        let put = Operation::Put { key: key.clone(), value, ttl: None, condition };
+        let Node { replica, engine, .. } = cluster.node(leader);
+        let replica = replica.as_mut().unwrap();
+        replica.enqueue(engine, now, ticket, &CommandIdentity::None, false, &[put]).unwrap();
+        cluster.until("it is answered", |cluster| cluster.ends.contains_key(&ticket));
+        let read = cluster.replica(leader).get(&cluster.nodes[&leader].engine, cluster.now, &key);
+        assert_eq!(read.unwrap() != ReadResult::Found(None), is_written);
+    }
+}
+
+/// The two commands may belong to one batch, which the client then repeats.
+#[test]
+fn a_command_that_waits_for_a_pending_put_does_not_overtake_a_refused_one() {
+    let settings = Settings { uncommitted_bytes_max: 1, ..Settings::default() };
+    let mut cluster = Cluster::new(3, settings, 10);
+    let leader = cluster.elect();
+    cluster.settle();
+    cluster.write_for(leader, Some(Duration::from_millis(10)));
+    cluster.turn(leader);
+    cluster.now = cluster.now + Duration::from_millis(20);
+    let put = cluster.write_for(leader, None);
+    let (ticket, now) = (cluster.ask(leader, Asked::Write(None)), cluster.now);
+    let delete = Operation::Delete { key: key_of(put), condition: Condition::Always };
+    let Node { replica, engine, .. } = cluster.node(leader);
+    let replica = replica.as_mut().unwrap();
+    replica.enqueue(engine, now, ticket, &CommandIdentity::None, false, &[delete]).unwrap();
+    cluster.until("it has ended", |cluster| cluster.ends.contains_key(&ticket));
+    assert_eq!([cluster.ends[&put], cluster.ends[&ticket]], [End::Refused; 2]);
+}
 
 /// A put and a later time stamp are committed together, so readers see the key as expired. The next
 /// leader has both entries but has applied neither when a command requires the key to be absent. It

@@ -1,0 +1,80 @@
+//! The deadlines of puts that a leader has proposed and not applied yet. The store does not have
+//! them, so the leader cannot tell from it which keys have expired.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringfort_types::request::Operation;
+use ringfort_types::{Index, ShardTime};
+
+/// Knows the earliest deadline of all pending puts.
+#[derive(Debug, Default)]
+pub(super) struct PendingDeadlines {
+    /// The shortest time to live in the queue.
+    queued: Option<Duration>,
+    /// Entries with their earliest deadlines. Both rise: an entry is left out if a later one has an
+    /// earlier deadline.
+    proposed: VecDeque<(Index, ShardTime)>,
+}
+
+impl PendingDeadlines {
+    pub(super) fn handle_queued(&mut self, operations: &[Operation]) {
+        for operation in operations {
+            if let Operation::Put { ttl: Some(ttl), .. } = *operation {
+                self.queued = Some(self.queued.map_or(ttl, |queued| queued.min(ttl)));
+            }
+        }
+    }
+
+    /// The queue has become an entry with this time stamp.
+    pub(super) fn handle_proposed(&mut self, index: Index, stamp: ShardTime) {
+        let Some(ttl) = self.queued.take() else { return };
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let due = ShardTime(stamp.0.saturating_add(ttl_ms));
+        while self.proposed.pop_back_if(|(_, earlier)| *earlier >= due).is_some() {}
+        self.proposed.push_back((index, due));
+    }
+
+    pub(super) fn handle_refused(&mut self) {
+        self.queued = None;
+    }
+
+    pub(super) fn handle_applied(&mut self, index: Index) {
+        while self.proposed.pop_front_if(|(proposed, _)| *proposed <= index).is_some() {}
+    }
+
+    /// No pending put expires before this time. `None`: none has a time to live.
+    pub(super) fn earliest(&self) -> Option<ShardTime> {
+        self.proposed.front().map(|(_, due)| *due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use ringfort_types::Key;
+    use ringfort_types::request::Condition;
+
+    use super::*;
+
+    fn put(ttl_ms: u64) -> Operation {
+        let (key, ttl) = (Key::new("k").unwrap(), Some(Duration::from_millis(ttl_ms)));
+        Operation::Put { key, value: Bytes::new(), ttl, condition: Condition::Always }
+    }
+
+    #[test]
+    fn the_earliest_deadline_counts_until_its_entry_is_applied() {
+        let mut pending = PendingDeadlines::default();
+        for (index, ttl_ms) in [(1, 900), (2, 50), (3, 700)] {
+            pending.handle_queued(&[put(5_000), put(ttl_ms)]);
+            pending.handle_proposed(Index(index), ShardTime(1_000));
+        }
+        pending.handle_queued(&[put(1)]);
+        pending.handle_refused();
+        pending.handle_proposed(Index(4), ShardTime(1_000));
+        for (applied, earliest) in [(1, Some(1_050)), (2, Some(1_700)), (3, None)] {
+            pending.handle_applied(Index(applied));
+            assert_eq!(pending.earliest(), earliest.map(ShardTime));
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Bursts of calls on one key, for faults that show for a few milliseconds only. Ordinary clients are too slow to hit those.
+
+use ringfort_check::{Condition, Operation};
+
+use super::Run;
+use super::clients::{Call, shard_of};
+use super::mix::MILLI;
+use super::report::Count;
+use crate::Random;
+
+/// What the probe clients do, and when.
+#[derive(Clone, Debug)]
+pub(super) struct Probe {
+    pub(super) key: String,
+    /// The node for reads.
+    pub(super) leader: usize,
+    /// The nodes for writes.
+    pub(super) others: Vec<usize>,
+    /// With a value, writes have conditions, and times to live of up to so many milliseconds.
+    pub(super) ttl_max_ms: Option<u64>,
+    pub(super) from: u64,
+    pub(super) until: u64,
+}
+
+impl Probe {
+    /// A probe client's next call.
+    pub(super) fn call(&self, random: &mut Random, writes: bool, number: u64) -> Call {
+        let (node, operation) = match writes {
+            true => (self.others[random.index(self.others.len())], self.write(random, number)),
+            false => (self.leader, Operation::Get),
+        };
+        let (operations, node) = (vec![(self.key.clone(), operation)], Some(node));
+        let (stale, keyed, list) = (false, false, None);
+        Call { operations, batch: None, stale, keyed, list, node, until_answered: false }
+    }
+
+    fn write(&self, random: &mut Random, number: u64) -> Operation {
+        let value = format!("{number}.0.20");
+        let Some(ttl_max_ms) = self.ttl_max_ms else {
+            return Operation::Put { value, condition: Condition::Always, ttl_ms: None };
+        };
+        let ttl_ms = Some(random.between(TTL_MIN_MS, ttl_max_ms));
+        let condition = match random.below(8) {
+            0 => return Operation::Delete { condition: Condition::Always },
+            1 => Condition::Always,
+            2..5 => Condition::Absent,
+            _ => Condition::Exists,
+        };
+        Operation::Put { value, condition, ttl_ms }
+    }
+}
+
+/// The shortest time to live. The history records less than the real one, to allow for drift, and needs at least 1 ms.
+pub(super) const TTL_MIN_MS: u64 = 2;
+
+impl Run {
+    /// Lets the probe clients write a key whose time to live is about the time of a commit, so that puts expire while they are pending.
+    pub(super) fn begin_short_lives(&mut self) {
+        let shard = self.any_shard();
+        let Some(leader) = self.leader_of(shard).filter(|_| !self.clients.is_probing(self.now))
+        else {
+            return;
+        };
+        self.totals.add(Count::ShortLives, 1);
+        let number = self.totals.of(Count::ShortLives);
+        let is_there = |key: &String| shard_of(key, self.mix.shards) == shard;
+        let key = (0..).map(|salt| format!("t{number}.{salt}")).find(is_there).unwrap_or_default();
+        let commit = 2 * self.mix.latency + self.mix.sync;
+        let ttl_max_ms = Some(TTL_MIN_MS + commit / MILLI);
+        let (from, until) = (self.now, self.now + 20 * (commit + 3 * MILLI));
+        self.begin_probes(Probe { key, leader, others: vec![leader], ttl_max_ms, from, until });
+    }
+}

@@ -15,7 +15,8 @@
 //! on other keys pass these.
 //!
 //! Operations on one key keep their order: those on the key of a waiting write wait for it. If that write is refused, so are the waiting
-//! ones on the same key.
+//! ones on the same key. If a replica refuses an operation of a batch, so are the waiting ones of that batch. A repetition of the batch would
+//! otherwise execute the refused operation after them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,7 +25,7 @@ use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_types::request::{Batch, Context, Identity, Operation, Request, Write};
-use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, RequestResult};
+use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal};
 
 use super::requests::{Place, growth_of, refused};
 use super::{Waiter, Worker};
@@ -303,11 +304,21 @@ impl<W> Worker<W> {
         let keys: BTreeSet<Key> = operations.iter().map(|each| each.key().clone()).collect();
         let behind = self.large.take(|waiting| waiting.touches(group, &keys));
         self.answer_all(waiter.map(|waiter| (waiter, Err(refusal.clone()))));
-        let detail = "an earlier write of the same key was refused";
-        let refuse = |waiting: Waiting<W>| -> (Waiter<W>, RequestResult) {
-            (waiting.waiter, Err(refused(waiting.kind, refusal.code, detail)))
-        };
-        self.answer_all(behind.into_iter().map(refuse).collect::<Vec<_>>());
+        self.refuse_waiting(behind, refusal.code, "an earlier write of the same key was refused");
+    }
+
+    /// Refuses the waiting operations of a batch, because a replica has refused another one after it was enqueued.
+    pub(super) fn refuse_rest_of_batch(&mut self, batch: u64, code: Code) {
+        let rest = self.large.take(
+            |waiting| matches!(waiting.waiter, Waiter::Part { gathering, .. } if gathering == batch),
+        );
+        self.refuse_waiting(rest, code, "another operation of the batch was refused");
+    }
+
+    fn refuse_waiting(&mut self, commands: Vec<Waiting<W>>, code: Code, detail: &'static str) {
+        for Waiting { waiter, kind, .. } in commands {
+            self.answer(waiter, Err(refused(kind, code, detail)));
+        }
     }
 
     /// Refuses waiting commands whose deadline has passed.
@@ -329,10 +340,7 @@ impl<W> Worker<W> {
             };
             (Code::Timeout, detail)
         };
-        let refuse = |waiting: Waiting<W>| -> (Waiter<W>, RequestResult) {
-            (waiting.waiter, Err(refused(waiting.kind, code, detail)))
-        };
-        self.answer_all(late.into_iter().map(refuse).collect::<Vec<_>>());
+        self.refuse_waiting(late, code, detail);
     }
 }
 

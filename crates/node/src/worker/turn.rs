@@ -160,6 +160,9 @@ impl<W> Worker<W> {
         }
         for (ticket, error) in out.refused.drain(..) {
             let refused = self.requests.pending.refuse(ticket, &error);
+            if let Some((Waiter::Part { gathering, .. }, Err(refusal))) = &refused {
+                self.refuse_rest_of_batch(*gathering, refusal.code);
+            }
             self.answer_all(refused);
         }
         self.work_on_listings(now);

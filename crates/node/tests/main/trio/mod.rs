@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_node::ShardSummary;
+use ringfort_node::WorkerLimits;
 use ringfort_node::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_node::host::Settings;
 use ringfort_proto::peer::{Frame, consensus::Body};
@@ -110,6 +111,11 @@ impl Trio {
     }
 
     fn of(seed: u64, raft: Settings) -> Self {
+        Self::limited(seed, raft, WorkerLimits::default())
+    }
+
+    /// With other limits until a node starts again.
+    fn limited(seed: u64, raft: Settings, limits: WorkerLimits) -> Self {
         let mut trio = Self {
             raft,
             nodes: Vec::new(),
@@ -129,7 +135,7 @@ impl Trio {
         for node in 0..3 {
             let disk = SimDisk::new(seed * 16 + u64::from(node));
             let mut options = node_options(node, CreatedGroups::None);
-            options.raft = raft;
+            (options.raft, options.limits) = (raft, limits);
             let mut started = SimNode::start(disk, options, trio.now).unwrap();
             started.settle().unwrap();
             assert!(started.has_groups());

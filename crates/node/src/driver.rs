@@ -16,7 +16,7 @@ use ringfort_types::request::{Context, Request};
 use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, RequestResult};
 
 use crate::control::{
-    CatalogFile, ClusterMap, CommandId, CommandResult, GroupReport, MembershipChange,
+    CatalogFile, ClusterMap, CommandId, CommandResult, GroupReport, MembershipChange, Record,
 };
 use crate::health::{Meter, SlowNodes, Vitals};
 use crate::member::{Member, MemberEffect};
@@ -135,6 +135,8 @@ pub enum Output<W> {
     ToWorker(usize, WorkerMessage),
     /// Connect to this address, find out the boot id of the node that answers there, and call [`Member::handle_probed`].
     ProbeAddress(NodeNumber, String),
+    /// Send these records to [`Member::handle_introduction`] of a node, at its address in the map. They may be lost.
+    Introduce(NodeNumber, Vec<Record>),
     /// Show this to the operator.
     Message(String),
     /// A command that was submitted with [`Member::submit`] has ended.
@@ -375,6 +377,9 @@ impl<W> Driver<W> {
                 }
                 MemberEffect::ProbeAddress { node, address } => {
                     self.outputs.push_back(Output::ProbeAddress(node, address));
+                }
+                MemberEffect::Introduce(node, records) => {
+                    self.outputs.push_back(Output::Introduce(node, records));
                 }
                 MemberEffect::CommandEnded(id, result) => {
                     self.outputs.push_back(Output::CommandEnded(id, result));

@@ -28,7 +28,7 @@
 //! use ringfort_types::request::{Context, Request};
 //! use ringfort_types::{Monotonic, RequestResult};
 //! # use ringfort_env::DiskRequest;
-//! # use ringfort_node::control::{CommandId, CommandResult};
+//! # use ringfort_node::control::{CommandId, CommandResult, Record};
 //! # use ringfort_node::host::Job;
 //! # use ringfort_proto::peer::{Channel, Frame};
 //! # use ringfort_types::NodeNumber;
@@ -40,6 +40,7 @@
 //! #     fn answer(&mut self, waiter: W, result: RequestResult, stages: Stages);
 //! #     fn tell(&mut self, worker: usize, message: WorkerMessage);
 //! #     fn ask(&mut self, node: NodeNumber, address: String);
+//! #     fn introduce(&mut self, node: NodeNumber, records: Vec<Record>);
 //! #     fn end(&mut self, command: CommandId, result: CommandResult);
 //! #     fn show(&mut self, message: String);
 //! # }
@@ -72,6 +73,7 @@
 //!             Output::Response { waiter, result, stages } => host.answer(waiter, result, stages),
 //!             Output::ToWorker(worker, message) => host.tell(worker, message),
 //!             Output::ProbeAddress(node, address) => host.ask(node, address),
+//!             Output::Introduce(node, records) => host.introduce(node, records),
 //!             Output::CommandEnded(command, result) => host.end(command, result),
 //!             Output::Message(message) | Output::CatalogError(message) => host.show(message),
 //!         }

@@ -22,9 +22,9 @@ use ringfort_types::{
 use crate::conditions::Conditions;
 use crate::control::{
     Addresses, CatalogCopy, ClusterMap, CommandId, CommandRequest, CommandResult, ControlEffect,
-    ControlPlane, Freshness, GroupReport, MembershipChange, NodeName, PeerStatus, ProposalId,
-    ProposalOutcome, Record, RecordUpdate, Task, Verdict, get_answer, get_command, put_answer,
-    put_command,
+    ControlPlane, Freshness, GroupReport, IntroductionTimer, MembershipChange, NodeName,
+    PeerStatus, ProposalId, ProposalOutcome, Record, RecordUpdate, Task, Verdict, get_answer,
+    get_command, put_answer, put_command,
 };
 use crate::gossip::{GossipStats, Gossiper};
 use crate::health::{Health, SlowNodes, Vitals};
@@ -47,6 +47,8 @@ pub enum MemberEffect {
         /// The address.
         address: String,
     },
+    /// Send these records to [`Member::handle_introduction`] of a node, without a connection for frames.
+    Introduce(NodeNumber, Vec<Record>),
     /// A command that was submitted on this node has ended.
     CommandEnded(CommandId, CommandResult),
     /// Pass the slow nodes to all workers.
@@ -70,6 +72,9 @@ pub struct Member {
     /// Records of the local catalog replica up to this version were passed to the control plane.
     applied: Version,
     leads_catalog: bool,
+    /// The local replica of the catalog is its only voter, or that is not known yet.
+    may_decide_alone: bool,
+    introductions: IntroductionTimer,
     freshness: Freshness,
     /// The host needs to know how old the copy of the catalog is.
     stays_fresh: bool,
@@ -92,6 +97,8 @@ impl Member {
             unconnected: BTreeMap::new(),
             applied: Version::ABSENT,
             leads_catalog: false,
+            may_decide_alone: true,
+            introductions: IntroductionTimer::default(),
             freshness: Freshness::new(boot),
             stays_fresh: false,
             checks: BTreeMap::new(),
@@ -300,6 +307,19 @@ impl Member {
         self.control.handle_discovered(now, name, boot, addresses);
     }
 
+    /// Handles the records of a [`MemberEffect::Introduce`]. The host has checked that the sender has this node's cluster and recovery.
+    pub fn handle_introduction(
+        &mut self,
+        now: Monotonic,
+        from: (NodeNumber, &NodeName),
+        records: Vec<Record>,
+    ) {
+        // The only voter has missed no record. An unknown member shows that its data directory is an old copy, and must remain unknown.
+        if !self.may_decide_alone {
+            self.control.handle_introduction(now, from, records);
+        }
+    }
+
     /// Handles the reports of workers about their groups.
     pub fn handle_reports(
         &mut self,
@@ -335,6 +355,12 @@ impl Member {
         self.effects.extend(slow_nodes.map(MemberEffect::SlowNodes));
         self.effects.extend(self.gossiper.messages.drain(..).map(MemberEffect::Message));
         self.control.handle_tick(now);
+        let unconnected = self.unconnected.iter().map(|(node, since)| (*node, *since));
+        let members = unconnected.filter(|(node, _)| self.control.map().member(*node).is_some());
+        for node in self.introductions.poll(now, members) {
+            let records = self.control.introduction();
+            self.effects.extend(records.map(|records| MemberEffect::Introduce(node, records)));
+        }
     }
 
     /// Exchanges records, proposals and outcomes with the first worker. A turn of the worker must follow.
@@ -406,7 +432,9 @@ impl Member {
 
     /// Passes newly applied records of the catalog's replica to the control plane.
     fn take_records<W>(&mut self, now: Monotonic, worker: &mut Worker<W>) {
-        let Some(state) = worker.catalog_state() else { return self.set_role(now, false) };
+        let state = worker.catalog_state();
+        self.may_decide_alone = state.is_some_and(|state| state.is_alone);
+        let Some(state) = state else { return self.set_role(now, false) };
         if state.revision > self.applied {
             if let Err(reason) = self.apply_records(now, worker) {
                 // The replica must stop: without these records, the copy would be incomplete forever.

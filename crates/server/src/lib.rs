@@ -60,6 +60,7 @@ mod host;
 mod identity;
 mod inbox;
 mod inflight;
+mod introductions;
 mod listeners;
 mod log_events;
 mod log_thread;

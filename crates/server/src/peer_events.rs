@@ -127,6 +127,10 @@ impl PeerHost for PeerEvents {
         from: &Hello,
         question: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>>>> {
+        let host = self.host.upgrade();
+        if host.is_some_and(|host| crate::introductions::receive(&host, from, question.clone())) {
+            return Box::pin(std::future::ready(None));
+        }
         let watch = self.formation.as_ref().and_then(|formation| formation.recovery_watch());
         if let Some(answer) = watch.and_then(|watch| watch.answer(from, question.clone())) {
             return Box::pin(std::future::ready(Some(answer)));

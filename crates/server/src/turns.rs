@@ -224,6 +224,7 @@ impl Turns {
             Output::ProbeAddress(node, address) => {
                 peer_events::probe_address(&self.host, node, address);
             }
+            Output::Introduce(node, records) => crate::introductions::send(host, node, &records),
             Output::CommandEnded(id, result) => host.changes.finish(id, result),
             Output::Message(message) | Output::CatalogError(message) => {
                 tracing::warn!(worker = host.number, "{message}");

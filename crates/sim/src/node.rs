@@ -269,7 +269,10 @@ impl SimNode {
                         self.messages.push_back(message);
                     }
                     // There is one worker and no member.
-                    Output::ToWorker(..) | Output::ProbeAddress(..) | Output::CommandEnded(..) => {}
+                    Output::ToWorker(..)
+                    | Output::ProbeAddress(..)
+                    | Output::Introduce(..)
+                    | Output::CommandEnded(..) => {}
                 }
             }
             while let Some(request) = self.log.poll_disk() {

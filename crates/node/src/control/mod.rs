@@ -60,6 +60,7 @@ pub mod formation;
 mod formation_record;
 mod freshness;
 mod identity;
+mod introduction;
 mod liveness;
 mod membership_change;
 mod peers;
@@ -83,6 +84,7 @@ pub use catalog::{
 pub use cluster_map::{ClusterMap, MapError, MapMember};
 pub(crate) use commands::{get_answer, get_command, put_answer, put_command};
 pub(crate) use freshness::Freshness;
+pub(crate) use introduction::IntroductionTimer;
 pub(crate) use liveness::DEAD_AFTER;
 pub(crate) use tasks::{SLOW_SYNC, get_tasks};
 

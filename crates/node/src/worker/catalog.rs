@@ -29,6 +29,8 @@ pub(crate) struct CatalogState {
     /// It leads its group and has applied everything that earlier leaders committed. It may have been deposed since, in which case a
     /// proposal fails.
     pub(crate) leads: bool,
+    /// It is the only voter of its group.
+    pub(crate) is_alone: bool,
     /// Its revision.
     pub(crate) revision: Version,
 }
@@ -38,7 +40,8 @@ impl<W> Worker<W> {
     pub(crate) fn catalog_state(&self) -> Option<CatalogState> {
         let open = self.replicas.get(GroupId::CATALOG).ok()?;
         let leads = open.replica.has_applied_to_current_term();
-        Some(CatalogState { leads, revision: open.replica.revision() })
+        let is_alone = open.replica.configuration().is_alone(open.replica.id());
+        Some(CatalogState { leads, is_alone, revision: open.replica.revision() })
     }
 
     /// Whether the catalog's replica has applied everything that was committed before a time. If that is not known, it finds out.

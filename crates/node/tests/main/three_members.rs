@@ -92,6 +92,7 @@ impl Members {
                     | MemberEffect::CommandEnded(..)
                     | MemberEffect::SlowNodes(_)
                     | MemberEffect::Message(_)
+                    | MemberEffect::Introduce(..)
                     | MemberEffect::ProbeAddress { .. } => {}
                 }
             }

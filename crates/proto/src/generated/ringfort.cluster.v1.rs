@@ -482,6 +482,13 @@ pub struct RecoveryMessage {
     #[prost(message, optional, tag = "31")]
     pub answer: ::core::option::Option<RecoveryAnswer>,
 }
+/// A message on the formation channel, without an answer: the sender is a member that the receiver may not know.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NewMember {
+    /// The sender's record, and those of earlier nodes with its id.
+    #[prost(message, repeated, tag = "70")]
+    pub records: ::prost::alloc::vec::Vec<Record>,
+}
 /// Asks whether the sender has missed a recovery.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoveryQuestion {

@@ -422,6 +422,17 @@ fn the_encoding_of_messages_about_recoveries_never_changes() {
     assert_eq!(FormationMessage::decode(&*both).unwrap(), FormationMessage::default());
 }
 
+#[test]
+fn the_encoding_of_introductions_never_changes() {
+    use ringfort_proto::cluster::{NewMember, Record, RecoveryMessage};
+    let record = Record { key: "n".to_owned(), ..Record::default() };
+    let bytes = NewMember { records: vec![record] }.encode_to_vec();
+    assert_eq!(hex(&bytes), "b204030a016e\n");
+    // To an earlier version it is a message without content.
+    assert_eq!(FormationMessage::decode(&*bytes).unwrap(), FormationMessage::default());
+    assert_eq!(RecoveryMessage::decode(&*bytes).unwrap(), RecoveryMessage::default());
+}
+
 /// A newer version can have more fields.
 #[test]
 fn unknown_fields_are_ignored() {

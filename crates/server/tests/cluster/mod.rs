@@ -7,6 +7,7 @@ mod dns;
 mod elsewhere;
 mod failures;
 mod full;
+mod introduction;
 mod large;
 mod membership;
 mod misuse;

@@ -1,7 +1,7 @@
 //! The addresses of machines. A node dials the address in its map, and finds others through its seeds. Unlike a server, it asks them
 //! only while it lacks a majority or rumors, so that the rest is left to gossip.
 
-use ringfort_node::control::Addresses;
+use ringfort_node::control::{Addresses, Record};
 use ringfort_types::{FeatureLevel, NodeNumber};
 
 use super::node::ClusterNode;
@@ -22,8 +22,7 @@ impl Run {
         let Some(process) = machine.process.as_ref().filter(|_| !machine.paused) else { return };
         let members = || process.map().members().map(|member| usize::from(member.number.0));
         let reached = members().filter(|to| *to == node || self.network.is_up(node, *to)).count();
-        let is_cut =
-            self.network.is_partitioned(node, other) || self.network.is_partitioned(other, node);
+        let is_cut = self.is_cut(node, other);
         let has_rumors = process.map().settings().feature_level >= FeatureLevel::GOSSIP;
         if has_rumors && 2 * reached > members().count() || is_cut || !self.random.one_in(4) {
             return;
@@ -38,6 +37,23 @@ impl Run {
             process.member_mut().handle_discovered(now, &info.name, boot, addresses);
             self.totals.add(Count::Discoveries, 1);
         }
+    }
+
+    /// Delivers the introduction of a node to another one, if a connection can be made.
+    pub(super) fn introduce(&mut self, node: usize, other: usize, records: Vec<Record>) {
+        if !self.has_address(node, other) || self.is_cut(node, other) {
+            return;
+        }
+        let name = self.machines[node].info.name.clone();
+        let machine = &mut self.machines[other];
+        let now = machine.clock.at(self.now);
+        if let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) {
+            process.member_mut().handle_introduction(now, (number(node), &name), records);
+        }
+    }
+
+    fn is_cut(&self, node: usize, other: usize) -> bool {
+        self.network.is_partitioned(node, other) || self.network.is_partitioned(other, node)
     }
 
     /// Tells a node which process of another one answers at an address.

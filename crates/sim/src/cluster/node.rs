@@ -23,7 +23,7 @@ use ringfort_env::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, recover};
 use ringfort_node::control::{
     Addresses, ClusterMap, CommandId, CommandRequest, CommandResult, ControlPlane, CreatedGroups,
-    HeldReplica, InitialGroups, NodeInfo,
+    HeldReplica, InitialGroups, NodeInfo, Record,
 };
 use ringfort_node::{
     DiskOwner, Driver, ForwardStats, Input, Member, NodeGuards, OpenOptions, Opened, ShardSummary,
@@ -186,6 +186,8 @@ pub(super) struct Outputs {
     pub(super) messages: Vec<String>,
     /// Nodes whose process is to be looked for at an address.
     pub(super) probes: Vec<(NodeNumber, String)>,
+    /// Nodes to which this one introduces itself, with its records.
+    pub(super) introductions: Vec<(NodeNumber, Vec<Record>)>,
     /// The answers to commands, by their numbers.
     pub(super) commands: Vec<(u64, CommandResult)>,
     /// Errors that the member found in the catalog. There must be none.

@@ -1,6 +1,7 @@
 //! Scripted changes of a cluster under load: failures that other systems had. No other faults occur.
 
-use ringfort_node::control::{Command, SettingsChange, TaskKind, TaskState};
+use ringfort_env::{Disk, DiskOperation, FileName};
+use ringfort_node::control::{CATALOG_FILE, Command, SettingsChange, TaskKind, TaskState};
 use ringfort_node::host::{MemberState, ReplicationFactor};
 use ringfort_raft::ReplicationState;
 use ringfort_types::GroupId;
@@ -90,6 +91,46 @@ fn with_one_of_five_nodes_dead_a_replacement_joins_at_once() {
     assert_eq!(run.join_as(4, Some(4)), Ok(5));
     run.until_settled();
     run.check();
+}
+
+/// It holds nothing, so the cluster can change completely without it.
+#[test]
+fn a_node_catches_up_after_all_members_that_it_knows_were_removed() {
+    let mut run = cluster(9, 2, 1, 2);
+    run.pass(3 * SECOND);
+    run.command(Command::Drain(id(1))).unwrap();
+    run.until(|run| run.holds_nothing(1));
+    run.power_off(1);
+    assert_eq!(run.join_as(2, None), Ok(2));
+    run.command(Command::Drain(id(0))).unwrap();
+    run.until(|run| run.holds_nothing(0));
+    run.power_off(0);
+    run.pass(6 * SECOND);
+    run.command(Command::Remove(id(0))).unwrap();
+    run.power_on(1);
+    run.until(|run| has_newest_map(run, 1));
+    run.check();
+}
+
+/// Without its copy of the catalog, a single founder knows only itself.
+#[test]
+fn a_founder_that_has_lost_its_copy_of_the_catalog_catches_up() {
+    let mut run = cluster(10, 1, 1, 2);
+    run.pass(3 * SECOND);
+    assert_eq!(run.join_as(1, None), Ok(1));
+    run.command(Command::Drain(id(0))).unwrap();
+    run.until(|run| run.holds_nothing(0));
+    run.power_off(0);
+    run.machines[0].disk.execute(&DiskOperation::Delete(FileName::new(CATALOG_FILE))).unwrap();
+    run.power_on(0);
+    run.until(|run| has_newest_map(run, 0));
+    run.check();
+}
+
+fn has_newest_map(run: &Run, node: usize) -> Result<(), String> {
+    let own = run.machines[node].process.as_ref().map(|process| process.map().epoch());
+    let newest = run.newest.map().map(|map| map.epoch());
+    if own == newest { Ok(()) } else { Err(format!("node {node} has {own:?}, not {newest:?}")) }
 }
 
 /// The empty node and the lagging one are a majority, and neither has the latest writes.

@@ -284,6 +284,9 @@ impl Run {
         for (probed, address) in out.probes {
             self.probe_address(node, probed, &address);
         }
+        for (to, records) in out.introductions {
+            self.introduce(node, usize::from(to.0), records);
+        }
         if let Some(finding) = out.findings.pop() {
             let what = format!("node {node}: {finding}");
             return Err(Violation { name: "the_catalog_makes_maps", what });

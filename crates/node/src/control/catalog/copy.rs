@@ -154,6 +154,12 @@ impl CatalogCopy {
         self.records.iter().map(record_of)
     }
 
+    /// The records of all nodes, including those that have left.
+    pub fn node_records(&self) -> impl Iterator<Item = Record> {
+        let nodes = RecordKey::Node(NodeNumber(0))..=RecordKey::Node(NodeNumber(u16::MAX));
+        self.records.range(nodes).map(record_of)
+    }
+
     /// The changes since an epoch.
     #[must_use]
     pub fn delta_since(&self, since: Epoch) -> CatalogDelta {

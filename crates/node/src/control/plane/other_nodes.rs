@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use ringfort_types::{BootId, Epoch, Monotonic, NodeNumber};
 
+use super::super::catalog::Record;
 use super::super::effect::ControlEffect;
 use super::super::formation_record::{Addresses, NodeName};
+use super::super::introduction;
 use super::super::liveness::Verdict;
 use super::super::peers::{Gossip, PeerStatus, Synchronize};
 use super::ControlPlane;
@@ -114,6 +116,26 @@ impl ControlPlane {
         let Some(node) = member.map(|member| member.number) else { return };
         if node != self.me && !self.peers.signs.heard_within(now, node, SILENT_AFTER) {
             self.announce(now, node, boot, addresses);
+        }
+    }
+
+    /// The records with which this node introduces itself. `None` if it is a founder or no member.
+    #[must_use]
+    pub fn introduction(&self) -> Option<Vec<Record>> {
+        let name = &self.map.member(self.me)?.info.name;
+        let has_joined = self.formation.number_of(name).is_none();
+        has_joined.then(|| introduction::records_of(&self.catalog, name))
+    }
+
+    /// Handles the introduction of a node of this cluster. It is ignored if the node is known.
+    pub fn handle_introduction(
+        &mut self,
+        now: Monotonic,
+        from: (NodeNumber, &NodeName),
+        records: Vec<Record>,
+    ) {
+        if let Some(delta) = introduction::delta_of(&self.catalog, from, records) {
+            self.handle_delta(now, from.0, delta);
         }
     }
 

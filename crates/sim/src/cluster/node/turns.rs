@@ -125,6 +125,7 @@ impl ClusterNode {
                     self.inboxes[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
                 }
                 Output::ProbeAddress(node, address) => out.probes.push((node, address)),
+                Output::Introduce(node, records) => out.introductions.push((node, records)),
                 Output::Message(message) => out.messages.push(message),
                 Output::CatalogError(finding) => out.findings.push(finding),
                 Output::CommandEnded(id, result) => {

@@ -19,6 +19,8 @@ pub enum NodeGuard {
     ChangeIsConditional,
     /// A command waits while a put has expired that is not applied yet.
     PendingPutsExpire,
+    /// A process is refused if its data directory lacks a mark that its node has announced.
+    CopiesAreRefused,
 }
 
 /// Which guards are in place.

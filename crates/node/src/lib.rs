@@ -121,6 +121,7 @@ mod guard;
 mod health;
 mod heartbeats;
 mod limits;
+pub mod lineage;
 mod listing;
 mod long_log;
 mod member;

@@ -25,6 +25,7 @@ impl Frame {
             command_answers,
             removed_replicas,
             evictions,
+            mark: _,
         } = self;
         consensus.is_empty()
             && requests.is_empty()
@@ -79,6 +80,7 @@ impl Frame {
             command_answers,
             removed_replicas,
             evictions,
+            mark: _,
         } = self;
         let mut parts = vec![Self::default(); workers.into()];
         for message in consensus {

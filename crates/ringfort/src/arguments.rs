@@ -24,7 +24,7 @@ pub(crate) use certs::{
 };
 pub(crate) use cluster::{
     ChangeArguments, ClusterArguments, ClusterCommand, DamageChoice, DrainArguments,
-    RecoverArguments, RemoveArguments, SetArguments,
+    LiftRefusalArguments, RecoverArguments, RemoveArguments, SetArguments,
 };
 pub(crate) use connection::Connection;
 

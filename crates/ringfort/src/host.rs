@@ -11,7 +11,8 @@ use ringfort_server::{
 };
 pub(crate) use ringfort_server::{
     Certificates, CopySummary, GroupSummary, IfDamaged, LOG_LINES_LOST, PLAN_FILE, RecoverError,
-    Recovery, RecoveryInput, RecoverySummary, ResetError, reset_root, write_report,
+    Recovery, RecoveryInput, RecoverySummary, RefusedDirectory, ResetError, reset_root,
+    write_report,
 };
 use ringfort_tls::{FileSetting, ListenerFiles};
 use ringfort_types::request::Limits;

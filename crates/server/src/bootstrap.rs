@@ -20,6 +20,7 @@ use crate::disk::FileDisk;
 use crate::formation::{FormationShell, Forming, FormingError, Init};
 use crate::formation_status::FormationStatus;
 use crate::identity::{self, IdentityError};
+use crate::lineage_files::read_refusal;
 use crate::listeners::Listeners;
 use crate::options::ServerOptions;
 use crate::peers::{Directory, Own, PeerTls};
@@ -70,6 +71,10 @@ pub(crate) fn bootstrap(
     let data_dir = &options.node.data_dir;
     let rejoins_at = rejoin::prepare(data_dir, disk).map_err(StartError::Recovery)?;
     let identity = open_identity(disk, options, listeners)?;
+    let refusal = read_refusal(disk, identity.name.incarnation).map_err(IdentityError::from)?;
+    if let Some(refusal) = refusal {
+        return Err(StartError::Refused(refusal.explain(&identity.name.id, data_dir)));
+    }
     let me = node_info(identity.name.clone(), options, listeners)?;
     let settings = cluster_settings(options)?;
     let boot = BootId(random_128()?);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ringfort_node::log_takes;
 
-use crate::{disk, disk_cow};
+use crate::{disk, disk_cow, nested_data};
 
 /// Warnings about a data directory and its disk, for segments of this size: the risk, and what helps. The
 /// directory need not exist yet.
@@ -14,7 +14,8 @@ pub fn data_dir_warnings(data_dir: &Path, segment_bytes: u64) -> Vec<String> {
     // An unreadable directory cannot be used either: the start reports that.
     let total = disk::space(found).map_or(u64::MAX, |(_, total)| total);
     let cow = disk_cow::warning(data_dir, found);
-    cow.into_iter().chain(small_disk(data_dir, total, segment_bytes)).collect()
+    let small = small_disk(data_dir, total, segment_bytes);
+    cow.into_iter().chain(small).chain(nested_data::warning(data_dir)).collect()
 }
 
 /// The directory, or its closest existing parent.

@@ -16,22 +16,13 @@ pub(crate) fn disk_failed(error: &dyn std::error::Error) -> ! {
     std::process::exit(EXIT_DISK_FAILED);
 }
 
-/// Exit code of a duplicate of a running node.
-const EXIT_DUPLICATE: i32 = 3;
+/// Exit code of a node whose data directory is refused.
+const EXIT_REFUSED: i32 = 3;
 
-/// Ends the process: the node that its data directory names runs elsewhere. If it waited, it would be accepted as soon as
-/// that node is gone, with old data, although the node has made promises since.
-pub(crate) fn duplicate(reason: &str) -> ! {
-    tracing::error!("this node is already running elsewhere, the process ends: {reason}");
-    std::process::exit(EXIT_DUPLICATE);
-}
-
-/// Ends the process: its data directory is an old copy of one that has moved on.
-pub(crate) fn outdated(other: &NodeId) -> ! {
-    tracing::error!(
-        "node {other} belongs to this cluster, and the data directory does not know it: it is a copy from before the cluster grew. The process ends. Start the node with its newest directory, or empty this one, and it joins again"
-    );
-    std::process::exit(EXIT_DUPLICATE);
+/// Ends the process: its data directory is an outdated copy, or that of a second cluster.
+pub(crate) fn refused(explanation: &str) -> ! {
+    tracing::error!("the process ends: {explanation}");
+    std::process::exit(EXIT_REFUSED);
 }
 
 /// Exit code of a node that has missed a recovery.

@@ -36,6 +36,7 @@ use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
 use crate::options::EngineKind;
 use crate::peer_connections::PeerConnections;
 use crate::peers::WindowPermit;
+use crate::refusals::Refusals;
 use crate::unsynced::Unsynced;
 use crate::waiting_changes::WaitingChanges;
 
@@ -83,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) info: NodeInfo,
     pub(crate) accounts: Arc<AccountsCopy>,
     pub(crate) certificates: Certificates,
+    pub(crate) refusals: Refusals,
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryWatch,
     pub(crate) formation: watch::Receiver<FormationStatus>,
@@ -97,6 +99,7 @@ impl Shared {
     /// The present warnings of this node.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.certificates.warnings();
+        warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings

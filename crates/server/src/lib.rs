@@ -27,7 +27,7 @@
 //! | layer | files |
 //! | --- | --- |
 //! | the system | `disk`, `data_dir`, `identity`, `fatal` |
-//! | other nodes | `peers`, `peer_connections`, `dns`, `formation` |
+//! | other nodes | `peers`, `peer_connections`, `dns`, `formation`, `lineage_files`, `refusals` |
 //! | options and errors | `options`, `start_error`, `settings` |
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
@@ -61,17 +61,20 @@ mod identity;
 mod inbox;
 mod inflight;
 mod introductions;
+mod lineage_files;
 mod listeners;
 mod log_events;
 mod log_thread;
 mod memory;
 mod metrics;
+mod nested_data;
 mod options;
 mod peer_connections;
 mod peer_events;
 mod peers;
 mod phase;
 mod recovery;
+mod refusals;
 mod scrape;
 mod server;
 mod sessions;
@@ -90,7 +93,7 @@ mod worker_thread;
 pub use accounts::{ResetError, reset_root};
 pub use cluster_recovery::{
     CopySummary, GroupSummary, IfDamaged, PLAN_FILE, RecoverError, Recovery, RecoveryInput,
-    RecoverySummary, write_report,
+    RecoverySummary, RefusedDirectory, write_report,
 };
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;

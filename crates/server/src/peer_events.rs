@@ -7,6 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringfort_node::lineage::{Cause, StoredRefusal, has_always_been_alone};
 use ringfort_node::{Connection, Input};
 use ringfort_proto::peer::Refused;
 use ringfort_serving::clock;
@@ -15,6 +16,7 @@ use ringfort_types::NodeNumber;
 use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, WorkerInput};
+use crate::lineage_files::unix_ms;
 use crate::peers::{Channel, Hello, Loss, PeerHost, Received};
 
 /// The worker as its links see it.
@@ -41,9 +43,14 @@ impl PeerHost for PeerEvents {
     fn admit(&self, hello: &Hello) -> Result<(), Refused> {
         // Where the worker has ended, whatever a connection brings is dropped.
         let Some(host) = self.host.upgrade() else { return Ok(()) };
-        let admitted = host.peers.directory().admit(hello);
-        if admitted.is_err() && is_unknown_to_only_leader(&host, hello) {
-            fatal::outdated(&hello.node_id);
+        let directory = host.peers.directory();
+        let admitted = directory.admit(hello);
+        if admitted.is_err() {
+            handle_stranger(&host, hello);
+        } else if hello.is_refused && directory.is_start_of(hello.number, hello) {
+            let ledger = &host.shared.refusals.ledger;
+            ledger.with(|ledger| ledger.handle_refused_copy(hello.incarnation, unix_ms()));
+            tracing::warn!(node = %hello.node_id, "a copy of this node's data directory was refused, and ends");
         }
         admitted
     }
@@ -119,7 +126,17 @@ impl PeerHost for PeerEvents {
     }
 
     fn handle_duplicate(&self, refused: &Refused) {
-        fatal::duplicate(&refused.reason);
+        self.with_host(|host| {
+            let Some(links) = host.peers.links() else { return };
+            let evidence = format!("{}: {}", refused.code, refused.reason);
+            let refusal = StoredRefusal { cause: Cause::Copy, evidence };
+            let Some(explanation) = host.shared.refusals.refuse(&refusal) else { return };
+            let announced = links.announce_refusal();
+            tokio::task::spawn_local(async move {
+                announced.await;
+                fatal::refused(&explanation)
+            });
+        });
     }
 
     fn answer(
@@ -138,6 +155,43 @@ impl PeerHost for PeerEvents {
         let (formation, from) = (self.formation.clone(), from.clone());
         Box::pin(async move { formation?.answer(&from, question).await })
     }
+}
+
+/// Handles the hello of a node that is not admitted. It may prove that this node's own directory is the wrong one.
+fn handle_stranger(host: &Host, hello: &Hello) {
+    let (own, refusals, from) = (&host.shared.info, &host.shared.refusals, &hello.node_id);
+    let other = hello.cluster.filter(|cluster| *cluster != own.cluster_id);
+    let refusal = match other {
+        Some(other) if hello.to_id.as_ref() == Some(&own.node_id) => {
+            let evidence = format!(
+                "node {from} of another cluster, {other}, expects its member {} at this address",
+                own.node_id
+            );
+            if !is_lone_founder(host) || refusals.ledger.with(|ledger| ledger.ignores(other)) {
+                return refusals.handle_contact(&evidence);
+            }
+            StoredRefusal { cause: Cause::SecondCluster(other), evidence }
+        }
+        None if is_unknown_to_only_leader(host, hello) => {
+            let evidence = format!(
+                "it does not know node {from} of its cluster, so it is from before the cluster grew"
+            );
+            StoredRefusal { cause: Cause::Copy, evidence }
+        }
+        _ => return,
+    };
+    if let Some(explanation) = refusals.refuse(&refusal) {
+        fatal::refused(&explanation);
+    }
+}
+
+/// Whether this node has founded its cluster alone, and never had another member.
+fn is_lone_founder(host: &Host) -> bool {
+    // Only a leader knows that its catalog is complete.
+    host.with_driver(|driver| {
+        let leader = driver.member().filter(|member| member.leads_catalog());
+        leader.is_some_and(|member| has_always_been_alone(member.catalog()))
+    })
 }
 
 /// Whether a node belongs to this cluster although this one does not know it, and alone decides who belongs to it. Then this data

@@ -20,10 +20,13 @@ use crate::data_dir::AUTH_MARKER;
 use crate::disk::FileDisk;
 use crate::engines::Engines;
 use crate::host::NodeInfo;
+use crate::identity::IdentityError;
 use crate::inflight::Waiter;
+use crate::lineage_files::start_ledger;
 use crate::memory::MemoryWatch;
 use crate::options::ServerOptions;
 use crate::phase::Phase;
+use crate::refusals::Refusals;
 use crate::settings::{Sizes, log_options, raft_settings, worker_config};
 use crate::start_error::{StartError, system};
 use crate::startup_warnings::warnings;
@@ -39,6 +42,7 @@ pub(crate) struct Recovered {
     pub(crate) control: ControlPlane,
     pub(crate) info: NodeInfo,
     pub(crate) limits: Limits,
+    pub(crate) refusals: Refusals,
 }
 
 /// Recovers a node of a cluster from its data directory.
@@ -110,8 +114,11 @@ pub(crate) fn recover_node(
         tables: engines.tables(),
         warnings: warnings(control.map(), *number, options, &sizes)?,
     };
+    let has_peers = control.map().members().nth(1).is_some();
+    let ledger = start_ledger(disk, identity, *boot, has_peers).map_err(IdentityError::from)?;
+    let refusals = Refusals::new(ledger, identity.name.clone(), data_dir.clone(), disk.clone());
     let opener = WorkerOpener { options: open_options, engines };
-    Ok(Recovered { log, parts, opener, control, info, limits: sizes.limits })
+    Ok(Recovered { log, parts, opener, control, info, limits: sizes.limits, refusals })
 }
 
 /// Logs findings of the recovery.

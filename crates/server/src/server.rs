@@ -83,7 +83,7 @@ impl Server {
             bootstrap(&mut disk, options, certificates, &listeners, inits, phases.clone())?
                 .ok_or(StartError::Stopped)?;
         phase.send_replace(Phase::Opening);
-        let Recovered { log, parts, opener, control, info, limits } =
+        let Recovered { log, parts, opener, control, info, limits, refusals } =
             recover_node(options, &mut disk, &mut membership, &phase, &memory)?;
         let (to_log, log_inbox) = channel();
         let (to_background, background) =
@@ -103,6 +103,7 @@ impl Server {
             inflight_bytes: options.limits.inflight_bytes,
             info,
             accounts,
+            refusals,
             certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });

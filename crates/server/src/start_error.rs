@@ -28,6 +28,9 @@ pub enum StartError {
     /// The node's part in a recovery from a lost majority has failed. The next start continues it.
     #[error("the recovery cannot be completed: {0}")]
     Recovery(String),
+    /// The data directory is refused, as an outdated copy or as a second cluster.
+    #[error("{0}")]
+    Refused(String),
     /// A setting is out of range.
     #[error("{setting}: {reason}")]
     Setting {

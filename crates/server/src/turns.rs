@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use ringfort_node::host::SourceId;
 use ringfort_node::{Driver, Input, Output, Space, WorkerMessage};
@@ -22,6 +22,7 @@ use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, NodeWorker, WorkerInput};
 use crate::inflight::Waiter;
+use crate::lineage_files::unix_ms;
 use crate::log_thread::{Holdings, LogInput};
 use crate::peer_events;
 
@@ -173,7 +174,10 @@ impl Turns {
     fn handle(&self, input: Input) {
         let host = &*self.host;
         match &input {
-            Input::Durable(source, id) => host.unsynced.borrow_mut().durable(*source, *id),
+            Input::Durable(source, id) => {
+                host.shared.refusals.ledger.handle_write();
+                host.unsynced.borrow_mut().durable(*source, *id);
+            }
             Input::FromWorker(WorkerMessage::Map(map)) => host.peers.handle_map(map),
             _ => {}
         }
@@ -297,10 +301,4 @@ impl Turns {
         // The log thread ends last; if it has ended, it needs no sizes any more.
         drop(host.shared.log.send(LogInput::Holdings { source, holdings }));
     }
-}
-
-/// The wall clock in milliseconds of Unix time.
-fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -54,8 +54,11 @@ impl WorkerSpawner<'_> {
         let acceptors = parts.len() * listeners.clients.count();
         let slots = limits::connection_slots(options.limits.connections, acceptors);
         // Clones share what was logged about other nodes: no line comes once for each worker.
-        let peer_options =
-            PeerOptions { connections_max: limits::peer_connections(), ..PeerOptions::default() };
+        let peer_options = PeerOptions {
+            connections_max: limits::peer_connections(),
+            ledger: self.shared.refusals.ledger.clone(),
+            ..PeerOptions::default()
+        };
         let mut workers = Vec::with_capacity(parts.len());
         for (number, part) in parts.into_iter().enumerate() {
             let start = WorkerStart {

@@ -27,6 +27,7 @@ use crate::eviction;
 use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, Shared};
+use crate::lineage_files;
 use crate::options::WhenFull;
 use crate::peer_connections::PeerConnections;
 use crate::peer_events::PeerEvents;
@@ -121,6 +122,9 @@ impl WorkerStart {
         if host.number == 0 {
             let until = reached(phases.clone(), Phase::Stopped);
             tokio::task::spawn_local(links.serve(self.peer_socket, until));
+            let (shared, ledger) = (Arc::clone(&host.shared), host.shared.refusals.ledger.clone());
+            let has_peers = move || shared.map().members().nth(1).is_some();
+            tokio::task::spawn_local(lineage_files::keep_stored(self.disk, ledger, has_peers));
         }
         if let Some(formation) = &formation {
             let watch = RecoveryWatch::new(&host, formation.static_seeds(), has_tls);

@@ -330,7 +330,7 @@ fn hello() -> Hello {
         channel: Channel::Requests.into(),
         to: 2,
         version: "0.1.0".to_owned(),
-        recovery: None,
+        ..Hello::default()
     }
 }
 
@@ -440,4 +440,14 @@ fn unknown_fields_are_ignored() {
     // Field 1000, of length 1.
     bytes.extend_from_slice(&[0xc2, 0x3e, 1, 7]);
     assert_eq!(decode_frame(bytes.into()).unwrap(), frame());
+}
+
+#[test]
+fn marks_keep_their_fields() {
+    use ringfort_proto::peer::{Lineage, Mark};
+    assert_eq!(Frame { mark: 5, ..Frame::default() }.encode_to_vec(), [0x90, 3, 5]);
+    let lineage = Some(Lineage { forgotten: 1, marks: vec![Mark { start: 7, count: 2 }] });
+    let hello = Hello { lineage, to_node_id: "a".to_owned(), is_refused: true, ..Hello::default() };
+    let lineage = [0x92, 3, 15, 8, 1, 0x12, 11, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 2];
+    assert_eq!(hello.encode_to_vec(), [&lineage[..], &[0x9a, 3, 1, b'a', 0xa0, 3, 1]].concat());
 }

@@ -64,6 +64,15 @@ With survivors a and b on different machines:
   a$ ringfort cluster recover --data-dir /var/lib/ringfort --report b.report
   b$ ringfort cluster recover --data-dir /var/lib/ringfort --plan recovery.plan";
 
+const LIFT_REFUSAL_HELP: &str = "\
+A node refuses to start on an outdated copy of its data directory, and on that of a second cluster
+that it has founded by accident. Usually the newest directory, or an empty one with `--replace ID`,
+is the better cure. The command says what may be lost, and asks. It needs no endpoint and no
+credentials.
+
+Example:
+  ringfort cluster lift-refusal --data-dir /var/lib/ringfort --dry-run";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show the state of the cluster: readiness, what is moving, nodes, shards, data, warnings; exits 3 if it is unavailable
@@ -100,6 +109,9 @@ pub(crate) enum ClusterCommand {
     /// Continue with the surviving nodes after most nodes are lost for good; works offline, and may lose writes
     #[command(after_help = RECOVER_HELP)]
     Recover(RecoverArguments),
+    /// Let a refused data directory start again; works offline, and may lose writes
+    #[command(after_help = LIFT_REFUSAL_HELP)]
+    LiftRefusal(LiftRefusalArguments),
 }
 
 impl ClusterCommand {
@@ -112,6 +124,7 @@ impl ClusterCommand {
             | Self::Route { arguments, .. } => &arguments.connection,
             Self::Init(arguments) => &arguments.connection,
             Self::Recover(arguments) => &arguments.change.connection,
+            Self::LiftRefusal(arguments) => &arguments.change.connection,
             Self::Set(arguments) => &arguments.change.connection,
             Self::Drain(arguments) => &arguments.change.connection,
             Self::Remove(arguments) => &arguments.change.connection,
@@ -197,6 +210,15 @@ pub(crate) struct RecoverArguments {
     /// What becomes of a shard whose only copies have damaged tables; without this the recovery refuses
     #[arg(long, value_name = "CHOICE", requires = "data_dirs", conflicts_with_all = ["write_report", "plan"])]
     pub(crate) if_damaged: Option<DamageChoice>,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LiftRefusalArguments {
+    /// The refused data directory
+    #[arg(long, value_name = "DIRECTORY", value_parser = paths::parser())]
+    pub(crate) data_dir: PathBuf,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
 }

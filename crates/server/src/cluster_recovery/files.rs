@@ -30,7 +30,7 @@ pub enum RecoverError {
     #[error("{0}")]
     Refused(String),
     /// Some directories may have the plan, and others not.
-    #[error("{0}; the recovery is not complete: run the same command again")]
+    #[error("{0}; the change is not complete: run the same command again")]
     Incomplete(String),
 }
 

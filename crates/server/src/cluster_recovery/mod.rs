@@ -6,10 +6,12 @@
 //! | `keep`, `execute` | at the next start of a survivor | keeps its old data, and executes that plan |
 //! | `watch` | on every node | finds out whether the node has missed a recovery, and tells others |
 //! | `rejoin` | at the start of a lost node | sets its data aside |
+//! | `lift` | in `ringfort cluster lift-refusal` | lets a refused directory start again |
 
 pub(crate) mod execute;
 mod files;
 pub(crate) mod keep;
+mod lift;
 mod offline;
 mod probe;
 pub(crate) mod rejoin;
@@ -19,5 +21,6 @@ pub(crate) mod view;
 pub(crate) mod watch;
 
 pub use files::{PLAN_FILE, RecoverError};
+pub use lift::RefusedDirectory;
 pub use offline::{IfDamaged, Recovery, RecoveryInput, write_report};
 pub use summary::{CopySummary, GroupSummary, RecoverySummary};

@@ -11,6 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ringfort_node::control::{CATALOG_FILE, Identity, IdentityContent, NodeName, RecoveryId};
+use ringfort_node::lineage::LINEAGE_FILE;
 use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_serving::random;
 use ringfort_types::Incarnation;
@@ -24,8 +25,8 @@ use crate::identity;
 const ASIDE_PREFIX: &str = "before-recovery-";
 /// The data of a node. Other files in its directory, such as certificates, stay.
 const DATA_PREFIXES: [&str; 3] = ["log-", "snap-", "clocks-"];
-const DATA_NAMES: [&str; 6] =
-    [CATALOG_FILE, PLAN_FILE, OUTDATED_MARKER, "root.reset", "tables", "rocksdb"];
+const DATA_NAMES: [&str; 7] =
+    [CATALOG_FILE, LINEAGE_FILE, PLAN_FILE, OUTDATED_MARKER, "root.reset", "tables", "rocksdb"];
 
 /// Records durably that the next start sets the data aside.
 pub(super) fn decide(

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ringfort_node::control::{CatalogCopy, FormationRecord, Identity, IdentityContent};
 use ringfort_node::host::{LogOptions, inspect_log};
+use ringfort_node::lineage::LINEAGE_FILE;
 use ringfort_node::recovery::{CopyHealth, Inspection, Plan, RecoveryFile, Report, inspect};
 use ringfort_serving::random;
 use ringfort_types::NodeNumber;
@@ -15,6 +16,7 @@ use super::files::{self, OUTDATED_MARKER, PLAN_FILE, RecoverError, about};
 use super::rejoin;
 use crate::data_dir::{AUTH_MARKER, DataDir};
 use crate::disk::FileDisk;
+use crate::lineage_files::read_refusal;
 use crate::options::ServerOptions;
 use crate::{cached_catalog, engines, identity};
 
@@ -27,7 +29,7 @@ pub(super) struct Survivor {
     pub(super) identity: IdentityContent,
     pub(super) formation: FormationRecord,
     number: NodeNumber,
-    disk: FileDisk,
+    pub(super) disk: FileDisk,
     _lock: DataDir,
 }
 
@@ -68,6 +70,12 @@ impl Survivor {
         }
         if rejoin::is_decided(&self.path) {
             return Err(refused("its node was lost in a recovery: leave it out".to_owned()));
+        }
+        let refusal = read_refusal(&mut self.disk, self.identity.name.incarnation);
+        if refusal.map_err(|error| refused(error.to_string()))?.is_some() {
+            return Err(refused(
+                "it is refused, and lacks acknowledged writes: leave it out, or run `ringfort cluster lift-refusal` first".to_owned(),
+            ));
         }
         let report = self.read().map_err(about(&self.path)).map_err(RecoverError::Refused);
         // An engine may write files when it is opened.
@@ -130,7 +138,7 @@ impl Survivor {
     }
 
     /// Gives files that root has created to the owner of the directory, as whom the node runs.
-    fn restore_owner(&self) -> Result<(), String> {
+    pub(super) fn restore_owner(&self) -> Result<(), String> {
         let owner = self.path.metadata().map_err(about(&self.path))?;
         if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
             return Ok(());
@@ -141,7 +149,8 @@ impl Survivor {
 
 /// Changes the owner of a node's files that belong to root. Links are left alone, and so are other files beside the node's.
 fn give_files(directory: &Path, (user, group): (u32, u32), is_top: bool) -> io::Result<()> {
-    const WRITTEN: [&str; 5] = ["LOCK", identity::FILE, PLAN_FILE, "tables", "rocksdb"];
+    const WRITTEN: [&str; 6] =
+        ["LOCK", identity::FILE, LINEAGE_FILE, PLAN_FILE, "tables", "rocksdb"];
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         if is_top && WRITTEN.iter().all(|name| entry.file_name() != *name) {

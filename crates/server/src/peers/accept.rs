@@ -266,7 +266,7 @@ async fn read_frames(
     let mut codec = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
     let window_bytes = shared.options.window_bytes.max(1);
     let window = Arc::new(Semaphore::new(window_bytes as usize));
-    let mut buffer = BytesMut::new();
+    let (mut buffer, mut mark) = (BytesMut::new(), 0);
     loop {
         let mut longest = 0;
         while let Some(body) = codec.decode(&mut buffer)? {
@@ -278,6 +278,12 @@ async fn read_frames(
             // Values stay where they are, in the bytes that were read.
             let frame = decode_frame(body.freeze())
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            if frame.mark > mark {
+                mark = frame.mark;
+                if !shared.options.ledger.handle_mark(hello, mark) {
+                    return Err(io::Error::other("another start of the node has gone on"));
+                }
+            }
             shared.count_accepted(|stats| {
                 stats.frames += 1;
                 stats.bytes += bytes as u64 + 4;

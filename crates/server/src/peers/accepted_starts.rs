@@ -21,8 +21,8 @@
 //! Each thread of each node decides for itself, so two starts may be accepted by different ones for a moment. What then keeps
 //! one of them from sending is in [`duplicate_status`](super::duplicate_status).
 //!
-//! Not detected: a copy that runs alone, with the data of the time when it was copied, while its node is down; and the live clone of
-//! a virtual machine, which has the same boot id.
+//! These rules are for copies that lack nothing yet. An outdated one is refused before, by its [`lineage`](super::lineage). Not detected:
+//! the live clone of a virtual machine, which has the same boot id.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -94,7 +94,7 @@ impl Directory {
     }
 
     /// Whether a start of this node, or of one of the others, answered.
-    pub(super) fn is_start_of(&self, node: NodeNumber, answer: &Hello) -> bool {
+    pub(crate) fn is_start_of(&self, node: NodeNumber, answer: &Hello) -> bool {
         let own = &self.own;
         if node != own.number {
             return self.recognize(answer, node).is_ok();

@@ -1,9 +1,12 @@
 //! Detects other nodes that run twice: accepts one start of each. The rules are in [`accepted_starts`](super::accepted_starts).
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use ringfort_proto::peer::Refused;
 use ringfort_types::{BootId, NodeNumber};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::accepted_starts::StartConnection;
 use super::dial::Dial;
@@ -17,11 +20,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// Accepts the start that sent a hello, once it is clear that no other start is the node.
 ///
 /// # Errors
-/// Another start is the node.
+/// Another start is the node, or this one runs on an outdated copy.
 pub(super) async fn accept_start(
     shared: &Shared,
     hello: &Hello,
 ) -> Result<StartConnection, Refused> {
+    shared.options.ledger.admit(hello)?;
     let (node, boot) = (hello.number, hello.boot_id);
     if let Some(connection) = shared.starts.accept_if_first(node, boot) {
         return Ok(connection);
@@ -40,14 +44,37 @@ pub(super) async fn accept_start(
     })
 }
 
-/// Returns the start of a node that answers at an address; `None` if none does in time.
+/// Tells all other nodes that this process was refused and ends. It sends no frames from now on.
+pub(super) fn announce_refusal(shared: &Rc<Shared>) -> impl Future<Output = ()> + use<> {
+    let silence = shared.options.duplicate_status.for_link();
+    silence.refused(Instant::now());
+    let mut dials = JoinSet::new();
+    for (node, peer) in &shared.directory().peers {
+        let hello = Hello { is_refused: true, ..shared.hello(Channel::Formation, *node) };
+        let (shared, address) = (Rc::clone(shared), peer.address.clone());
+        dials.spawn_local(async move {
+            let (tls, timeout) = (shared.tls.as_deref(), START_TIMEOUT);
+            // One node is enough: all nodes show its warnings.
+            drop(Dial { address: &address, tls, hello: &hello, timeout }.run().await);
+        });
+    }
+    async move {
+        dials.join_all().await;
+        drop(silence);
+    }
+}
+
+/// Returns the start of a node that answers at an address; `None` if none does in time. An outdated copy does not count.
 pub(super) async fn start_at(shared: &Shared, node: NodeNumber, address: &str) -> Option<BootId> {
     // On this channel every node gets an answer, and the connection has no effect.
     let hello = shared.hello(Channel::Formation, node);
     let timeout = START_TIMEOUT;
     let dial = Dial { address, tls: shared.tls.as_deref(), hello: &hello, timeout };
     match dial.run().await {
-        Ok((_, answer)) => shared.directory().is_start_of(node, &answer).then_some(answer.boot_id),
+        Ok((_, answer)) => {
+            let is_current = shared.options.ledger.admit(&answer).is_ok();
+            (is_current && shared.directory().is_start_of(node, &answer)).then_some(answer.boot_id)
+        }
         Err(error) => {
             tracing::debug!(%node, address, "no start of this node answers: {error}");
             None

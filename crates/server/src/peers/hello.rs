@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ringfort_node::control::RecoveryId;
+use ringfort_node::lineage::Lineage;
 use ringfort_proto::peer::{self as wire, Refused};
 use ringfort_proto::{DecodeError, PROTOCOL, id_of_wire, id_to_wire, number_of_wire};
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
@@ -70,6 +71,8 @@ pub(crate) enum RefusalCode {
     OtherIncarnation,
     /// Another start of this very node is at the address of its record, or is connected and speaks.
     DuplicateNode,
+    /// The data directory lacks a mark that its node has announced.
+    OutdatedCopy,
     /// The protocol is newer than this node's.
     NewerProtocol,
     /// The certificate does not name the node that the hello names.
@@ -91,6 +94,7 @@ impl RefusalCode {
             Self::UnknownNode => "unknown_node",
             Self::OtherIncarnation => "other_incarnation",
             Self::DuplicateNode => "duplicate_node",
+            Self::OutdatedCopy => "outdated_copy",
             Self::NewerProtocol => "newer_protocol",
             Self::WrongCertificate => "wrong_certificate",
             Self::TlsRequired => "tls_required",
@@ -126,6 +130,12 @@ pub(crate) struct Hello {
     pub(crate) version: String,
     /// The latest recovery that the sender has taken part in.
     pub(crate) recovery: RecoveryId,
+    /// The history of the sender's data directory, unless its version keeps none.
+    pub(crate) lineage: Option<Lineage>,
+    /// The id of the node that is meant, if the sender names it.
+    pub(crate) to_id: Option<NodeId>,
+    /// The sender was refused as a copy, and ends.
+    pub(crate) is_refused: bool,
 }
 
 impl Hello {
@@ -141,6 +151,9 @@ impl Hello {
             to: u32::from(self.to.0),
             version: self.version.clone(),
             recovery: (self.recovery.number > 0).then(|| self.recovery.into()),
+            lineage: self.lineage.as_ref().map(Into::into),
+            to_node_id: self.to_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
+            is_refused: self.is_refused,
         }
     }
 
@@ -173,6 +186,9 @@ impl Hello {
             to: number_of_wire("to", hello.to).map_err(field)?,
             version: clean(&hello.version),
             recovery: hello.recovery.unwrap_or_default().into(),
+            lineage: hello.lineage.as_ref().map(Into::into),
+            to_id: NodeId::parse(&hello.to_node_id).ok(),
+            is_refused: hello.is_refused,
         })
     }
 }

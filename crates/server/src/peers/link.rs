@@ -204,6 +204,7 @@ impl Link {
         directory.recognize(&answer, node).map_err(DialError::Unexpected)?;
         let recorded = directory.peers.get(&node).map(|peer| &peer.recorded);
         let start = if recorded == Some(&self.peer.address) {
+            shared.options.ledger.admit(&answer).map_err(DialError::Unexpected)?;
             shared.starts.accept(node, answer.boot_id)
         } else {
             duplicates::accept_start(shared, &answer).await.map_err(DialError::Unexpected)?
@@ -239,6 +240,10 @@ impl Link {
                 if self.status.refused(Instant::now()) >= shared.options.duplicate_max {
                     shared.call(|host| host.handle_duplicate(refused));
                 }
+            }
+            DialError::Refused(refused) if refused.code == RefusalCode::OutdatedCopy.as_str() => {
+                self.status.refused(Instant::now());
+                shared.call(|host| host.handle_duplicate(refused));
             }
             _ => self.status.unknown(),
         }

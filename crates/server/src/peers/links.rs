@@ -81,8 +81,9 @@ impl PeerLinks {
         &self,
         node: NodeNumber,
         channel: Channel,
-        frame: Frame,
+        mut frame: Frame,
     ) -> Result<(), Unsent> {
+        frame.mark = self.shared.options.ledger.announced();
         if channel == Channel::Requests && self.takes_along(node, &frame) {
             return Ok(());
         }
@@ -150,6 +151,11 @@ impl PeerLinks {
     /// Returns the start of a node, another one or this one, that answers at an address; `None` if none does in time.
     pub(crate) async fn start_at(&self, node: NodeNumber, address: &str) -> Option<BootId> {
         duplicates::start_at(&self.shared, node, address).await
+    }
+
+    /// Tells all other nodes that this process was refused and ends. Takes a bounded time, and no frame is sent meanwhile.
+    pub(crate) fn announce_refusal(&self) -> impl Future<Output = ()> + use<> {
+        duplicates::announce_refusal(&self.shared)
     }
 
     /// Accepts connections until `until` ends, then closes all of them.

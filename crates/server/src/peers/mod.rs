@@ -30,6 +30,7 @@
 //! - Of two processes that run as one node at the same time, on copies of a data directory, each other node accepts one: the one at the
 //!   address of the catalog's record, if there is one. A process that any node refuses as the duplicate sends no frames at all. See
 //!   [`accepted_starts`].
+//! - No frame is exchanged with a process whose data directory lacks a mark that this node has seen. See [`lineage`].
 //! - A handshake is bounded in time and bytes. No input from outside can panic the thread.
 //!
 //! The reason of a refusal is logged by the node that was refused, once per change.
@@ -45,6 +46,7 @@ mod directory;
 mod duplicate_status;
 mod duplicates;
 mod hello;
+mod lineage;
 mod link;
 mod links;
 mod notes;
@@ -60,6 +62,7 @@ mod tests;
 
 pub(crate) use directory::{Directory, Own, Peer};
 pub(crate) use hello::{Channel, Hello};
+pub(crate) use lineage::SharedLedger;
 pub(crate) use link::{Unsent, WhyUnsent};
 pub(crate) use links::{Answered, PeerLinks};
 pub(crate) use shared::{Loss, PeerHost, PeerOptions, Received, WindowPermit};

@@ -17,6 +17,7 @@ use super::accepted_starts::AcceptedStarts;
 use super::directory::Directory;
 use super::duplicate_status::DuplicateStatus;
 use super::hello::{Channel, Hello};
+use super::lineage::SharedLedger;
 use super::notes::PeerNotes;
 use super::queue::Bounds;
 use super::stats::AcceptStats;
@@ -49,8 +50,8 @@ pub(crate) trait PeerHost {
     /// [`Self::handle_up`].
     fn handle_down(&self, node: NodeNumber, channel: Channel, loss: Loss);
 
-    /// This process is a duplicate: every node that answers has refused it because of another start of its node, for as long as
-    /// [`PeerOptions::duplicate_max`].
+    /// This process must end. A node has refused it as an outdated copy, or every node that answers has refused it because of another
+    /// start of its node, for as long as [`PeerOptions::duplicate_max`].
     fn handle_duplicate(&self, refused: &Refused);
 
     /// Answers a question of formation. Without an answer the connection is closed.
@@ -116,6 +117,8 @@ pub(crate) struct PeerOptions {
     pub(crate) duplicate_max: Duration,
     /// Clones of the options share it.
     pub(crate) duplicate_status: DuplicateStatus,
+    /// Clones of the options share it.
+    pub(crate) ledger: SharedLedger,
     /// What has been logged about other nodes. Clones of the options share it.
     pub(crate) notes: PeerNotes,
 }
@@ -133,6 +136,7 @@ impl Default for PeerOptions {
             silence_max: Duration::from_secs(3),
             duplicate_max: Duration::from_secs(10),
             duplicate_status: DuplicateStatus::default(),
+            ledger: SharedLedger::default(),
             notes: PeerNotes::default(),
         }
     }
@@ -180,7 +184,9 @@ impl Shared {
 
     /// The hello that this node sends on a connection.
     pub(super) fn hello(&self, channel: Channel, to: NodeNumber) -> Hello {
-        let own = &self.directory.borrow().own;
+        let directory = self.directory.borrow();
+        let own = &directory.own;
+        let meant = directory.peers.get(&to).filter(|_| channel != Channel::Formation);
         Hello {
             cluster: own.cluster,
             node_id: own.node_id.clone(),
@@ -191,6 +197,9 @@ impl Shared {
             to,
             version: own.version.clone(),
             recovery: own.recovery,
+            lineage: Some(self.options.ledger.with(|ledger| ledger.lineage().clone())),
+            to_id: meant.map(|peer| peer.node_id.clone()),
+            is_refused: false,
         }
     }
 

@@ -165,6 +165,8 @@ fn start_alone_without(
     })?;
     manage(cluster.node(0), method, rest, body)?;
     cluster.kill_all()?;
+    // With the newest marks, the other nodes cannot tell that the directory is old.
+    std::fs::copy(cluster.node(2).data_dir().join("lineage.json"), old.join("lineage.json"))?;
     std::fs::remove_dir_all(cluster.node(2).data_dir())?;
     std::fs::rename(old, cluster.node(2).data_dir())?;
     cluster.spawn(2)?;

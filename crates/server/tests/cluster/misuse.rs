@@ -58,7 +58,7 @@ fn a_node_of_another_cluster_at_a_peers_address_is_not_taken_for_the_peer() -> R
     let place = cluster.node(2).peer_port();
     cluster.kill(2)?;
     // It forms a cluster of its own first, and comes to the address afterwards.
-    let mut foreign = ServerOptions::new().set("node.id", "n2").start()?;
+    let mut foreign = ServerOptions::new().set("node.id", "other").start()?;
     let cluster_id = foreign.client().get("/v1/cluster")?.json()["cluster_id"].to_string();
     foreign.kill()?;
     foreign.restart_with(|options| options.peer_port(place))?;
@@ -66,6 +66,7 @@ fn a_node_of_another_cluster_at_a_peers_address_is_not_taken_for_the_peer() -> R
         await_said(cluster.node(node), &["n2", "wrong_cluster", cluster_id.trim_matches('"')])?;
     }
     serves(&cluster, &[0, 1])?;
+    ensure!(is_ready(&foreign), "a node with another id has stopped");
     foreign.kill()?;
     cluster.start_all()?;
     cluster.await_agreement()?;
@@ -85,6 +86,7 @@ fn a_node_of_another_cluster_that_has_this_ones_addresses_says_that_it_is_refuse
         await_said(other.node(node), &["n1", "wrong_cluster"])?;
     }
     serves(&other, &[0, 2])?;
+    await_said(one.node(1), &["of another cluster", "expects its member n1"])?;
     one.await_agreement()?;
     serves(&one, &[0, 1, 2])
 }
@@ -174,13 +176,9 @@ fn a_copy_of_a_data_directory_beside_its_node_is_refused_and_ends() -> Result<()
     let mut copy = with_copy(&mut cluster)?;
     let before = spread(&cluster)?;
     copy.spawn()?;
-    await_said(
-        &copy,
-        &["duplicate_node", "n1 is connected already", "copies of one data directory"],
-    )?;
     let status = copy.wait().with_context(|| format!("its log:\n{}", copy.log_text()))?;
     ensure!(status.code() == Some(3), "the copy ended with {status}");
-    await_said(&copy, &["this node is already running elsewhere, the process ends"])?;
+    await_said(&copy, &["the process ends", "is refused as an outdated copy"])?;
     serves(&cluster, &[0, 1, 2])?;
     let (after, log) = (cluster.await_agreement()?, cluster.node(1).log_text());
     ensure!(after == before || was_slow(&cluster), "leaders changed: {before:?} to {after:?}");
@@ -192,8 +190,7 @@ fn a_copy_of_a_data_directory_beside_its_node_is_refused_and_ends() -> Result<()
     serves(&cluster, &[1])
 }
 
-/// Something watches over both, and the copy is quicker. It is let in while no process answers at the node's address, and the others
-/// dial it where it says it is: with that it is not the node yet.
+/// Something watches over both, and the copy is quicker.
 #[test]
 fn a_copy_that_comes_while_its_node_starts_again_gives_way_to_it() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| options)?;
@@ -204,19 +201,16 @@ fn a_copy_that_comes_while_its_node_starts_again_gives_way_to_it() -> Result<()>
     cluster.await_agreement()?;
     cluster.kill(1)?;
     copy.spawn()?;
-    let (own, other) = (cluster.node(1).peer_port(), copy.peer_port());
-    for at in [0, 2] {
-        wait_until("the copy to be heard", PATIENCE, || {
-            Ok((peer_of(&cluster, at, 1)? == format!("127.0.0.1:{other}")).then_some(()))
-        })?;
-    }
+    let own = cluster.node(1).peer_port();
     cluster.start_all().with_context(|| format!("its log:\n{}", cluster.node(1).log_text()))?;
     let status = copy.wait().with_context(|| format!("its log:\n{}", copy.log_text()))?;
     ensure!(status.code() == Some(3), "the copy ended with {status}");
-    await_said(&copy, &["duplicate_node", "n1 is connected already"])?;
+    await_said(&copy, &["outdated_copy"])?;
     cluster.await_agreement()?;
     for at in 0..3 {
-        ensure!(peer_of(&cluster, at, 1)? == format!("127.0.0.1:{own}"), "n1 is elsewhere");
+        wait_until("n1 to be at its own address", PATIENCE, || {
+            Ok((peer_of(&cluster, at, 1)? == format!("127.0.0.1:{own}")).then_some(()))
+        })?;
         for number in 0..WRITES {
             let response = cluster.node(at).client().get(&format!("/v1/kv/key-{number}"))?;
             ensure!(response.body == node_id(2).as_bytes(), "key-{number}: {}", response.text());

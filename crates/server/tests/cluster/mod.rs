@@ -2,6 +2,7 @@
 //! together wrongly.
 
 mod campaign;
+mod copies;
 mod damage;
 mod dns;
 mod elsewhere;

@@ -52,7 +52,7 @@ impl Run {
         }
     }
 
-    fn is_cut(&self, node: usize, other: usize) -> bool {
+    pub(super) fn is_cut(&self, node: usize, other: usize) -> bool {
         self.network.is_partitioned(node, other) || self.network.is_partitioned(other, node)
     }
 

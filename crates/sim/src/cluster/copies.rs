@@ -71,7 +71,7 @@ impl Copies {
 impl Run {
     pub(super) fn check_copies(&mut self) -> Result<(), Violation> {
         for node in 0..self.machines.len() {
-            let Some(process) = &self.machines[node].process else { continue };
+            let Some(process) = self.machines[node].original() else { continue };
             if self.is_member(node) {
                 self.members.note(process);
                 self.copies.note(node, process);

@@ -177,11 +177,13 @@ impl Run {
     /// Ends a process, or also the power of its machine.
     pub(super) fn end_process(&mut self, node: usize, power: bool) {
         let Some(process) = self.machines[node].end() else { return };
-        if self.is_member(node) {
-            self.members.note(&process);
-            self.copies.note(node, &process);
-        } else {
-            self.copies.note_removed(&process);
+        match (self.machines[node].runs_copy, self.is_member(node)) {
+            (true, _) => {}
+            (false, true) => {
+                self.members.note(&process);
+                self.copies.note(node, &process);
+            }
+            (false, false) => self.copies.note_removed(&process),
         }
         let machine = &mut self.machines[node];
         if power {
@@ -191,6 +193,7 @@ impl Run {
             self.totals.add(Count::Crashes, 1);
             machine.disk.process_crash();
         }
+        self.restore_original(node);
         self.totals.count_interrupted(&process.shards());
         self.collect_counts(&process);
         if power {
@@ -393,6 +396,9 @@ impl Run {
             self.push_arrivals(arrivals);
         }
         for node in 0..nodes {
+            if self.machines[node].runs_copy {
+                self.end_process(node, false);
+            }
             let machine = &mut self.machines[node];
             machine.disk.heal();
             machine.tables.heal();

@@ -29,6 +29,7 @@ pub const REQUIRED: &[Count] = &[
     Count::OneWayCuts,
     Count::AddressChanges,
     Count::GivenUpNodes,
+    Count::CopiesRefused,
 ];
 
 /// Effects of lowered limits and of unusual host behaviour (see `buggify`). The full campaign has to contain each of

@@ -52,7 +52,7 @@ impl Run {
         let mut led: BTreeMap<ShardId, (Index, bool)> = BTreeMap::new();
         for node in 0..self.machines.len() {
             let machine = &self.machines[node];
-            let Some(process) = &machine.process else { continue };
+            let Some(process) = machine.original() else { continue };
             for summary in process.shards() {
                 let shard = summary.shard;
                 let is_placed = self.newest.map().is_none_or(|map| {
@@ -117,7 +117,7 @@ impl Run {
                 self.trace(|| format!("node {node} is repaired"));
             }
             let machine = &self.machines[node];
-            let Some(process) = &machine.process else { continue };
+            let Some(process) = machine.original() else { continue };
             // With an old map, a node misses a replica that it has deleted. It may be about to get a new one.
             let is_placed = || {
                 let held = process.held().get(&GroupId::CATALOG).map(|held| held.replica);

@@ -21,6 +21,8 @@ pub(super) struct Machine {
     pub(super) is_back: bool,
     /// An earlier state of the disk.
     pub(super) backup: Option<(SimDisk, ModelTables)>,
+    /// The disk is a copy, and the original is set aside.
+    pub(super) runs_copy: bool,
     pub(super) disk: SimDisk,
     /// The tables of an engine on disk. They are on the same disk.
     pub(super) tables: ModelTables,
@@ -93,6 +95,7 @@ impl Machine {
             is_gone: false,
             is_back: false,
             backup: None,
+            runs_copy: false,
             disk,
             tables: ModelTables::default(),
             clock,
@@ -114,6 +117,11 @@ impl Machine {
             timer: None,
             log_writes: VecDeque::new(),
         }
+    }
+
+    /// The process, unless it runs on a copy: the replicas of a copy do not count.
+    pub(super) fn original(&self) -> Option<&ClusterNode> {
+        self.process.as_ref().filter(|_| !self.runs_copy)
     }
 
     /// A process has started.

@@ -73,6 +73,9 @@ pub(super) fn order(configuration: &Configuration) -> (ConfigurationAge, bool) {
 impl Run {
     /// Whether every group keeps a majority of complete replicas if this node loses its data.
     pub(super) fn may_lose(&mut self, node: usize) -> bool {
+        if self.machines[node].runs_copy {
+            return false;
+        }
         for machine in &self.machines {
             if let Some(process) = &machine.process {
                 self.members.note(process);

@@ -29,6 +29,7 @@
 //! - Nodes exchange encoded frames over connections ([`network`]). Disks are [`SimDisk`]s with one lane for the log and
 //!   one for background work. Their operations take time.
 //! - In one seed of three, some or all nodes keep their data in tables on disk ([`disk_engines`]).
+//! - In one seed of three, copies of disks start in the place of their nodes, and have to be refused ([`clones`]).
 //! - Synced bytes are lost or damaged only on a minority of a group's replicas, and only where later log batches prove
 //!   that they were written. A damaged node counts as repaired once a start has found everything.
 //! - Rare but legal behaviour is frequent here: limits are low, and a turn may take only a part of its inputs
@@ -46,6 +47,7 @@ mod calls;
 mod changes;
 mod clients;
 mod clock;
+mod clones;
 mod copies;
 mod disk_engines;
 mod disks;
@@ -89,6 +91,7 @@ use crate::{Random, SimDisk};
 use buggify::Buggify;
 use clients::Clients;
 use clock::Clock;
+use clones::Clones;
 use copies::Copies;
 use disk_engines::DiskEngines;
 use faults::Fault;
@@ -142,6 +145,7 @@ struct Run {
     copies: Copies,
     operator: Operator,
     outages: Outages,
+    clones: Clones,
     disk_engines: DiskEngines,
     /// The processor time of each turn is measured, and the checks that look at all replicas are left out.
     is_measured: bool,
@@ -176,7 +180,8 @@ impl Run {
         let outages = Outages::choose(options.seed, options.outages, &mut mix);
         let operator = Operator::choose(options.seed, mix.nodes);
         let disk_engines = DiskEngines::choose(&options);
-        Self { outages, ..Self::of(options, random, mix, buggify, operator, disk_engines) }
+        let clones = Clones::choose(&options);
+        Self { outages, clones, ..Self::of(options, random, mix, buggify, operator, disk_engines) }
     }
 
     fn of(
@@ -222,6 +227,7 @@ impl Run {
             copies: Copies::default(),
             operator,
             outages: Outages::none(),
+            clones: Clones::none(options.seed),
             disk_engines,
             is_measured: false,
             leaderless: 0,
@@ -252,6 +258,7 @@ impl Run {
         }
         self.plan_operator();
         self.plan_outage();
+        self.plan_cloning();
         let until = self.options.seconds * SECOND;
         while self.now < until {
             self.step()?;
@@ -303,10 +310,7 @@ impl Run {
                 Ok(())
             }
             Event::Arrive(arrival) => self.arrive(arrival),
-            Event::Connect(link) => {
-                self.connect(link);
-                Ok(())
-            }
+            Event::Connect(link) => self.connect(link),
             Event::Request { node, inbound } => {
                 self.arrive_request(node, inbound);
                 Ok(())
@@ -334,6 +338,7 @@ impl Run {
                 }
                 Ok(())
             }
+            Event::Cloning(cloning) => self.handle_cloning(cloning),
             Event::Check => self.check_replicas(),
             Event::Operator(act) => self.operate(act),
         }

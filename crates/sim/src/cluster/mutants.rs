@@ -101,6 +101,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("the old voter leaves first", Mutant::WithoutNode(NodeGuard::OldVoterStays)),
         ("an outdated change is made", Mutant::WithoutNode(NodeGuard::ChangeIsConditional)),
         ("a replica is deleted without proof", Mutant::WithoutNode(NodeGuard::RemovalNeedsProof)),
+        ("an outdated copy is admitted", Mutant::WithoutNode(NodeGuard::CopiesAreRefused)),
     ]
 }
 

@@ -215,6 +215,8 @@ pub(super) struct ClusterNode {
     /// Commands without an answer, with their numbers.
     commands: BTreeMap<CommandId, u64>,
     has_groups: bool,
+    /// A write to the log has become durable since the host last looked.
+    pub(super) has_written: bool,
     log_has_space: bool,
     pub(super) frames_dropped: u64,
     /// How many stores the start has converted to another engine.
@@ -294,6 +296,7 @@ impl ClusterNode {
             last_open: 0,
             commands: BTreeMap::new(),
             has_groups,
+            has_written: false,
             log_has_space: true,
             frames_dropped: 0,
             converted,

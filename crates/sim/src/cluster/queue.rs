@@ -7,6 +7,7 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_env::{DiskCompletion, Lane};
 
 use super::clients::Wake;
+use super::clones::Cloning;
 use super::faults::{Fault, Undo};
 use super::network::{Arrival, LinkId};
 use super::node::{ClientRequest, Reply, Thread};
@@ -54,6 +55,8 @@ pub(super) enum Event {
     Operator(Act),
     /// The timer of the outages.
     Outage(Outage),
+    /// The timer of the clones.
+    Cloning(Cloning),
 }
 
 impl Event {
@@ -78,6 +81,7 @@ impl Event {
             Self::Check => mark(14, 0, 0),
             Self::Operator(_) => mark(16, 0, 0),
             Self::Outage(_) => mark(19, 0, 0),
+            Self::Cloning(_) => mark(50, 0, 0),
             Self::Late { node, lane, .. } => mark(15, *node, usize::from(*lane == Lane::Log)),
         }
     }

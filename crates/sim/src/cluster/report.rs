@@ -191,6 +191,8 @@ counts! {
     OneWayCuts = "one_way_cuts",
     /// Nodes that restarted at another address.
     AddressChanges = "address_changes",
+    /// Outdated copies of disks that were refused.
+    CopiesRefused = "copies_refused",
     /// Addresses that nodes found through their seeds.
     Discoveries = "addresses_discovered",
     /// Disks that were slow for a while.

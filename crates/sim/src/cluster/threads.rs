@@ -126,6 +126,7 @@ impl Run {
         self.queue.push(self.now + 1, Event::Turn { node, boot, thread: Thread::Log });
         self.plan_turns(node);
         self.flush_others(node);
+        self.open_ledger(node);
     }
 
     /// The true time in milliseconds of Unix time.
@@ -223,6 +224,7 @@ impl Run {
         self.queue.push(self.now + self.mix.tick, Event::Tick { node, boot });
         let house = self.random.one_in(HOUSEKEEPING_TICKS);
         self.hand_over(node);
+        self.store_ledger(node);
         let machine = &mut self.machines[node];
         if let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) {
             process.handle_tick();
@@ -253,6 +255,9 @@ impl Run {
         let result = process.turn(thread, intake, machine.clock.at(self.now), &mut out);
         machine.usage.processor += began.map_or(0, |began| processor_time() - began);
         machine.formed |= process.has_groups();
+        if std::mem::take(&mut process.has_written) {
+            self.clones.handle_write(node);
+        }
         while let Some(operation) = process.deletions.poll() {
             if machine.disk.execute(&operation).is_err() {
                 self.end_process(node, false);
@@ -271,7 +276,8 @@ impl Run {
         for (worker, job) in out.jobs {
             self.plan_job(node, worker, job);
         }
-        for (worker, to, channel, frame) in out.frames {
+        for (worker, to, channel, mut frame) in out.frames {
+            frame.mark = self.clones.announce(node);
             let why = match self.refuses_frame() {
                 true => Untaken::Full,
                 false if self.send_frame(node, to, channel, &frame)? => continue,
@@ -449,7 +455,9 @@ impl Run {
             .map_err(|error| malformed(error.to_string()))?;
         let frame = frame.ok_or_else(|| malformed("a frame is cut short".to_owned()))?;
         let frame = decode_frame(frame).map_err(|error| malformed(error.to_string()))?;
+        let mark = frame.mark;
         process.handle_frame(number(from), frame);
+        self.hear_mark(from, to, mark);
         self.plan_turns(to);
         Ok(())
     }
@@ -462,16 +470,18 @@ impl Run {
         }
     }
 
-    pub(super) fn connect(&mut self, link: LinkId) {
+    pub(super) fn connect(&mut self, link: LinkId) -> Result<(), Violation> {
         let (from, to) = self.network.ends(link);
         let up = self.knows(from, to) && self.knows(to, from);
         if up && !self.has_address(from, to) {
             self.ask_seeds(from, to);
         }
-        let arrivals = match up && self.has_address(from, to) {
-            true => self.network.connect(self.now, link, &self.mix),
-            false => None,
-        };
+        let is_cut = self.is_cut(from, to);
+        let arrivals =
+            match up && self.has_address(from, to) && !is_cut && self.shake_hands(from, to)? {
+                true => self.network.connect(self.now, link, &self.mix),
+                false => None,
+            };
         match arrivals {
             Some(arrivals) => {
                 self.push_arrivals(arrivals);
@@ -482,6 +492,7 @@ impl Run {
                 self.plan_connect(link);
             }
         }
+        Ok(())
     }
 
     /// Whether a process runs, and its map contains the other node. Connections with others are refused.

@@ -161,6 +161,7 @@ const QUICK: [&str; 11] = [
     "the retry table is dropped from snapshots",
     "a sleeper is forgotten",
     "the old voter leaves first",
+    "an outdated copy is admitted",
 ];
 
 #[test]

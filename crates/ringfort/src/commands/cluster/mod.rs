@@ -4,6 +4,7 @@ mod change;
 mod conditions;
 mod copies;
 mod health;
+mod lift_refusal;
 mod recover;
 mod route;
 mod settings;
@@ -42,6 +43,7 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
         ClusterCommand::Drain(arguments) => change::drain(&arguments).await,
         ClusterCommand::Remove(arguments) => change::remove(&arguments).await,
         ClusterCommand::Recover(arguments) => recover::run(&arguments).await,
+        ClusterCommand::LiftRefusal(arguments) => lift_refusal::run(&arguments),
     }
 }
 

@@ -93,7 +93,7 @@ fn recover(arguments: &RecoverArguments) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn failure(error: RecoverError) -> Failure {
+pub(super) fn failure(error: RecoverError) -> Failure {
     match error {
         RecoverError::Input(_) => Failure::usage(format_args!("{error}; nothing was changed")),
         RecoverError::Refused(_) => Failure::not_done(format_args!("{error}; nothing was changed")),

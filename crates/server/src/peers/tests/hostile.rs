@@ -36,6 +36,9 @@ async fn greeted(node: &Node) -> TcpStream {
         to: TWO,
         version: own.version,
         recovery: own.recovery,
+        lineage: None,
+        to_id: None,
+        is_refused: false,
     };
     write_message(&mut stream, &hello.to_wire().encode_to_vec()).await.unwrap();
     let answer = read_message(&mut stream, 4096).await.unwrap();

@@ -24,6 +24,9 @@ async fn dialled(two: &Node, as_own: Own, to: u16) -> DialError {
         to: NodeNumber(to),
         version: as_own.version,
         recovery: as_own.recovery,
+        lineage: None,
+        to_id: None,
+        is_refused: false,
     };
     let dial = Dial {
         address: &two.address.to_string(),

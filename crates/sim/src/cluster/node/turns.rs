@@ -85,6 +85,7 @@ impl ClusterNode {
     }
 
     fn report_durable(&mut self, source: SourceId, id: SubmissionId) {
+        self.has_written = true;
         match self.inboxes.get_mut(usize::from(source.worker().0)) {
             Some(inbox) => inbox.push(WorkerInput::Driver(Input::Durable(source, id))),
             None => self.has_groups = true,

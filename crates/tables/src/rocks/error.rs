@@ -19,7 +19,9 @@ pub(super) fn database_error(error: rocksdb::Error) -> TableError {
 
 pub(super) fn io_error(error: &Error) -> TableError {
     match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => TableError::Full(error.to_string()),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => {
+            TableError::Full(error.to_string())
+        }
         _ => TableError::Disk(error.to_string()),
     }
 }

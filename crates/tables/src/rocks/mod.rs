@@ -9,6 +9,7 @@
 //! If the end of the list of files is damaged, RocksDB opens an earlier state instead of reporting it. The
 //! engine notices that its generation is older than that in the log.
 
+mod compaction;
 mod error;
 mod files;
 mod manifest;
@@ -118,6 +119,8 @@ fn database_options(limits: RocksDbOptions, cache: &Cache) -> Options {
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_open_files(limits.descriptors_max);
+    // Each part of that cache keeps at least one file open, and the default is 64 parts.
+    options.set_table_cache_num_shard_bits(4);
     options.set_max_manifest_file_size(MANIFEST_BYTES);
     options.set_max_log_file_size(LOG_BYTES);
     options.set_keep_log_file_num(2);
@@ -180,7 +183,8 @@ impl TableStore for RocksDbTables {
         drop(open);
         // Deleting whole files would be faster. But it also deletes the file that says that the rows are
         // deleted, and the rows in the remaining files would return.
-        self.shared.database.compact_range(Some(start), Some(end));
+        // After a failure the tables are removed all the same, and RocksDB's own compactions return the space.
+        let _ = self.shared.compact(&start, &end);
         Ok(())
     }
 

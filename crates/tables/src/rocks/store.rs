@@ -82,6 +82,9 @@ struct Known {
     state: TablesState,
     stats: TableStats,
     deleted: u64,
+    /// The state when the last successful compaction began. Until it changes, another one would gain nothing: the deleted rows that
+    /// remain are those of other stores in the same files.
+    compacted: Option<TablesState>,
 }
 
 pub(super) struct RocksStore {
@@ -95,9 +98,9 @@ impl RocksStore {
         let state = read_state(&shared, id)?;
         let state =
             state.ok_or_else(|| TableError::Damaged(format!("the tables {id:?} are missing")))?;
-        let known = Known { state, stats: TableStats::default(), deleted: 0 };
+        let known = Known { state, stats: TableStats::default(), deleted: 0, compacted: None };
         let store = Self { shared, id, known: Mutex::new(known) };
-        store.learn(state)?;
+        store.learn()?;
         Ok(store)
     }
 
@@ -105,25 +108,28 @@ impl RocksStore {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Updates the figures. A file that contains rows of other stores counts for each of them.
-    fn learn(&self, state: TablesState) -> Result<(), TableError> {
+    /// Updates the figures. The rows of a file that several stores share count for each of them.
+    fn learn(&self) -> Result<(), TableError> {
         let (start, end) = (prefix(self.id), prefix_end(self.id));
-        let mut known = Known { state, stats: TableStats::default(), deleted: 0 };
+        let sizes =
+            self.shared.database.get_approximate_sizes(&[rocksdb::Range::new(&start, &end)]);
+        let mut stats = TableStats { bytes: sizes.into_iter().sum(), ..TableStats::default() };
+        let mut deleted = 0;
         for file in self.shared.database.live_files().map_err(database_error)? {
             let starts_before_end = file.start_key.is_none_or(|key| key < end);
             if !starts_before_end || file.end_key.is_some_and(|key| key[..] < start[..]) {
                 continue;
             }
-            known.stats.files += 1;
-            known.stats.bytes += file.size as u64;
-            known.stats.rows += file.num_entries;
-            known.deleted += file.num_deletions;
+            stats.files += 1;
+            stats.rows += file.num_entries;
+            deleted += file.num_deletions;
             let level = usize::try_from(file.level).ok();
-            if let Some(files) = level.and_then(|level| known.stats.levels.get_mut(level)) {
+            if let Some(files) = level.and_then(|level| stats.levels.get_mut(level)) {
                 *files += 1;
             }
         }
-        *self.known() = known;
+        let mut known = self.known();
+        (known.stats, known.deleted) = (stats, deleted);
         Ok(())
     }
 }
@@ -156,20 +162,21 @@ impl Tables for RocksStore {
         changes: &mut dyn Iterator<Item = Change<'_>>,
     ) -> Result<u64, TableError> {
         let bytes = ingest(&self.shared, self.id, state, changes)?;
-        self.learn(state)?;
+        self.known().state = state;
+        self.learn()?;
         Ok(bytes)
     }
 
     fn needs_compaction(&self) -> bool {
         let known = self.known();
-        known.deleted * DELETED_SHARE > known.stats.rows
+        known.compacted != Some(known.state) && known.deleted * DELETED_SHARE > known.stats.rows
     }
 
     fn compact(&self) -> Result<(), TableError> {
-        let (start, end) = (prefix(self.id), prefix_end(self.id));
-        self.shared.database.compact_range(Some(&start[..]), Some(&end[..]));
         let state = self.state();
-        self.learn(state)
+        self.shared.compact(&prefix(self.id), &prefix_end(self.id))?;
+        self.known().compacted = Some(state);
+        self.learn()
     }
 
     fn stats(&self) -> TableStats {

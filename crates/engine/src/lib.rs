@@ -43,12 +43,12 @@ mod tables;
 pub use job::{Job, JobDone, JobId, JobLane};
 pub use memory::{MemoryEngine, MemoryOptions};
 pub use store::{
-    CompletedFlush, EngineError, EngineStats, Generation, Range, Retention, STORED_KEY_BYTES_MAX,
-    STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StorageEngine, StoreSize,
-    StreamError, Value, WriteBatch, WriteOperation,
+    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Range, Retention,
+    STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StorageEngine,
+    StoreSize, StreamError, Value, WriteBatch, WriteOperation,
 };
 pub use table_engine::{TableEngine, TableGuard, TableOptions};
 pub use tables::{
-    Change, Rows, SharedTableStats, TableError, TableStats, TableStore, Tables, TablesId,
+    Backlog, Change, Rows, SharedTableStats, TableError, TableStats, TableStore, Tables, TablesId,
     TablesState,
 };

@@ -8,7 +8,7 @@ use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
 use crate::job::{Job, JobDone};
-use crate::tables::TableStats;
+use crate::tables::{Backlog, TableError, TableStats};
 
 /// Longest key of a store, in bytes. Leaves space for what the state machine adds to the keys of
 /// clients.
@@ -136,6 +136,15 @@ pub struct CompletedFlush {
     pub applied: Applied,
     /// Size of its file, in bytes.
     pub bytes: u64,
+}
+
+/// The state of a store's compactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompactionStatus<'a> {
+    /// How far they are behind. At the limit, a flush would fail.
+    pub backlog: Backlog,
+    /// Why one has failed, until it succeeds.
+    pub failure: Option<&'a TableError>,
 }
 
 /// Counters since the start, and current values, for metrics.
@@ -463,6 +472,14 @@ pub trait StorageEngine: Send {
     fn is_compacting(&self) -> bool {
         false
     }
+
+    /// The state of a store's compactions.
+    fn compaction_status(&self, _group: GroupId) -> CompactionStatus<'_> {
+        CompactionStatus::default()
+    }
+
+    /// Repeats a store's compaction if it has failed for lack of space.
+    fn retry_compaction(&mut self, _group: GroupId) {}
 
     /// Number of flushes that should run at the same time.
     fn flushes_max(&self) -> usize {

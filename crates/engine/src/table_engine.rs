@@ -20,6 +20,7 @@
 mod budget;
 mod buffer;
 mod cache;
+mod compactions;
 mod ends;
 mod errors;
 mod guard;
@@ -57,8 +58,9 @@ use self::work::{WriteKind, Writes};
 use crate::job::{Job, JobDone, JobId, JobLane};
 use crate::records::KeyHasher;
 use crate::store::{
-    CompletedFlush, EngineError, EngineStats, Generation, Range, Retention, ScanControl,
-    SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value, WriteBatch, WriteOperation,
+    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Range, Retention,
+    ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
+    WriteOperation,
 };
 use crate::tables::{TableStats, TableStore, TablesId, TablesState};
 
@@ -104,7 +106,7 @@ pub struct TableEngine {
     parts: VecDeque<(SnapshotId, usize)>,
     finished: VecDeque<Result<CompletedFlush, (GroupId, EngineError)>>,
     stats: EngineStats,
-    /// Memory of all buffers, in bytes. Counted again after each flush.
+    /// Memory of the buffers that can be flushed, in bytes. Counted again after each flush.
     buffered: usize,
     /// Groups whose writes wait for a flush.
     held: BTreeSet<GroupId>,
@@ -220,9 +222,9 @@ impl StorageEngine for TableEngine {
         let content = self.new_content();
         let mut store = Store::new(content, Arc::clone(&self.hasher));
         store.applied = state.applied;
-        store.tables = Some((id, Arc::clone(&tables)));
+        store.tables = Some((id, tables));
         self.stores.insert(group, store);
-        self.compact(group, id, tables);
+        self.compact(group);
         Ok(state.applied)
     }
 
@@ -237,24 +239,7 @@ impl StorageEngine for TableEngine {
         _disk: &mut dyn Disk,
         groups: &BTreeMap<GroupId, Retention>,
     ) -> Result<usize, EngineError> {
-        let mut removed = 0;
-        for (group, retention) in groups {
-            let Retention::Only(generation) = retention else { continue };
-            let open = self.open_tables(*group);
-            let Some(files) = self.files.get_mut(group) else { continue };
-            // Generation 0 has no tables.
-            let open = open.filter(|_| *generation > Generation(0));
-            let kept = open.or_else(|| files.containing(*generation));
-            let unused: Vec<_> = files.all().filter(|created| kept != Some(*created)).collect();
-            for created in unused {
-                let id = TablesId { group: *group, created };
-                let result = self.options.tables.remove(id);
-                result.map_err(|error| engine_error(id, error))?;
-                files.remove(created);
-                removed += 1;
-            }
-        }
-        Ok(removed)
+        self.remove_unretained(groups)
     }
 
     fn drop_store(&mut self, group: GroupId) {
@@ -296,7 +281,8 @@ impl StorageEngine for TableEngine {
                 WriteOperation::Delete { key } => deleted_record(key),
             };
             self.cache.put(store.content, record.clone());
-            self.buffered += store.put(record);
+            let grown = store.put(record);
+            self.buffered += if store.compactions.allow_flush() { grown } else { 0 };
         }
         store.applied = batch.applied;
         Ok(())
@@ -507,6 +493,14 @@ impl StorageEngine for TableEngine {
 
     fn is_compacting(&self) -> bool {
         self.writes.has_compaction()
+    }
+
+    fn compaction_status(&self, group: GroupId) -> CompactionStatus<'_> {
+        self.stores.get(&group).map(|store| store.compactions.status()).unwrap_or_default()
+    }
+
+    fn retry_compaction(&mut self, group: GroupId) {
+        self.compact_again(group);
     }
 
     fn flushes_max(&self) -> usize {

@@ -49,13 +49,38 @@ pub enum TableError {
     /// Files are damaged, missing or malformed.
     #[error("{0}")]
     Damaged(String),
-    /// The disk or a quota is full. Nothing has changed, and the call can be repeated.
+    /// The disk is full, or a quota or another limit is reached. Nothing has changed, and the call can
+    /// be repeated.
     #[error("{0}")]
     Full(String),
     /// Another error of the disk. After a failed write, its content is unknown, so the process must
     /// end.
     #[error("{0}")]
     Disk(String),
+}
+
+/// How far compactions are behind the changes that were added to tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Backlog {
+    /// They keep up.
+    #[default]
+    Short,
+    /// Half of the limit is reached. The store should not grow.
+    Long,
+    /// Nothing can be added until a compaction has succeeded.
+    AtLimit,
+}
+
+impl Backlog {
+    /// The backlog of so many unmerged changes.
+    #[must_use]
+    pub fn of(unmerged: usize, limit: usize) -> Self {
+        match unmerged {
+            _ if unmerged >= limit => Self::AtLimit,
+            _ if unmerged >= limit / 2 => Self::Long,
+            _ => Self::Short,
+        }
+    }
 }
 
 /// Figures of tables, for status and metrics.
@@ -126,6 +151,12 @@ pub trait Tables: Send + Sync {
 
     /// Whether a compaction would reduce the files that a read has to visit, or return space.
     fn needs_compaction(&self) -> bool;
+
+    /// How far compactions are behind. Unless the backlog is short, a compaction is needed. The
+    /// default is for tables that slow down [`Tables::add`] by themselves.
+    fn backlog(&self) -> Backlog {
+        Backlog::Short
+    }
 
     /// Does one step of compaction. Reads and [`Tables::add`] can continue meanwhile.
     ///

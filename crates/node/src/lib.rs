@@ -130,6 +130,7 @@ mod open;
 mod outbox;
 mod peer_space;
 mod pending;
+mod reclaim;
 pub mod recovery;
 mod resend;
 mod snapshot_rate;

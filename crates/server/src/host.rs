@@ -26,6 +26,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::accounts::AccountsCopy;
 use crate::disk_space::DiskSpace;
+use crate::engines::FailedCompactions;
 use crate::fatal;
 use crate::formation_status::FormationStatus;
 use crate::inbox::Inbox;
@@ -70,6 +71,7 @@ pub(crate) struct NodeInfo {
     pub(crate) engine: EngineKind,
     /// The tables of the engine, if it has any.
     pub(crate) tables: Option<Arc<dyn TableStore>>,
+    pub(crate) failed_compactions: FailedCompactions,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -100,6 +102,7 @@ impl Shared {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.certificates.warnings();
         warnings.extend(self.refusals.warnings(&self.map()));
+        warnings.extend(self.info.failed_compactions.warning());
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings

@@ -98,6 +98,7 @@ pub use cluster_recovery::{
 pub use data_dir::{AUTH_MARKER, DataDirError};
 pub use disk_warnings::data_dir_warnings;
 pub use dns::DnsSeed;
+pub use engines::engine_warnings;
 pub use fatal::EXIT_DISK_FAILED;
 pub use identity::node_id_of;
 pub use memory::memory_limit;

@@ -18,7 +18,7 @@ use crate::cluster_recovery::execute::{self, execute_plan, kept_with_damage, rec
 use crate::cluster_recovery::keep::keep_old_data;
 use crate::data_dir::AUTH_MARKER;
 use crate::disk::FileDisk;
-use crate::engines::Engines;
+use crate::engines::{Engines, FailedCompactions};
 use crate::host::NodeInfo;
 use crate::identity::IdentityError;
 use crate::inflight::Waiter;
@@ -112,6 +112,7 @@ pub(crate) fn recover_node(
         segment_bytes: options.storage.segment_bytes,
         engine: options.storage.engine,
         tables: engines.tables(),
+        failed_compactions: FailedCompactions::default(),
         warnings: warnings(control.map(), *number, options, &sizes)?,
     };
     let has_peers = control.map().members().nth(1).is_some();

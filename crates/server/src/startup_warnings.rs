@@ -5,6 +5,7 @@ use ringfort_types::NodeNumber;
 
 use crate::cluster_recovery::rejoin;
 use crate::disk_warnings::data_dir_warnings;
+use crate::engines::engine_warnings;
 use crate::options::ServerOptions;
 use crate::settings::{Sizes, cluster_settings};
 use crate::start_error::StartError;
@@ -44,6 +45,7 @@ pub(crate) fn warnings(
     );
     lowered("limits.max_value_bytes", options.limits.max_value_bytes, sizes.limits.value_bytes_max);
     warnings.extend(data_dir_warnings(&options.node.data_dir, options.storage.segment_bytes));
+    warnings.extend(engine_warnings(&options.storage));
     warnings.extend(rejoin::warnings(&options.node.data_dir));
     for warning in &warnings {
         tracing::warn!("{warning}");

@@ -290,6 +290,8 @@ impl Turns {
             worker.handle_free(free);
             (worker.set_growth_max(growth), worker.is_full())
         });
+        let failed = &info.failed_compactions;
+        host.with_worker(|worker| failed.handle_worker(host.number, worker.failed_compaction()));
         // A refusal is reported even if there is space again by now.
         host.shared.disk_space.handle_worker(host.number, &space, is_full || refused);
         let holdings = Holdings {

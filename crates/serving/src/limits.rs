@@ -62,11 +62,22 @@ pub fn peer_connections() -> usize {
     usize::try_from(peers).unwrap_or(usize::MAX)
 }
 
+/// Descriptors that connections leave for everything else, once the limit is [raised](raise_open_files).
+#[must_use]
+pub fn reserved_files() -> usize {
+    let open_files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    usize::try_from(reserve(open_files)).unwrap_or(usize::MAX)
+}
+
+/// If the limit is very low, connections get half of it.
+fn reserve(open_files: u64) -> u64 {
+    RESERVE.min(open_files / 2)
+}
+
 /// The descriptors that clients and other nodes may use.
 fn divide(open_files: Option<u64>) -> (u64, u64) {
     let open_files = open_files.unwrap_or(u64::MAX);
-    // If the limit is very low, connections get half of it.
-    let left = open_files - RESERVE.min(open_files / 2);
+    let left = open_files - reserve(open_files);
     let peers = (left / 4).clamp(1, PEERS_MAX as u64);
     (left.saturating_sub(peers), peers)
 }

@@ -9,12 +9,14 @@ use bytes::Bytes;
 
 use crate::store::{Generation, Range};
 use crate::tables::{
-    Change, Rows, SharedTableStats, TableError, TableStats, TableStore, Tables, TablesId,
+    Backlog, Change, Rows, SharedTableStats, TableError, TableStats, TableStore, Tables, TablesId,
     TablesState,
 };
 
 /// Additions after which tables want a compaction.
 const ADDITIONS_MAX: u32 = 4;
+/// The limit of the backlog, in additions.
+const BACKLOG_MAX: usize = 32;
 
 /// A disk with tables.
 #[derive(Clone, Default)]
@@ -26,6 +28,8 @@ pub struct ModelTables {
 #[derive(Default)]
 struct Faults {
     is_full: bool,
+    /// The disk has space for flushes, but not for compactions.
+    is_tight: bool,
     /// The number of writes until one fails.
     fails_in: Option<u32>,
     defect: Option<TablesDefect>,
@@ -75,6 +79,11 @@ impl ModelTables {
         lock(&self.faults).is_full = is_full;
     }
 
+    /// Lets only compactions fail with a full disk, or no longer.
+    pub fn set_tight(&self, is_tight: bool) {
+        lock(&self.faults).is_tight = is_tight;
+    }
+
     /// Lets a later write fail: the next one if `writes` is 0. Its changes are stored nevertheless.
     pub fn fail_write_in(&self, writes: u32) {
         lock(&self.faults).fails_in = Some(writes);
@@ -105,7 +114,7 @@ impl ModelTables {
     /// Ends all faults.
     pub fn heal(&self) {
         let mut faults = lock(&self.faults);
-        (faults.is_full, faults.fails_in) = (false, None);
+        (faults.is_full, faults.is_tight, faults.fails_in) = (false, false, None);
         drop(faults);
         self.repair();
     }
@@ -290,7 +299,14 @@ impl Tables for ModelTable {
         lock(&self.content).additions >= ADDITIONS_MAX
     }
 
+    fn backlog(&self) -> Backlog {
+        Backlog::of(lock(&self.content).additions as usize, BACKLOG_MAX)
+    }
+
     fn compact(&self) -> Result<(), TableError> {
+        if lock(&self.faults).is_tight {
+            return Err(TableError::Full("the disk is almost full (injected)".to_owned()));
+        }
         let result = lock(&self.faults).begin_write()?;
         let mut content = lock(&self.content);
         if content.damaged.is_some() {

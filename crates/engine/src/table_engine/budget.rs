@@ -1,4 +1,7 @@
 //! Keeps the memory for changes within its limit: which stores are flushed, and when writes wait.
+//!
+//! A store that cannot be flushed before its next compaction does not count. Otherwise all others
+//! would be flushed again and again, and would wait for it.
 
 use ringfort_types::GroupId;
 
@@ -16,7 +19,8 @@ impl TableEngine {
         if self.buffered < limit {
             return Vec::new();
         }
-        let idle = self.stores.iter().filter(|(_, store)| store.flushing.is_none());
+        let can_flush = |store: &Store| store.flushing.is_none() && store.compactions.allow_flush();
+        let idle = self.stores.iter().filter(|(_, store)| can_flush(store));
         let mut sizes: Vec<_> =
             idle.map(|(group, store)| (store.buffered_bytes(), *group)).collect();
         sizes.sort_unstable_by(|a, b| b.cmp(a));
@@ -42,7 +46,8 @@ impl TableEngine {
 
     /// Counts the buffers again, and lets waiting writes go on.
     pub(super) fn recount(&mut self) {
-        self.buffered = self.stores.values().map(Store::buffered_bytes).sum();
+        let counted = self.stores.values().filter(|store| store.compactions.allow_flush());
+        self.buffered = counted.map(Store::buffered_bytes).sum();
         for group in std::mem::take(&mut self.held) {
             self.loads.report(group);
         }

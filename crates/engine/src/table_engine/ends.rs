@@ -14,7 +14,6 @@ use super::guard::TableGuard;
 use super::loads::{Loaded, Place};
 use super::merge::{Merge, Row};
 use super::store::Flushing;
-use super::work::WriteKind;
 use crate::store::{CompletedFlush, SnapshotId};
 use crate::tables::{Change, TableError, TableStore, Tables, TablesId, TablesState};
 
@@ -93,7 +92,7 @@ impl TableEngine {
 
     /// The tables of a store cannot be read. Reports it as a failed flush, because the caller may not
     /// read anything for a long time.
-    fn fail(&mut self, group: GroupId, error: TableError) {
+    pub(super) fn fail(&mut self, group: GroupId, error: TableError) {
         let Some(store) = self.stores.get_mut(&group) else { return };
         let Some((id, _)) = store.tables else { return };
         if store.failed.is_none() {
@@ -133,66 +132,12 @@ impl TableEngine {
         self.files.entry(group).or_default().keep(id.created, generation);
         if store.content == content {
             store.drop_flushed(buffers);
-            store.tables = Some((id, Arc::clone(&tables)));
+            store.tables = Some((id, tables));
+            self.compact_after_flush(group);
         }
-        let compacts_all = std::mem::take(&mut store.compacts_all);
         self.recount();
         self.stats.flushes += 1;
         self.finished.push_back(Ok(CompletedFlush { group, generation, applied, bytes }));
-        match compacts_all {
-            true => self.compact_all(group, id, tables),
-            false => self.compact(group, id, tables),
-        }
-        Ok(())
-    }
-
-    /// Compacts all files of a store, after the next flush if there are changes in memory.
-    pub(super) fn compact_all_when_flushed(&mut self, group: GroupId) {
-        let Some(store) = self.stores.get_mut(&group) else { return };
-        store.compacts_all = store.buffered_records() > 0;
-        if let Some((id, tables)) = store.tables.clone().filter(|_| !store.compacts_all) {
-            self.compact_all(group, id, tables);
-        }
-    }
-
-    fn compact_all(&mut self, group: GroupId, id: TablesId, tables: Arc<dyn Tables>) {
-        let work = move || JobResult::Compacted(group, tables.compact_all());
-        self.writes.push(id, WriteKind::Compaction, work);
-    }
-
-    /// Starts a compaction if the tables need one.
-    pub(super) fn compact(&mut self, group: GroupId, id: TablesId, tables: Arc<dyn Tables>) {
-        if tables.needs_compaction() {
-            let work = move || JobResult::Compacted(group, tables.compact());
-            self.writes.push(id, WriteKind::Compaction, work);
-        }
-    }
-
-    pub(super) fn handle_compacted(
-        &mut self,
-        group: GroupId,
-        id: TablesId,
-        result: Result<(), TableError>,
-    ) -> Result<(), DiskError> {
-        let Some(store) = self.stores.get_mut(&group) else { return Ok(()) };
-        let Some((_, tables)) = store.tables.as_ref().filter(|(current, _)| *current == id) else {
-            return Ok(());
-        };
-        match result {
-            Ok(()) => {
-                let tables = Arc::clone(tables);
-                self.compact(group, id, tables);
-            }
-            Err(TableError::Disk(message)) => {
-                return Err(disk_error(id, DiskErrorKind::Other, message));
-            }
-            // The next flush tries again.
-            Err(TableError::Full(_)) => self.stats.compactions_failed += 1,
-            Err(TableError::Damaged(_)) if self.options.known_damaged.contains(&group) => {
-                self.stats.compactions_failed += 1;
-            }
-            Err(error @ TableError::Damaged(_)) => self.fail(group, error),
-        }
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
-//! Finds the tables of a store at start.
+//! Finds the tables of a store at start, and removes those that are left over.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringfort_types::GroupId;
@@ -7,7 +8,7 @@ use ringfort_types::GroupId;
 use super::TableEngine;
 use super::errors::engine_error;
 use super::store::Files;
-use crate::store::{EngineError, Generation};
+use crate::store::{EngineError, Generation, Retention};
 use crate::tables::{TableError, Tables, TablesId};
 
 impl TableEngine {
@@ -15,6 +16,31 @@ impl TableEngine {
     pub(super) fn open_tables(&self, group: GroupId) -> Option<Generation> {
         let tables = self.stores.get(&group).and_then(|store| store.tables.as_ref());
         tables.map(|(id, _)| id.created)
+    }
+
+    /// Removes the tables of these groups that are not retained. Returns their number.
+    pub(super) fn remove_unretained(
+        &mut self,
+        groups: &BTreeMap<GroupId, Retention>,
+    ) -> Result<usize, EngineError> {
+        let mut removed = 0;
+        for (group, retention) in groups {
+            let Retention::Only(generation) = retention else { continue };
+            let open = self.open_tables(*group);
+            let Some(files) = self.files.get_mut(group) else { continue };
+            // Generation 0 has no tables.
+            let open = open.filter(|_| *generation > Generation(0));
+            let kept = open.or_else(|| files.containing(*generation));
+            let unused: Vec<_> = files.all().filter(|created| kept != Some(*created)).collect();
+            for created in unused {
+                let id = TablesId { group: *group, created };
+                let result = self.options.tables.remove(id);
+                result.map_err(|error| engine_error(id, error))?;
+                files.remove(created);
+                removed += 1;
+            }
+        }
+        Ok(removed)
     }
 
     /// Opens the tables that contain a generation: among those of the group, the ones with the oldest

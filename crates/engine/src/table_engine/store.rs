@@ -8,6 +8,7 @@ use ringfort_types::Applied;
 
 use super::buffer::Buffer;
 use super::cache::ContentId;
+use super::compactions::Compactions;
 use super::merge::Merge;
 use crate::records::{KeyHasher, Record};
 use crate::store::{Generation, Range, ScanControl};
@@ -35,8 +36,7 @@ pub(super) struct Store {
     pub(super) flushing: Option<Flushing>,
     /// Number of flushes of this content that have ended.
     pub(super) flushes: u64,
-    /// The next flush is followed by a compaction of all files.
-    pub(super) compacts_all: bool,
+    pub(super) compactions: Compactions,
     /// The tables could not be read: the store must not be used any more.
     pub(super) failed: Option<TableError>,
     hasher: Arc<KeyHasher>,
@@ -50,7 +50,7 @@ impl Store {
             active: Buffer::new(Arc::clone(&hasher)),
             frozen: Vec::new(),
             tables: None,
-            compacts_all: false,
+            compactions: Compactions::default(),
             flushing: None,
             flushes: 0,
             failed: None,

@@ -264,3 +264,43 @@ fn writes_do_not_wait_for_the_flush_of_a_dropped_store() {
     assert_eq!(engine.poll_fetched(), Some(OTHER));
     assert!(engine.has_room(OTHER) && engine.flush_wanted().is_empty());
 }
+
+#[test]
+fn a_store_that_cannot_be_flushed_does_not_hold_up_others() {
+    const OTHER: GroupId = GroupId(4);
+    let tables = ModelTables::default();
+    let mut engine = engine_with(&tables, 1000);
+    engine.create(GROUP).unwrap();
+    engine.create(OTHER).unwrap();
+    tables.set_tight(true);
+    for number in 1..=33 {
+        engine.flush(GROUP, Generation(number)).unwrap();
+        run_jobs(&mut engine);
+    }
+    assert_eq!(engine.compaction_status(GROUP).backlog, crate::Backlog::AtLimit);
+    put(&mut engine, 1, &[("a", &"v".repeat(3000))]);
+    engine.flush(OTHER, Generation(1)).unwrap();
+    assert!(engine.has_room(OTHER) && engine.flush_wanted().is_empty());
+    tables.set_tight(false);
+    engine.retry_compaction(GROUP);
+    run_jobs(&mut engine);
+    assert_eq!(engine.compaction_status(GROUP), CompactionStatus::default());
+    assert_eq!(engine.flush_wanted(), [GROUP]);
+}
+
+#[test]
+fn a_failed_compaction_of_all_files_is_counted_and_waits_for_its_retry() {
+    let tables = ModelTables::default();
+    let mut engine = restarted(&tables, &[("a", "1")]);
+    tables.set_tight(true);
+    engine.reclaim(GROUP);
+    for failures in 1..3 {
+        run_jobs(&mut engine);
+        assert_eq!(engine.stats().compactions_failed, failures);
+        assert!(engine.compaction_status(GROUP).failure.is_some() && !engine.is_compacting());
+        engine.retry_compaction(GROUP);
+    }
+    tables.set_tight(false);
+    run_jobs(&mut engine);
+    assert_eq!(engine.compaction_status(GROUP).failure, None);
+}

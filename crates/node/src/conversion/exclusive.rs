@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_engine::{
-    CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range, Retention,
-    ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
+    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range,
+    Retention, ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
+    WriteBatch,
 };
 use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
@@ -228,6 +229,14 @@ impl StorageEngine for ExclusiveEngine {
 
     fn is_compacting(&self) -> bool {
         self.engine.is_compacting()
+    }
+
+    fn compaction_status(&self, group: GroupId) -> CompactionStatus<'_> {
+        self.engine.compaction_status(group)
+    }
+
+    fn retry_compaction(&mut self, group: GroupId) {
+        self.engine.retry_compaction(group);
     }
 
     fn flushes_max(&self) -> usize {

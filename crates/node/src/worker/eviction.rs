@@ -220,12 +220,9 @@ impl<W> Worker<W> {
     pub fn reclaim(&mut self, is_urgent: bool) {
         let share = if is_urgent { RECLAIM_SHARE_URGENT } else { RECLAIM_SHARE };
         for group in self.replicas.groups().to_vec() {
-            let Ok((open, engine)) = self.replicas.with_engine(group) else { continue };
-            // A flush under way would not contain the latest removals.
-            if open.removed_bytes > open.replica.size().bytes / share && open.flushing.is_none() {
-                open.removed_bytes = 0;
-                engine.reclaim(group);
-                self.flushes.checkpoints.want([group]);
+            let Ok(open) = self.replicas.get(group) else { continue };
+            if open.garbage.removed() > open.replica.size().bytes / share {
+                self.write_again(group);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Flushes: owns which stores are flushed next, and records completed flushes in the log so that it can be compacted.
 
-use ringfort_engine::{CompletedFlush, EngineError, Generation};
+use ringfort_engine::{Backlog, CompletedFlush, EngineError, Generation};
 use ringfort_log::{Base, GroupWrite};
 use ringfort_raft::SnapshotId;
 use ringfort_replica::Output;
@@ -8,6 +8,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
 use crate::checkpoint::{Checkpoints, next_generation};
+use crate::reclaim::Looks;
 
 /// On a full disk, a store is flushed when it has shrunk by one part in so many.
 const SHRUNK_SHARE: u64 = 32;
@@ -31,6 +32,7 @@ pub(super) struct Flushes {
     pub(super) due: bool,
     /// Groups with a snapshot in the store that is not yet recorded.
     pub(super) installs: Vec<GroupId>,
+    pub(super) looks: Looks,
 }
 
 impl<W> Worker<W> {
@@ -47,7 +49,10 @@ impl<W> Worker<W> {
     /// The next store to flush.
     fn next_flush(&mut self, now: Monotonic) -> Option<GroupId> {
         let (disk, engine) = (&self.disk, self.replicas.engine.as_ref());
-        self.flushes.checkpoints.next(now, engine.flushes_max(), |group| disk.fits(engine, group))
+        let fits = |group| {
+            disk.fits(engine, group) && engine.compaction_status(group).backlog != Backlog::AtLimit
+        };
+        self.flushes.checkpoints.next(now, engine.flushes_max(), fits)
     }
 
     pub(super) fn start_flush(&mut self, now: Monotonic) {

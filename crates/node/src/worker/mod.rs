@@ -49,6 +49,7 @@ mod batch;
 mod candidates;
 pub(crate) mod catalog;
 mod closed;
+mod compactions;
 mod eviction;
 mod fetch;
 mod flush;

@@ -10,6 +10,7 @@ use super::install::Installing;
 use super::lifecycle::ReplicaSettings;
 use super::name_of;
 use crate::clocks::Clocks;
+use crate::reclaim::Garbage;
 
 /// Whether a group needed no tick at the latest one, and nothing has happened to it since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +57,8 @@ pub(super) struct OpenReplica {
     pub(super) flushing: Option<(Generation, u64)>,
     /// The size of the data in the newest generation, in bytes.
     pub(super) flushed_bytes: u64,
-    /// Bytes of keys and values that were removed or replaced since the store was last written again to return their space.
-    pub(super) removed_bytes: u64,
+    /// What was removed or replaced since the store was last written again to return its space.
+    pub(super) garbage: Garbage,
     /// A snapshot from another replica that is in the store and not yet recorded in the log.
     pub(super) installing: Option<Installing>,
     /// It lost entries, and other replicas have to send them again. Its store is flushed once they have arrived.
@@ -162,9 +163,13 @@ impl Replicas {
     /// Adds a replica whose store is open.
     pub(super) fn open(&mut self, group: GroupId, replica: Replica, generation: Generation) {
         let healing = replica.has_lost_entries();
+        let stored = self.engine.size(group).map_or(0, |size| size.bytes);
         let open = OpenReplica {
             flushed_bytes: replica.size().bytes,
-            removed_bytes: 0,
+            garbage: Garbage::estimate(
+                stored.saturating_sub(replica.retry_bytes()),
+                replica.size(),
+            ),
             replica,
             last_generation: generation,
             flushing: None,

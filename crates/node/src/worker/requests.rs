@@ -266,6 +266,11 @@ impl<W> Worker<W> {
         let engine = self.replicas.engine.as_ref();
         let retry_full =
             !open.replica.can_remember(engine, identity, operations, self.config.retry_bytes_max);
+        if let Some((code, detail)) = super::compactions::backlog_refusal(engine, group, growth)
+            && !open.replica.remembers(engine, identity, operations)
+        {
+            return Err(refused(kind, code, detail));
+        }
         // A repeated write gets its first answer even if the limits are reached: it adds nothing.
         if (full.is_some() || retry_full) && !open.replica.remembers(engine, identity, operations) {
             if let Some(full) = full {

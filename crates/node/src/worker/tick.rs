@@ -16,6 +16,7 @@ impl<W> Worker<W> {
         self.tick_heartbeats(now);
         self.tick_leads(now);
         self.tick_disk(now);
+        self.tick_compactions(now);
         self.tick_spread(now);
         self.tick_shed(now);
         self.tick_map();

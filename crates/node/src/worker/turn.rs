@@ -187,7 +187,7 @@ impl<W> Worker<W> {
                     false => open.replica.poll(engine, now, out).map(|()| false),
                 };
                 let removed = open.replica.take_removed();
-                open.removed_bytes += removed.bytes;
+                open.garbage.count(removed.bytes, open.replica.size().bytes);
                 self.disk.eviction.keys_evicted += removed.evicted_keys;
                 let is_held = matches!(polled, Ok(true)) && !open.held;
                 open.held |= is_held;

@@ -7,6 +7,7 @@
 mod bit_flips;
 mod catalog;
 mod clocks;
+mod compactions;
 mod control;
 mod eviction;
 mod feature_levels;

@@ -1,6 +1,6 @@
 //! `ringfort check-config`: what is wrong with a configuration, or what counts and who said so.
 
-use ringfort_server::data_dir_warnings;
+use ringfort_server::{data_dir_warnings, engine_warnings};
 use serde_json::json;
 
 use crate::arguments::CheckArguments;
@@ -39,7 +39,11 @@ pub(crate) fn run(arguments: CheckArguments) -> Result<Exit, Failure> {
 fn warnings(effective: &Effective) -> Vec<String> {
     let settings = &effective.settings;
     match settings.role {
-        Role::Node => data_dir_warnings(&settings.node.data_dir, settings.storage.segment_bytes),
+        Role::Node => [
+            data_dir_warnings(&settings.node.data_dir, settings.storage.segment_bytes),
+            engine_warnings(&settings.storage),
+        ]
+        .concat(),
         Role::Router => effective.without_effect(),
     }
 }

@@ -15,6 +15,7 @@ use ringfort_node::{EngineFiles, OpenError};
 use ringfort_tables::{LsmOptions, LsmTables};
 use ringfort_types::GroupId;
 
+use super::descriptors::Descriptors;
 use crate::disk::FileDisk;
 use crate::options::{EngineKind, ServerOptions};
 use crate::start_error::{StartError, system};
@@ -75,6 +76,7 @@ impl Files {
         kind: EngineKind,
         options: &ServerOptions,
         bytes: usize,
+        descriptors: Descriptors,
         seed: u64,
     ) -> Result<Self, StartError> {
         let hash_seed = u128::from(seed);
@@ -84,11 +86,14 @@ impl Files {
         let store: Arc<dyn TableStore> = match kind {
             EngineKind::Memory => return Ok(Self { kind, hash_seed, tables: None }),
             EngineKind::Lsm => {
-                let options =
-                    LsmOptions { cache_bytes: (bytes / 2) as u64, ..LsmOptions::default() };
+                let options = LsmOptions {
+                    cache_bytes: (bytes / 2) as u64,
+                    descriptors_max: descriptors.cached,
+                    runs_max: u8::try_from(descriptors.merged).unwrap_or(u8::MAX),
+                };
                 Arc::new(LsmTables::open(root, options).map_err(unusable(kind))?)
             }
-            EngineKind::RocksDb => open_rocksdb(&root, bytes / 2)?,
+            EngineKind::RocksDb => open_rocksdb(&root, bytes / 2, descriptors.cached)?,
         };
         let existing = store.list().map_err(unusable(kind))?.into();
         let tables = TableFiles { store, existing, share, known_damaged: BTreeSet::new() };
@@ -172,16 +177,21 @@ fn unusable(kind: EngineKind) -> impl Fn(TableError) -> StartError {
 }
 
 #[cfg(feature = "rocksdb")]
-fn open_rocksdb(root: &Path, cache_bytes: usize) -> Result<Arc<dyn TableStore>, StartError> {
+fn open_rocksdb(
+    root: &Path,
+    cache_bytes: usize,
+    descriptors: usize,
+) -> Result<Arc<dyn TableStore>, StartError> {
     use ringfort_tables::{RocksDbOptions, RocksDbTables};
-    let options = RocksDbOptions { cache_bytes, ..RocksDbOptions::default() };
+    let descriptors_max = i32::try_from(descriptors).unwrap_or(i32::MAX);
+    let options = RocksDbOptions { cache_bytes, descriptors_max };
     let tables = RocksDbTables::open(root.to_owned(), options);
     let tables = tables.map_err(unusable(EngineKind::RocksDb))?;
     Ok(Arc::new(tables))
 }
 
 #[cfg(not(feature = "rocksdb"))]
-fn open_rocksdb(root: &Path, _: usize) -> Result<Arc<dyn TableStore>, StartError> {
+fn open_rocksdb(root: &Path, _: usize, _: usize) -> Result<Arc<dyn TableStore>, StartError> {
     let reason = format!(
         "{} has data of the engine \"rocksdb\", and {}; its first start converts the data",
         root.display(),

@@ -1,6 +1,8 @@
 //! The storage engines of a node: the chosen one, and those that have written the data directory before.
 
+mod descriptors;
 mod files;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,9 +12,13 @@ use ringfort_node::host::{EngineError, StorageEngine, TableStore};
 use ringfort_node::{
     ConversionError, ConversionProgress, EngineFiles, ExclusiveEngine, WorkerPart, convert_stores,
 };
+use ringfort_serving::limits;
 use ringfort_types::GroupId;
 
+use self::descriptors::Descriptors;
 use self::files::{Files, snapshot_bytes};
+pub(crate) use self::warnings::FailedCompactions;
+pub use self::warnings::engine_warnings;
 use crate::disk::{self, FileDisk};
 use crate::memory::memory_limit;
 use crate::options::{EngineKind, ServerOptions};
@@ -46,10 +52,11 @@ impl Engines {
         let mut others = Vec::new();
         for kind in EngineKind::ALL.into_iter().filter(|kind| *kind != chosen) {
             if Files::exist(kind, options, disk)? {
-                others.push(Files::open(kind, options, OTHER_BYTES, seed)?);
+                others.push(Files::open(kind, options, OTHER_BYTES, Descriptors::LEAST, seed)?);
             }
         }
-        let chosen = Files::open(chosen, options, cache_bytes(options), seed)?;
+        let descriptors = Descriptors::within(limits::reserved_files());
+        let chosen = Files::open(chosen, options, cache_bytes(options), descriptors, seed)?;
         Ok(Self { chosen, others })
     }
 
@@ -149,12 +156,18 @@ pub(crate) fn existing(
     let mut found = Vec::new();
     for kind in EngineKind::ALL {
         if Files::exist(kind, options, disk)? {
-            found.push(Files::open(kind, options, OTHER_BYTES, seed)?);
+            found.push(Files::open(kind, options, OTHER_BYTES, Descriptors::LEAST, seed)?);
         }
     }
     if found.is_empty() {
         // No store was flushed yet.
-        found.push(Files::open(EngineKind::Memory, options, OTHER_BYTES, seed)?);
+        found.push(Files::open(
+            EngineKind::Memory,
+            options,
+            OTHER_BYTES,
+            Descriptors::LEAST,
+            seed,
+        )?);
     }
     Ok(boxed(&found))
 }

@@ -1,6 +1,7 @@
 //! Changes the storage engine of a server with data.
 
 mod failures;
+mod limits;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

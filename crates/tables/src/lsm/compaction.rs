@@ -12,6 +12,9 @@ const FILE_BYTES: u64 = 32 << 20;
 /// This many files of the newest level start a compaction.
 const NEW_FILES_MAX: u8 = 4;
 
+/// The lowest limit for unmerged changes. A compaction is due from half of it on.
+pub(super) const RUNS_MIN: u8 = 2 * NEW_FILES_MAX;
+
 const _: () = assert!(FILE_BYTES * NEW_FILES_MAX as u64 == BASE_BYTES);
 
 /// Deleted rows, in a proportion of one to this many of all rows, start a compaction of everything.
@@ -35,13 +38,16 @@ impl Due {
             rows += table.metadata.item_count;
             deleted += table.metadata.tombstone_count;
         }
-        if deleted * DELETED_SHARE > rows {
-            return Some(Self::Everything);
-        }
         let leveled =
             Leveled::default().with_l0_threshold(NEW_FILES_MAX).with_table_target_size(FILE_BYTES);
         let choice = leveled.choose(&version, tree.tree_config(), &Default::default());
-        (choice != Choice::DoNothing).then_some(Self::Level(leveled))
+        let level = (choice != Choice::DoNothing).then_some(Self::Level(leveled));
+        if version.l0().run_count() >= NEW_FILES_MAX.into() {
+            // The smaller step first: it may fit on the disk. The library chooses none if a lower
+            // level is more urgent, and has no files that it can merge.
+            return level.or(Some(Self::Everything));
+        }
+        (deleted * DELETED_SHARE > rows).then_some(Self::Everything).or(level)
     }
 
     /// Does this step.

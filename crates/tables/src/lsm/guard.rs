@@ -45,7 +45,9 @@ fn library_error(error: &lsm_tree::Error) -> TableError {
 /// system refuses.
 pub(super) fn io_error(error: &Error) -> TableError {
     match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => TableError::Full(error.to_string()),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => {
+            TableError::Full(error.to_string())
+        }
         ErrorKind::NotFound
         | ErrorKind::UnexpectedEof
         | ErrorKind::InvalidData

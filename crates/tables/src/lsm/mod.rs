@@ -14,6 +14,11 @@
 //! - Before version 3.1.10, a get could find an older value if the newest files covered different
 //!   ranges. Here, each file that can replace older values starts with the row of the state, so
 //!   they all overlap.
+//! - The list of files counts the runs of a level in one byte, and nothing checks that. A tree with more
+//!   than 255 unmerged changes cannot be opened again. Here, [`LsmOptions::runs_max`] limits them.
+//! - A compaction opens one file of each run at once, outside the cache of descriptors. The same limit
+//!   bounds these.
+//! - The lengths of keys are cut to 16 bits and those of values to 32. The engine's limits are lower.
 
 mod compaction;
 mod directory;
@@ -27,12 +32,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ringfort_engine::{
-    Change, SharedTableStats, TableError, TableStore, Tables, TablesId, TablesState,
+    Change, STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, SharedTableStats, TableError, TableStore,
+    Tables, TablesId, TablesState,
 };
 
 use guard::io_error;
 use shared::{OpenDirectory, Shared};
 use tree::{LsmStore, LsmTree};
+
+// A stored key has one more byte, and a block may hold other rows beside a value.
+const _: () = assert!(STORED_KEY_BYTES_MAX < u16::MAX as usize);
+const _: () = assert!(STORED_VALUE_BYTES_MAX < u32::MAX as usize / 2);
 
 /// Limits for all tables of a node together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,11 +51,14 @@ pub struct LsmOptions {
     pub cache_bytes: u64,
     /// Files that stay open between reads. Default: 256.
     pub descriptors_max: usize,
+    /// Unmerged changes of one store. With so many, [`Tables::add`] fails until a compaction has
+    /// succeeded. Less than 8 counts as 8. Default: 128.
+    pub runs_max: u8,
 }
 
 impl Default for LsmOptions {
     fn default() -> Self {
-        Self { cache_bytes: 64 << 20, descriptors_max: 256 }
+        Self { cache_bytes: 64 << 20, descriptors_max: 256, runs_max: 128 }
     }
 }
 

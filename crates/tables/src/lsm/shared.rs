@@ -12,6 +12,7 @@ use lsm_tree::{
 use ringfort_engine::{SharedTableStats, TableError};
 
 use super::LsmOptions;
+use super::compaction::RUNS_MIN;
 use super::directory;
 use super::guard::{io_error, reading};
 use super::tree::LsmTree;
@@ -22,6 +23,8 @@ pub(super) type OpenTrees = HashMap<PathBuf, Weak<LsmTree>>;
 pub(super) struct Shared {
     cache: Arc<Cache>,
     descriptors: Arc<DescriptorTable>,
+    /// See [`LsmOptions::runs_max`].
+    pub(super) runs_max: usize,
     open: Mutex<OpenTrees>,
     /// An entry of `open` has changed.
     changed: Condvar,
@@ -36,6 +39,7 @@ impl Shared {
         Self {
             cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
             descriptors: Arc::new(DescriptorTable::new(options.descriptors_max)),
+            runs_max: options.runs_max.max(RUNS_MIN).into(),
             open: Mutex::default(),
             changed: Condvar::new(),
             written_bytes: AtomicU64::new(0),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
-use ringfort_engine::{Change, Range, Rows, TableError, TableStats, Tables, TablesState};
+use ringfort_engine::{Backlog, Change, Range, Rows, TableError, TableStats, Tables, TablesState};
 
 use super::compaction::Due;
 use super::directory;
@@ -218,6 +218,9 @@ impl Tables for LsmStore {
         state: TablesState,
         changes: &mut dyn Iterator<Item = Change<'_>>,
     ) -> Result<u64, TableError> {
+        if self.backlog() == Backlog::AtLimit {
+            return Err(TableError::Full("too many files wait for a compaction".to_owned()));
+        }
         let state = Some(state).filter(|state| *state != self.state());
         let written = self.0.change(|| {
             ingest(&self.0.tree, state, changes)?;
@@ -233,6 +236,10 @@ impl Tables for LsmStore {
 
     fn needs_compaction(&self) -> bool {
         self.0.view().needs_compaction
+    }
+
+    fn backlog(&self) -> Backlog {
+        Backlog::of(self.0.view().runs, self.0.directory.shared().runs_max)
     }
 
     fn compact(&self) -> Result<(), TableError> {

@@ -21,6 +21,8 @@ pub(super) struct View {
     pub(super) state: TablesState,
     pub(super) stats: TableStats,
     pub(super) needs_compaction: bool,
+    /// Runs of the newest level: changes that overlap, and were not merged yet.
+    pub(super) runs: usize,
     // The library does not export the types of its versions, but a closure can own one.
     get: Box<Get>,
     scan: Box<Scan>,
@@ -34,7 +36,8 @@ impl View {
         let state = state.and_then(|state| decode_state(&state));
         let state = state.ok_or_else(|| TableError::Damaged("the state is missing".to_owned()))?;
         let needs_compaction = reading(|| Ok(Due::choose(tree)))?.is_some();
-        Ok(Arc::new(Self { state, stats, needs_compaction, get, scan }))
+        let runs = reading(|| Ok(tree.current_version().l0().run_count()))?;
+        Ok(Arc::new(Self { state, stats, needs_compaction, runs, get, scan }))
     }
 
     /// The value of a stored key.

@@ -167,3 +167,23 @@ pub(crate) fn deleted_rows_return_their_space(open: &Open) {
     store.remove(TablesId { group: GroupId(9), created: Generation(1) }).unwrap();
     assert!(bytes_in(root.path()) < 200_000, "{} bytes remain", bytes_in(root.path()));
 }
+
+/// The reserve of the disk and the margin of eviction follow from these sizes. In RocksDB, stores share files.
+pub(crate) fn stores_have_sizes_of_their_own(open: &Open) {
+    let root = directory();
+    let store = open(root.path()).unwrap();
+    let mut random = Random(5);
+    let rows: Model = (0..100_u8).map(|i| (vec![i], random.bytes(1000))).collect();
+    let id = |group| TablesId { group: GroupId(group), created: Generation(1) };
+    let all: Vec<_> = (0..4).map(|group| create(&*store, id(group), 1, &rows).unwrap()).collect();
+    for number in 2..10 {
+        for tables in &all {
+            add(&**tables, number, &Changes::from([(vec![255], Some(vec![1]))])).unwrap();
+        }
+    }
+    for tables in &all {
+        tables.compact_all().unwrap();
+        let bytes = tables.stats().bytes;
+        assert!((90_000..150_000).contains(&bytes), "{bytes} bytes");
+    }
+}

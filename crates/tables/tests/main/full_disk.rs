@@ -1,9 +1,10 @@
 //! A disk that becomes full at each point of a change.
 
 use std::fs;
+use std::time::Duration;
 
 use ringfort_engine::TableError;
-use ringfort_testkit::Tmpfs;
+use ringfort_testkit::{Tmpfs, wait_until};
 
 use crate::support::{
     Changes, ID, Model, Open, Random, add, apply, assert_tables, bytes_in, compact_all, create,
@@ -59,6 +60,37 @@ pub(crate) fn a_full_disk_changes_nothing(open: &Open) {
     compact_all(&*tables);
     drop((tables, store));
     assert_tables(&*open(&root).unwrap().open(ID).unwrap(), 7, &model);
+}
+
+pub(crate) fn a_compaction_without_space_fails(open: &Open) {
+    if !Tmpfs::permitted() {
+        return skip("a full disk", "mounting a file system needs root");
+    }
+    let mount = tempfile::tempdir().unwrap();
+    let Ok(disk) = Tmpfs::mount(mount.path(), 64 << 20) else {
+        return skip("a full disk", "this machine may not mount file systems");
+    };
+    let (root, filler) = (disk.path().join("root"), disk.path().join("filler"));
+    let mut random = Random(7);
+    let mut model: Model = (0..200_u8).map(|i| (vec![i], random.bytes(5000))).collect();
+    let store = open(&root).unwrap();
+    let tables = create(&*store, ID, 1, &model).unwrap();
+    let deleted: Changes = (0..150_u8).map(|i| (vec![i], None)).collect();
+    add(&*tables, 2, &deleted).unwrap();
+    apply(&mut model, &deleted);
+
+    fs::write(&filler, vec![1; 64 << 20]).unwrap_err();
+    let result = tables.compact();
+    assert!(matches!(result, Err(TableError::Full(_))), "{result:?}");
+    assert!(tables.needs_compaction());
+    assert_tables(&*tables, 2, &model);
+
+    fs::remove_file(&filler).unwrap();
+    // RocksDB looks for free space every few seconds.
+    let succeeds = || Ok(tables.compact().ok());
+    wait_until("a compaction to succeed", Duration::from_secs(60), succeeds).unwrap();
+    assert!(!tables.needs_compaction() && tables.stats().bytes < 300_000);
+    assert_tables(&*tables, 2, &model);
 }
 
 /// Repeats a call with a little more free space each time, until it succeeds. Returns its result, and

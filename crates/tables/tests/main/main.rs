@@ -1,6 +1,7 @@
 //! Tests of the tables. Each one runs for every implementation.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+mod backlog;
 mod contract;
 mod crash;
 mod damage;
@@ -47,4 +48,6 @@ for_each_store!([
     engine::the_engine_passes_the_suite,
     scale::many_stores_share_few_descriptors,
     full_disk::a_full_disk_changes_nothing,
+    full_disk::a_compaction_without_space_fails,
+    contract::stores_have_sizes_of_their_own,
 ]);

@@ -21,7 +21,7 @@ pub(crate) fn skip(what: &str, why: &str) {
 pub(crate) type Open = dyn Fn(&Path) -> Result<Arc<dyn TableStore>, TableError> + Sync;
 
 pub(crate) fn open_lsm(root: &Path) -> Result<Arc<dyn TableStore>, TableError> {
-    let options = LsmOptions { cache_bytes: 1 << 20, descriptors_max: 16 };
+    let options = LsmOptions { cache_bytes: 1 << 20, descriptors_max: 16, ..LsmOptions::default() };
     Ok(Arc::new(LsmTables::open(root.to_owned(), options)?))
 }
 

@@ -1,0 +1,140 @@
+//! When a store is written again to return the space of its removed data, and when a failed compaction is repeated.
+//!
+//! Tables keep deleted and replaced values until a compaction merges their files. While writes continue, that happens by itself. Deletes
+//! alone cause none: they hardly fill a buffer or the log.
+//!
+//! Writing a store costs its size. So it happens only once a fixed share of that was removed, which bounds the write amplification.
+
+use std::time::Duration;
+
+use ringfort_engine::StoreSize;
+use ringfort_types::Monotonic;
+
+use crate::eviction::KEY_OVERHEAD_BYTES;
+
+/// Time between two looks at all stores.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// A failed compaction is repeated at least at every so many looks.
+const RETRY_LOOKS_MAX: u32 = 8;
+
+/// A store is written again when more than this fraction of its data was removed.
+const SHARE: u64 = 4;
+/// Less than this is not worth the syncs, unless the disk is full.
+const BYTES_MIN: u64 = 256 << 10;
+/// The fraction on a full disk.
+const SHARE_FULL: u64 = 16;
+/// The fraction on a full disk once the removals have ended.
+const SHARE_FULL_AT_REST: u64 = 128;
+
+/// Whether it pays to write a store with `live` bytes of data again, on a disk that is not full.
+pub(crate) fn is_worth_writing(removed: u64, live: u64) -> bool {
+    removed > BYTES_MIN.max(live / SHARE)
+}
+
+/// What was removed from a store since it was last written again. All figures are bytes of keys and values.
+#[derive(Debug, Default)]
+pub(crate) struct Garbage {
+    /// Deleted or replaced.
+    removed: u64,
+    /// The same at the last look.
+    seen: u64,
+    /// The largest size of the data.
+    peak: u64,
+}
+
+impl Garbage {
+    /// An estimate for a store that is opened: what it holds beyond its data. It is too low if the values are compressed.
+    pub(crate) fn estimate(stored: u64, live: StoreSize) -> Self {
+        let removed = stored.saturating_sub(live.bytes + live.keys * KEY_OVERHEAD_BYTES);
+        Self { removed, seen: removed, peak: live.bytes + removed }
+    }
+
+    pub(crate) fn removed(&self) -> u64 {
+        self.removed
+    }
+
+    /// Counts removed data. `live` is the size of the data afterwards.
+    pub(crate) fn count(&mut self, removed: u64, live: u64) {
+        self.removed += removed;
+        self.peak = self.peak.max(live);
+    }
+
+    /// Whether the store should be written again. Called at each look.
+    pub(crate) fn look(&mut self, live: u64, is_full: bool) -> bool {
+        let is_at_rest = std::mem::replace(&mut self.seen, self.removed) == self.removed;
+        match (is_full, is_at_rest) {
+            (true, true) => self.removed > live / SHARE_FULL_AT_REST,
+            (true, false) => self.removed > live / SHARE_FULL,
+            (false, true) => is_worth_writing(self.removed, live),
+            // Writes that replace as much as they remove cause compactions of their own.
+            (false, false) => is_worth_writing(self.peak.saturating_sub(live), live),
+        }
+    }
+}
+
+/// The times of a worker's looks, and of its retries.
+#[derive(Debug, Default)]
+pub(crate) struct Looks {
+    next: Monotonic,
+    /// Looks in a row that have found a failed compaction.
+    failing: u32,
+}
+
+impl Looks {
+    /// Whether it is time for a look. If so, the next one is scheduled.
+    pub(crate) fn begin(&mut self, now: Monotonic) -> bool {
+        let is_due = now >= self.next;
+        if is_due {
+            self.next = now + LOOK_INTERVAL;
+        }
+        is_due
+    }
+
+    /// Whether failed compactions are repeated at this look. The pauses grow, because each attempt fills the disk for a moment.
+    pub(crate) fn retries(&mut self, has_failed: bool) -> bool {
+        self.failing = if has_failed { self.failing.wrapping_add(1) } else { 0 };
+        has_failed
+            && (self.failing.is_power_of_two() || self.failing.is_multiple_of(RETRY_LOOKS_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// The decisions of two looks after one removal from 256 MiB of data.
+    fn looks(removed: u64, live: u64, is_full: bool) -> [bool; 2] {
+        let mut garbage = Garbage::default();
+        garbage.count(0, 256 * MIB);
+        garbage.count(removed * MIB, live * MIB);
+        [(); 2].map(|()| garbage.look(live * MIB, is_full))
+    }
+
+    #[test]
+    fn a_store_is_written_again_when_a_share_of_it_was_removed() {
+        assert_eq!(looks(50, 206, false), [false, false]);
+        assert_eq!(looks(52, 204, false), [true, true]);
+        assert_eq!(looks(100, 256, false), [false, true], "overwrites count once they end");
+        assert_eq!(looks(1, 255, true), [false, false]);
+        assert_eq!(looks(3, 253, true), [false, true]);
+        assert_eq!(looks(17, 256, true), [true, true]);
+        assert!(!is_worth_writing(BYTES_MIN, 0));
+    }
+
+    #[test]
+    fn garbage_is_found_again_after_a_start() {
+        let live = StoreSize { keys: 100_000, bytes: MIB };
+        assert!(!Garbage::estimate(8 * MIB, live).look(MIB, true), "small keys have overhead");
+        assert!(Garbage::estimate(80 * MIB, live).look(MIB, false));
+    }
+
+    #[test]
+    fn retries_get_rarer() {
+        let mut looks = Looks::default();
+        let retries: Vec<_> = (1..=32).filter(|_| looks.retries(true)).collect();
+        assert_eq!(retries, [1, 2, 4, 8, 16, 24, 32]);
+        assert!(!looks.retries(false) && looks.retries(true));
+    }
+}

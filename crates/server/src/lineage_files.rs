@@ -63,8 +63,10 @@ pub(crate) async fn keep_stored(
     has_peers: impl Fn() -> bool,
 ) {
     let mut has_failed = false;
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        ticks.tick().await;
         let has_peers = has_peers();
         let Some(bytes) = ledger.with(|ledger| ledger.poll_store(clock::now(), has_peers)) else {
             continue;

@@ -22,7 +22,7 @@ use crate::credentials::{Credentials, unauthenticated};
 use crate::forwarded::FORWARDED_ANONYMOUS;
 use crate::password::{Password, PasswordHash, Passwords};
 use crate::peer::Peer;
-use crate::provider::Provider;
+use crate::provider::{Provider, ProviderStatus};
 use crate::snapshot::{Snapshot, has_expired};
 use crate::throttle;
 use crate::token;
@@ -162,6 +162,11 @@ impl Authenticator {
         (now.0 >= self.trusted_until.load(Ordering::SeqCst)).then(|| self.state().distrust)
     }
 
+    /// The state of the identity provider. Without one it is empty.
+    pub fn provider_status(&self) -> ProviderStatus {
+        self.provider.as_ref().map(Provider::status).unwrap_or_default()
+    }
+
     /// Computes the hash of a new password on another thread.
     ///
     /// # Errors
@@ -185,7 +190,10 @@ impl Authenticator {
         self.distrust(now).is_none()
             && self.is_unchanged(caller)
             && match caller.via {
-                Some(_) => connection.peer.router().is_some(),
+                Some(_) => {
+                    connection.peer.router().is_some()
+                        && !connection.peer.forwards_revoked(&caller.certificates)
+                }
                 None => {
                     caller.kind != CredentialKind::Certificate
                         || connection.certified_user().is_ok()
@@ -248,10 +256,20 @@ impl Authenticator {
             return Ok(snapshot.caller("", CredentialKind::None, Some(vec![ROOT.to_owned()])));
         }
         if let Some(router) = connection.peer.router() {
-            return snapshot.of_router(&router, header);
+            let caller = snapshot.of_router(&router, header)?;
+            if connection.peer.forwards_revoked(&caller.certificates) {
+                return Err(unauthenticated(
+                    "the client certificate is revoked: connect again with a new one",
+                ));
+            }
+            return Ok(caller);
         }
         match header.map(Credentials::parse).transpose()? {
-            None => snapshot.certified(&connection.certified_user()?),
+            None => {
+                let caller = snapshot.certified(&connection.certified_user()?)?;
+                let certificates = connection.peer.certificate.as_ref().map(|own| own.path());
+                Ok(Caller { certificates: certificates.unwrap_or_default(), ..caller })
+            }
             Some(Credentials::Bearer(token)) => self.find_bearer(&snapshot, token).await,
             Some(Credentials::Basic { user: name, password }) => {
                 let user = snapshot.accounts.users.get(&name);
@@ -285,7 +303,7 @@ impl Authenticator {
         } else {
             let provider = self.provider.as_ref().ok_or_else(|| {
                 unauthenticated(
-                    "the token is not one of this cluster, and the node has no identity provider",
+                    "the token is not one of this cluster, and neither security.jwks_file nor jwks_url is set",
                 )
             })?;
             snapshot.external(provider.verify(&header, token).await?)?

@@ -65,6 +65,8 @@ pub struct Caller {
     pub(crate) has_claimed_roles: bool,
     /// When the credentials expire, in Unix seconds.
     pub(crate) expires: Option<u64>,
+    /// The ids of its certificate and of the CAs above that.
+    pub(crate) certificates: Vec<u64>,
 }
 
 /// What is known about a request from a router.
@@ -90,6 +92,10 @@ impl Caller {
         if verb.is_on_keys() {
             let shown = String::from_utf8_lossy(&key[..key.len().min(KEY_BYTES_SHOWN)]);
             detail += &format!(" on {shown:?}");
+        }
+        if self.kind == CredentialKind::Jwt && !self.has_claimed_roles && self.roles.is_empty() {
+            detail +=
+                "; it has no roles, and its token lacks the claim of security.jwt_roles_claim";
         }
         Err(Refusal::new(Code::PermissionDenied, detail))
     }

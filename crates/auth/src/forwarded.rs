@@ -51,6 +51,9 @@ pub(crate) struct Proof {
     /// See [`reads_digest`].
     #[prost(fixed64, tag = "8")]
     pub(crate) reads: u64,
+    /// The ids of the client's certificate and its CAs. The node looks them up in its own revocation lists.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub(crate) certificates: Vec<u64>,
 }
 
 impl Caller {
@@ -70,6 +73,7 @@ impl Caller {
             claimed_roles: if self.has_claimed_roles { self.roles.to_vec() } else { Vec::new() },
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             reads: reads_digest(&self.rights),
+            certificates: self.certificates.clone(),
         };
         let (name, proof) = (BASE64.encode(name.as_bytes()), BASE64.encode(proof.encode_to_vec()));
         Principal(Some([SCHEME, &name, ".", &proof].concat().into()))

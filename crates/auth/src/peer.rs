@@ -23,9 +23,20 @@ pub trait PeerCertificate: fmt::Debug {
 
     /// The router that the certificate names, while it is trusted as one. Called for each request.
     fn router(&self) -> Option<Arc<str>>;
+
+    /// The ids of the certificates from this one up to its CA, once [`Self::user`] has succeeded.
+    fn path(&self) -> Vec<u64>;
+
+    /// Whether the listener's present lists for users revoke the certificate with this id.
+    fn is_user_revoked(&self, id: u64) -> bool;
 }
 
 impl Peer {
+    /// Whether a certificate is revoked here that this router has accepted from its own client.
+    pub(crate) fn forwards_revoked(&self, path: &[u64]) -> bool {
+        self.certificate.as_ref().is_some_and(|own| path.iter().any(|id| own.is_user_revoked(*id)))
+    }
+
     /// The name of the client, if it is a trusted router.
     #[must_use]
     pub fn router(&self) -> Option<Arc<str>> {

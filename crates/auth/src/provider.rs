@@ -6,20 +6,21 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::{DecodingKey, Header, Validation};
 use ringfort_types::{Code, Refusal};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::accounts::EXTERNAL;
-use crate::change::is_name;
+use crate::claims::{self, Subject};
 use crate::credentials::unauthenticated;
-use crate::jwks::JwksSource;
+use crate::jwk::Key;
+use crate::jwks::{JwksSource, KeySet};
 use crate::token::{CLOCK_LEEWAY_SECONDS, refused};
 
 /// The keys are read at most once in this time. A file is always read that often.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A URL that has failed is read again after at most this time.
+const RETRY: Duration = Duration::from_secs(10);
 /// The most keys that are tried for one token.
 const TRIES_MAX: usize = 8;
 
@@ -38,6 +39,21 @@ pub struct ProviderOptions {
     pub roles_claim: String,
     /// The accepted values of `alg`.
     pub algorithms: Vec<String>,
+    /// The accepted values of `typ`.
+    pub types: Vec<String>,
+}
+
+/// What the operator should know about an identity provider.
+#[derive(Clone, Debug, Default)]
+pub struct ProviderStatus {
+    /// The latest attempt to read its keys failed.
+    pub is_unreadable: bool,
+    /// The keys that can verify tokens.
+    pub usable_keys: usize,
+    /// The keys for signatures that are malformed, weak or unsupported.
+    pub unusable_keys: usize,
+    /// Sentences about all that.
+    pub warnings: Vec<String>,
 }
 
 /// An identity provider.
@@ -51,21 +67,11 @@ pub struct Provider {
 
 #[derive(Default)]
 struct Keys {
-    keys: Vec<Jwk>,
+    /// `None`: they were never read.
+    set: Option<KeySet>,
     /// When the latest attempt to read them began.
     read_at: Option<Instant>,
-    /// Why it failed.
-    error: Option<String>,
-}
-
-/// What a valid JWT says.
-pub(crate) struct Subject {
-    /// `jwt:SUBJECT`.
-    pub(crate) name: String,
-    /// `None`: it has no such claim.
-    pub(crate) roles: Option<Vec<String>>,
-    /// In Unix seconds.
-    pub(crate) expires: u64,
+    status: ProviderStatus,
 }
 
 impl Provider {
@@ -87,8 +93,12 @@ impl Provider {
         self.generation.load(Ordering::SeqCst)
     }
 
+    pub(crate) fn status(&self) -> ProviderStatus {
+        self.keys.borrow().status.clone()
+    }
+
     pub(crate) async fn verify(&self, header: &Header, token: &str) -> Result<Subject, Refusal> {
-        if !self.options.algorithms.iter().any(|name| is_algorithm(name, header.alg)) {
+        if !self.options.algorithms.iter().any(|name| name.parse().ok() == Some(header.alg)) {
             return Err(unauthenticated(
                 "the algorithm of the token is not in security.jwt_algorithms",
             ));
@@ -98,10 +108,11 @@ impl Provider {
                 "the token needs extensions (crit) that are not supported",
             ));
         }
+        claims::check_type(header.typ.as_deref(), &self.options.types)?;
         let mut validation = Validation::new(header.alg);
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        validation.set_issuer(&[&self.options.issuer]);
-        validation.set_audience(&[&self.options.audience]);
+        // Issuer and audience are compared below, where a refusal can name both values.
+        validation.validate_aud = false;
         (validation.validate_nbf, validation.leeway) = (true, CLOCK_LEEWAY_SECONDS);
         // The leeway is for `nbf` only: a token is often used at once, but never needs to be used late.
         validation.reject_tokens_expiring_in_less_than = CLOCK_LEEWAY_SECONDS;
@@ -111,8 +122,10 @@ impl Provider {
         if claims.is_none() && (known.is_empty() || header.kid.is_none()) {
             claims = decode(token, &self.read_again_for(header).await?, &validation)?;
         }
-        let unsigned = || unauthenticated("no key of the identity provider has signed the token");
-        self.subject(&claims.ok_or_else(unsigned)?)
+        let claims = claims.ok_or_else(|| self.keys.borrow().unsigned(header))?;
+        let ProviderOptions { issuer, audience, roles_claim, .. } = &self.options;
+        claims::check_parties(&claims, issuer, audience)?;
+        claims::subject(&claims, roles_claim)
     }
 
     async fn read_again_for(&self, header: &Header) -> Result<Vec<DecodingKey>, Refusal> {
@@ -120,48 +133,62 @@ impl Provider {
         // A full channel has the same request.
         let _ = self.read_again.try_send(());
         match keys.wait_for(|keys| keys.read_at >= asked).await {
-            Ok(keys) if keys.error.is_none() => Ok(keys.fitting(header)),
+            Ok(keys) if !keys.status.is_unreadable => Ok(keys.fitting(header)),
             _ => {
-                let detail = "the keys of the identity provider cannot be read; the log of the node says why";
+                let detail =
+                    "the keys of the identity provider cannot be read; the server's log says why";
                 Err(Refusal::new(Code::Unavailable, detail))
             }
         }
     }
-
-    fn subject(&self, claims: &Value) -> Result<Subject, Refusal> {
-        let invalid =
-            |claim: &str| unauthenticated(format!("the token has no valid claim {claim}"));
-        claims["iss"].as_str().ok_or_else(|| invalid("iss"))?;
-        let subject = claims["sub"].as_str().filter(|subject| !subject.is_empty());
-        // Every accepted subject can be revoked by its name.
-        let name =
-            subject.map(|subject| format!("{EXTERNAL}{subject}")).filter(|name| is_name(name));
-        let name = name.ok_or_else(|| invalid("sub"))?;
-        let expires =
-            claims["exp"].as_f64().and_then(|time| Duration::try_from_secs_f64(time).ok());
-        let expires = expires.ok_or_else(|| invalid("exp"))?.as_secs();
-        let claim = &self.options.roles_claim;
-        let nested = || claim.split('.').try_fold(claims, |outer, name| outer.get(name));
-        let roles = match claims.get(claim).or_else(nested) {
-            None => None,
-            Some(Value::String(role)) => Some(vec![role.clone()]),
-            Some(roles) => Some(serde_json::from_value(roles.clone()).map_err(|_| invalid(claim))?),
-        };
-        Ok(Subject { name, roles, expires })
-    }
 }
 
 impl Keys {
+    /// The keys that a token may mean.
+    fn named(&self, header: &Header) -> impl Iterator<Item = &Key> {
+        let all = self.set.iter().flat_map(|set| &set.0);
+        all.filter(|key| header.kid.is_none() || key.id == header.kid)
+    }
+
     fn fitting(&self, header: &Header) -> Vec<DecodingKey> {
-        let fits = |key: &&Jwk| {
-            (header.kid.is_none() || key.common.key_id == header.kid)
-                && key
-                    .common
-                    .key_algorithm
-                    .is_none_or(|own| is_algorithm(&own.to_string(), header.alg))
-        };
-        let keys = self.keys.iter().filter(fits).filter_map(|key| DecodingKey::from_jwk(key).ok());
-        keys.filter(|key| key.family().algorithms().contains(&header.alg)).take(TRIES_MAX).collect()
+        self.named(header).filter_map(|key| key.verifier(header.alg)).take(TRIES_MAX).collect()
+    }
+
+    /// The refusal of a token that no key has verified.
+    fn unsigned(&self, header: &Header) -> Refusal {
+        let problem = self.named(header).find_map(Key::problem);
+        match problem.filter(|_| self.fitting(header).is_empty()) {
+            Some(problem) => unauthenticated(format!("the token cannot be verified: {problem}")),
+            None => unauthenticated("no key of the identity provider has signed the token"),
+        }
+    }
+
+    /// Takes the result of a reading, and logs what is new. Returns whether the keys have changed.
+    fn update(&mut self, read: Result<KeySet, String>, options: &ProviderOptions) -> bool {
+        let (setting, algorithms) = (options.source.setting(), &options.algorithms);
+        let mut status = ProviderStatus { is_unreadable: read.is_err(), ..Default::default() };
+        let mut is_changed = false;
+        match read {
+            Ok(set) => is_changed = self.set.replace(set) != self.set,
+            Err(why) => status.warnings.push(format!(
+                "{setting}: the keys of the identity provider cannot be read, so tokens of unknown keys get 503: {why}"
+            )),
+        }
+        if let Some(set) = &self.set {
+            (status.usable_keys, status.unusable_keys) =
+                (set.usable(algorithms), set.defective().count());
+            status.warnings.extend(set.warnings(setting, algorithms));
+        }
+        if is_changed {
+            tracing::info!(keys = status.usable_keys, "the identity provider has new keys");
+        } else if self.status.is_unreadable && !status.is_unreadable {
+            tracing::info!("the keys of the identity provider can be read again");
+        }
+        for warning in status.warnings.iter().filter(|new| !self.status.warnings.contains(new)) {
+            tracing::warn!("{warning}");
+        }
+        self.status = status;
+        is_changed
     }
 }
 
@@ -181,10 +208,6 @@ fn decode(
     Ok(None)
 }
 
-fn is_algorithm(name: &str, algorithm: Algorithm) -> bool {
-    name.parse().ok() == Some(algorithm)
-}
-
 fn keep_reading(
     options: &ProviderOptions,
     wanted: &Receiver<()>,
@@ -197,20 +220,12 @@ fn keep_reading(
     };
     loop {
         let (began, read) = (Instant::now(), options.source.read());
+        let interval = if read.is_ok() { interval } else { interval.min(RETRY) };
         publish.send_modify(|known| {
-            let error = read.as_ref().err().cloned();
-            match read {
-                Ok(keys) if keys != known.keys => {
-                    tracing::info!(keys = keys.len(), "the identity provider has new keys");
-                    known.keys = keys;
-                    generation.fetch_add(1, Ordering::SeqCst);
-                }
-                Err(why) if error != known.error => {
-                    tracing::warn!("the keys of the identity provider stay as they are: {why}");
-                }
-                _ => {}
+            if known.update(read, options) {
+                generation.fetch_add(1, Ordering::SeqCst);
             }
-            (known.read_at, known.error) = (Some(began), error);
+            known.read_at = Some(began);
         });
         std::thread::sleep(PAUSE);
         if wanted.recv_timeout(interval.saturating_sub(PAUSE))

@@ -7,9 +7,9 @@ use ringfort_types::request::Principal;
 
 use crate::accounts::{Accounts, EXTERNAL};
 use crate::caller::{Caller, CredentialKind, Via};
+use crate::claims::Subject;
 use crate::credentials::unauthenticated;
-use crate::forwarded;
-use crate::provider::Subject;
+use crate::forwarded::{self, Proof};
 use crate::token::unix_seconds;
 
 /// The accounts at one time.
@@ -42,6 +42,7 @@ impl Snapshot {
             via: None,
             has_claimed_roles,
             expires: None,
+            certificates: Vec::new(),
         }
     }
 
@@ -81,8 +82,8 @@ impl Snapshot {
         let caller = self.caller(&name, kind, is_claimed.then_some(proof.claimed_roles));
         let knows_reads = proof.reads == forwarded::reads_digest(&caller.rights);
         let via = Some(Via { address: proof.address.parse().ok(), knows_reads });
-        let caller =
-            Caller { serial: proof.serial, key: proof.key, expires: proof.expires, via, ..caller };
+        let Proof { serial, key, expires, certificates, .. } = proof;
+        let caller = Caller { serial, key, expires, certificates, via, ..caller };
         self.accounts.check_credentials(&caller)?;
         if has_expired(&caller) {
             return Err(unauthenticated("the token has expired"));

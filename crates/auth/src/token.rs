@@ -114,13 +114,11 @@ pub(crate) fn refused(error: &Error) -> Refusal {
         ErrorKind::ExpiredSignature => "has expired".to_owned(),
         ErrorKind::ImmatureSignature => "is not valid yet".to_owned(),
         ErrorKind::InvalidSignature => "has a wrong signature".to_owned(),
-        ErrorKind::InvalidIssuer => "has another issuer than security.jwt_issuer".to_owned(),
-        ErrorKind::InvalidAudience => "has another audience than security.jwt_audience".to_owned(),
         ErrorKind::InvalidAlgorithm => "has an algorithm that does not fit its key".to_owned(),
         ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
             format!("has no valid claim {name}")
         }
-        _ => "is not a signed JWT".to_owned(),
+        _ => "is not a signed JWT, or its algorithm is not supported".to_owned(),
     };
     unauthenticated(format!("the token {why}"))
 }

@@ -166,7 +166,7 @@ impl From<Error> for Refusal {
 }
 
 impl Failure {
-    fn connect_error(&self) -> Option<&ConnectError> {
+    pub(crate) fn connect_error(&self) -> Option<&ConnectError> {
         match self {
             Self::NotSent(cause) => cause.downcast_ref(),
             _ => None,

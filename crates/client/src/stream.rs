@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::endpoint::Endpoint;
-use crate::handshake::{self, Mismatch};
+use crate::handshake::{self, Mismatch, Party};
 use crate::tls::Tls;
 
 /// The first bytes of a TLS alert: the type of the record, and the major version (RFC 8446, section 5.1).
@@ -21,6 +21,7 @@ pub struct Stream {
     transport: Transport,
     /// Nothing has been read yet, so the server may still refuse the connection.
     is_new: bool,
+    party: Party,
 }
 
 enum Transport {
@@ -37,13 +38,19 @@ impl Stream {
         let stream = ringfort_dial::connect((endpoint.host(), endpoint.port())).await?;
         stream.set_nodelay(true)?;
         if !endpoint.is_tls() {
-            return Ok(Self { transport: Transport::Plain(stream), is_new: true });
+            return Ok(Self {
+                transport: Transport::Plain(stream),
+                is_new: true,
+                party: Party::Client,
+            });
         }
-        let connector = Tls::or_system(tls).map_err(io::Error::other)?.connector();
+        let tls = Tls::or_system(tls).map_err(io::Error::other)?;
+        let (connector, party) = (tls.connector(), tls.party);
         let name = ServerName::try_from(endpoint.host().to_owned()).map_err(io::Error::other)?;
         // Without the box, the state of a handshake would enlarge the future of every call.
-        let stream = Box::pin(connector.connect(name, stream)).await.map_err(handshake::explain)?;
-        Ok(Self { transport: Transport::Tls(Box::new(stream)), is_new: true })
+        let stream = Box::pin(connector.connect(name, stream)).await;
+        let stream = stream.map_err(|error| handshake::explain(error, party))?;
+        Ok(Self { transport: Transport::Tls(Box::new(stream)), is_new: true, party })
     }
 }
 
@@ -80,7 +87,7 @@ impl AsyncRead for Stream {
             buffer.set_filled(before);
             return Poll::Ready(Err(Mismatch::tls_expected().into()));
         }
-        Poll::Ready(read.map_err(handshake::explain_alert))
+        Poll::Ready(read.map_err(|error| handshake::explain_alert(error, self.party)))
     }
 }
 

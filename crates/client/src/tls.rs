@@ -6,20 +6,23 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use ringfort_tls::files::{read_certificates, read_key};
+use ringfort_tls::{ServerTrust, explain};
 use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
+use crate::handshake::Party;
 
 /// The CAs that a client trusts, and its own certificate. Clones share their TLS sessions.
 pub struct Tls {
     // The wrapper keeps `Client` unwind safe. Only the cache of sessions changes, behind a lock.
     config: AssertUnwindSafe<Arc<ClientConfig>>,
+    pub(crate) party: Party,
 }
 
 impl Tls {
     /// Reads PEM files, once. Only the CAs in `ca` are trusted; without it, those of the system. `identity` is the client's certificate
-    /// and its private key.
+    /// and its private key. A server with a self-signed certificate is accepted if `ca` contains that certificate.
     ///
     /// # Errors
     /// A file cannot be used, the key belongs to another certificate, or the system has no CAs.
@@ -28,7 +31,8 @@ impl Tls {
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| invalid(format!("TLS is not available: {error}")))?
-            .with_root_certificates(ca.map_or_else(system_roots, roots)?);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(ca.map_or_else(system_roots, roots)?));
         let Some((certificate, key)) = identity else {
             return Ok(Self::from_config(builder.with_no_client_auth()));
         };
@@ -39,8 +43,10 @@ impl Tls {
             Err(rustls::Error::InconsistentKeys(_)) => {
                 Err(unusable(key, &format_args!("it is not the key of {}", certificate.display())))
             }
-            Err(error @ rustls::Error::InvalidCertificate(_)) => Err(unusable(certificate, &error)),
-            Err(error) => Err(unusable(key, &error)),
+            Err(error @ rustls::Error::InvalidCertificate(_)) => {
+                Err(unusable(certificate, &explain::error(&error)))
+            }
+            Err(error) => Err(unusable(key, &explain::error(&error))),
         }
     }
 
@@ -48,7 +54,13 @@ impl Tls {
     #[must_use]
     pub fn from_config(mut config: ClientConfig) -> Self {
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Self { config: AssertUnwindSafe(Arc::new(config)) }
+        Self { config: AssertUnwindSafe(Arc::new(config)), party: Party::Client }
+    }
+
+    /// Makes the errors of handshakes advise the settings of a router.
+    #[must_use]
+    pub fn for_router(self) -> Self {
+        Self { party: Party::Router, ..self }
     }
 
     /// The given settings, or else those with the CAs of the system, which a process reads once.
@@ -67,7 +79,7 @@ impl Tls {
 
 impl Clone for Tls {
     fn clone(&self) -> Self {
-        Self { config: AssertUnwindSafe(Arc::clone(&self.config)) }
+        Self { config: AssertUnwindSafe(Arc::clone(&self.config)), party: self.party }
     }
 }
 
@@ -77,26 +89,27 @@ impl fmt::Debug for Tls {
     }
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, Error> {
+fn roots(path: &Path) -> Result<ServerTrust, Error> {
+    let certificates = read_certificates(path).map_err(invalid)?;
     let mut roots = RootCertStore::empty();
-    for certificate in read_certificates(path).map_err(invalid)? {
-        roots.add(certificate).map_err(|why| unusable(path, &why))?;
+    for certificate in &certificates {
+        roots.add(certificate.clone()).map_err(|why| unusable(path, &explain::error(&why)))?;
     }
-    Ok(roots)
+    ServerTrust::new(roots, certificates).map_err(|why| unusable(path, &why))
 }
 
-fn system_roots() -> Result<RootCertStore, Error> {
+fn system_roots() -> Result<ServerTrust, Error> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     // Systems often have a few unusable certificates. Errors matter only if none is left.
-    roots.add_parsable_certificates(found.certs);
+    roots.add_parsable_certificates(found.certs.iter().cloned());
     if roots.is_empty() {
         let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
         let detail =
             format!("this system has no CA certificates{cause}: give the CA of the cluster");
         return Err(invalid(detail));
     }
-    Ok(roots)
+    ServerTrust::new(roots, found.certs).map_err(invalid)
 }
 
 fn unusable(path: &Path, why: &dyn Display) -> Error {

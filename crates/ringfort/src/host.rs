@@ -14,7 +14,7 @@ pub(crate) use ringfort_server::{
     Recovery, RecoveryInput, RecoverySummary, RefusedDirectory, ResetError, reset_root,
     write_report,
 };
-use ringfort_tls::{FileSetting, ListenerFiles};
+use ringfort_tls::{FileSetting, Findings, ListenerFiles};
 use ringfort_types::request::Limits;
 
 use crate::config::role::Role;
@@ -216,6 +216,18 @@ pub(crate) fn unfit_peer_certificates(settings: &Settings) -> Option<(&'static s
 pub(crate) fn unfit_client_certificates(settings: &Settings) -> Option<(&'static str, String)> {
     let error = client_tls(settings.security.clone())?.files.load().err()?;
     Some((error.setting, explain(&error)))
+}
+
+/// The warnings about certificates that can be used.
+pub(crate) fn certificate_warnings(settings: &Settings) -> Vec<String> {
+    let of_peers = match settings.role {
+        Role::Node => peer_tls(settings.security.clone()).and_then(|files| files.check(None).ok()),
+        Role::Router => node_tls(settings).and_then(|files| files.check().ok()),
+    };
+    let for_clients = client_tls(settings.security.clone()).and_then(|tls| tls.files.load().ok());
+    let mut findings: Findings = of_peers.unwrap_or_default();
+    findings.merge(for_clients.map(|tls| tls.current().findings.clone()).unwrap_or_default());
+    findings.present_warnings()
 }
 
 fn client_tls(security: Security) -> Option<ClientTlsOptions> {

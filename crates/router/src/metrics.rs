@@ -8,11 +8,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_client::Health;
+use ringfort_serving::metrics::credentials::CredentialMetrics;
 use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_serving::metrics::process::ProcessMetrics;
 use ringfort_serving::metrics::requests::RequestMetrics;
-use ringfort_serving::metrics::{auth, certificates};
-use ringfort_tls::Expiry;
 
 use crate::shared::Shared;
 
@@ -29,7 +28,7 @@ pub(crate) struct RouterMetrics {
     epoch: u64,
     /// By address.
     nodes: BTreeMap<String, NodeFigures>,
-    certificates: Vec<Expiry>,
+    credentials: CredentialMetrics,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +40,13 @@ struct NodeFigures {
 
 impl RouterMetrics {
     pub(crate) fn gather(shared: &Shared) -> Self {
-        let mut all = Self { certificates: shared.certificates.expiries(), ..Self::default() };
+        let mut all = Self {
+            credentials: CredentialMetrics::of(
+                &shared.certificates,
+                &shared.accounts.authenticator,
+            ),
+            ..Self::default()
+        };
         for worker in &shared.workers {
             all.add_health(&worker.gateway.health());
             all.connections += worker.connections.get() as u64;
@@ -116,8 +121,7 @@ impl Collector for RouterMetrics {
             gauge(&mut encoder, name, help, value)?;
         }
         self.encode_routing(&mut encoder)?;
-        auth::encode(&mut encoder)?;
-        certificates::encode(&self.certificates, &mut encoder)?;
+        self.credentials.encode(&mut encoder)?;
         ProcessMetrics::read().encode(encoder)
     }
 }

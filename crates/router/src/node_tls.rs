@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use ringfort_client::Tls;
-use ringfort_tls::files::{read_certificates, read_key, read_revocation_lists};
+use ringfort_tls::files::{read_certificates, read_key};
 use ringfort_tls::{
-    Expiry, FileSetting, Reloadable, SettingError, Trust, alternative_names, router_name,
+    Authorities, Expiry, FileSetting, Findings, Reloadable, ServerTrust, SettingError, Trust,
+    alternative_names, explain, router_name,
 };
-use rustls::client::WebPkiServerVerifier;
+use rustls::ClientConfig;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::{ClientConfig, RootCertStore};
 
 /// The files of TLS to nodes.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub struct NodeTlsFiles {
 /// The result of one reading of the files.
 pub(crate) struct NodeTls {
     pub(crate) tls: Tls,
-    pub(crate) expiries: Vec<Expiry>,
+    pub(crate) findings: Findings,
 }
 
 impl NodeTlsFiles {
@@ -36,8 +36,8 @@ impl NodeTlsFiles {
     ///
     /// # Errors
     /// A file cannot be used, or nodes would not accept the certificate as that of a router.
-    pub fn check(&self) -> Result<(), SettingError> {
-        self.read().map(drop)
+    pub fn check(&self) -> Result<Findings, SettingError> {
+        self.read().map(|tls| tls.findings)
     }
 
     pub(crate) fn load(self) -> Result<Reloadable<NodeTls, SettingError>, SettingError> {
@@ -50,55 +50,49 @@ impl NodeTlsFiles {
     }
 
     fn read(&self) -> Result<NodeTls, SettingError> {
-        let mut expiries = Vec::new();
+        let (mut cas, crl): (Vec<_>, _) = (self.authorities().collect(), self.crl.as_ref());
+        let servers = ServerTrust::with_lists(Authorities::read(&cas, crl)?);
+        let servers = servers.map_err(|why| crl.unwrap_or(&self.ca).unusable(why))?;
         let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|error| self.ca.unusable(error.to_string()))?
-            .with_webpki_verifier(self.verifier(&mut expiries)?);
-        let Some([ca, cert, key]) = &self.own else {
-            return Ok(NodeTls { tls: Tls::from_config(builder.with_no_client_auth()), expiries });
+            .map_err(|error| self.ca.unusable(explain::error(&error)))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(servers));
+        // A list may be that of the nodes' CA or of the router's.
+        cas.extend(self.own.iter().map(|[ca, ..]| ca).filter(|ca| ca.setting != self.ca.setting));
+        let mut findings = Authorities::read(&cas, crl)?.findings;
+        let config = match &self.own {
+            None => builder.with_no_client_auth(),
+            Some([ca, cert, key]) => {
+                let (trust, chain) = (Trust::required(ca, crl)?, cert.read(read_certificates)?);
+                let warning = check_own(&trust, cert, &chain).map_err(|why| cert.unusable(why))?;
+                findings.warnings.extend(warning);
+                findings.expiries.extend(Expiry::of(cert.setting, &chain));
+                builder.with_client_auth_cert(chain, key.read(read_key)?).map_err(|error| {
+                    let why = explain::error(&error);
+                    key.unusable(format!("it does not fit {}: {why}", cert.setting))
+                })?
+            }
         };
-        let (trust, chain) =
-            (Trust::required(ca, self.crl.as_ref())?, cert.read(read_certificates)?);
-        check_own(&trust, &chain).map_err(|why| cert.unusable(why))?;
-        expiries.extend(trust.expiries.into_iter().chain(Expiry::of(cert.setting, &chain)));
-        let config = builder.with_client_auth_cert(chain, key.read(read_key)?);
-        let config = config
-            .map_err(|error| key.unusable(format!("it does not fit {}: {error}", cert.setting)))?;
-        Ok(NodeTls { tls: Tls::from_config(config), expiries })
-    }
-
-    fn verifier(
-        &self,
-        expiries: &mut Vec<Expiry>,
-    ) -> Result<Arc<WebPkiServerVerifier>, SettingError> {
-        let mut roots = RootCertStore::empty();
-        for ca in self.authorities() {
-            let trust = Trust::required(ca, None)?;
-            roots.extend(trust.roots.roots.iter().cloned());
-            expiries.extend(trust.expiries);
-        }
-        let lists = self.crl.as_ref().map(|crl| crl.read(read_revocation_lists)).transpose()?;
-        WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::new(default_provider()))
-            .with_crls(lists.unwrap_or_default())
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| self.crl.as_ref().unwrap_or(&self.ca).unusable(error.to_string()))
+        Ok(NodeTls { tls: Tls::from_config(config).for_router(), findings })
     }
 }
 
-fn check_own(trust: &Trust, chain: &[CertificateDer<'_>]) -> Result<(), String> {
-    let (own, intermediates) = chain.split_first().ok_or("it contains no certificate")?;
+/// Returns a warning, if there is one.
+fn check_own(
+    trust: &Trust,
+    cert: &FileSetting,
+    chain: &[CertificateDer<'_>],
+) -> Result<Option<String>, String> {
+    let own = chain.first().ok_or("it contains no certificate")?;
     if router_name(own).is_none() {
         return Err(format!(
             "it needs the subject alternative name URI:router:NAME, and has {}; `ringfort certs issue --router NAME` creates one",
             alternative_names(own)
         ));
     }
-    let verified = trust.verifier.verify_client_cert(own, intermediates, UnixTime::now());
-    verified.map(drop).map_err(|error| {
-        format!(
-            "nodes would refuse it ({error}): have a new one signed by a CA in security.peer_ca"
-        )
+    trust.check_own(cert.setting, chain, UnixTime::now()).map_err(|error| {
+        let why = explain::error(&error);
+        format!("nodes would refuse it ({why}): have a new one signed by a CA in security.peer_ca")
     })
 }

@@ -25,6 +25,14 @@ pub(crate) fn checks(shared: &Shared) -> Vec<ReadyCheck> {
     checks
 }
 
+/// A sentence for each node that cannot be used because of TLS.
+pub(crate) fn tls_problems(health: &Health) -> impl Iterator<Item = String> {
+    health.nodes.iter().filter_map(|node| {
+        let why = node.tls_error.as_ref()?;
+        Some(format!("the router cannot use the node at {}: {why}", node.endpoint))
+    })
+}
+
 fn nodes(health: &Health) -> ReadyCheck {
     let failing = health.nodes.iter().filter(|node| !node.is_healthy);
     let failing: Vec<_> = failing.map(|node| node.endpoint.to_string()).collect();
@@ -32,6 +40,10 @@ fn nodes(health: &Health) -> ReadyCheck {
     let mut detail = format!("{healthy} of {all} nodes answer");
     if !failing.is_empty() {
         detail += &format!("; not {}", failing.join(", "));
+    }
+    // One is enough: they mostly have the same cause, and the log has all.
+    if let Some(problem) = tls_problems(health).next() {
+        detail += &format!("; {problem}");
     }
     ReadyCheck { name: "nodes", ok: healthy > 0, detail }
 }

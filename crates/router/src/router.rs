@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ringfort_client::{Client, Security};
+use ringfort_client::{Client, Endpoint, Security, Tls};
 use ringfort_serving::certificates::{CertificateWatch, Certificates};
 use ringfort_serving::connections::Stop;
 use ringfort_serving::listeners::{ClientListeners, ListenError};
@@ -105,7 +105,7 @@ fn follow(
     certificates: &Certificates,
 ) -> Result<watch::Receiver<Arc<NodeTls>>, ListenError> {
     let files = Arc::new(files.load()?);
-    certificates.add(Some("peer"), Arc::clone(&files), |tls| &tls.expiries);
+    certificates.add(Some("peer"), Arc::clone(&files), |tls| &tls.findings);
     Ok(files.subscribe())
 }
 
@@ -116,7 +116,14 @@ fn prepare(
 ) -> Result<(Runtime, WorkerState), StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut security = Security::default();
-    security.tls = tls.map(|files| files.borrow().tls.clone());
+    security.tls = match tls {
+        Some(files) => Some(files.borrow().tls.clone()),
+        // If the system has no CAs, each attempt to connect says so.
+        None if options.nodes.iter().any(Endpoint::is_tls) => {
+            Tls::from_files(None, None).ok().map(Tls::for_router)
+        }
+        None => None,
+    };
     let entered = runtime.enter();
     let gateway = Client::builder(&options.nodes).security(security).build_gateway()?;
     drop(entered);

@@ -83,14 +83,20 @@ impl Worker {
         }
     }
 
-    /// The first worker logs when other checks fail than before.
+    /// The first worker logs when other checks fail than before, and each new problem with the TLS of a node.
     async fn log_readiness(&self) {
         if self.number > 0 {
             return;
         }
-        let mut logged = None;
+        let (mut logged, mut logged_problems) = (None, Vec::new());
         loop {
             tokio::time::sleep(SAMPLE_INTERVAL).await;
+            let problems: Vec<_> =
+                readiness::tls_problems(&self.state().gateway.health()).collect();
+            for problem in problems.iter().filter(|problem| !logged_problems.contains(*problem)) {
+                tracing::warn!("{problem}");
+            }
+            logged_problems = problems;
             let failed = readiness::checks(&self.shared).into_iter().filter(|check| !check.ok);
             let (names, details): (Vec<_>, Vec<_>) =
                 failed.map(|check| (check.name, check.detail)).unzip();

@@ -81,7 +81,7 @@ pub(crate) fn bootstrap(
     let tls = match &options.peer_tls {
         Some(files) => {
             let tls = Arc::new(PeerTls::load(files.clone(), identity.name.id.clone())?);
-            certificates.add(Some("peer"), Arc::clone(&tls.files), |configs| &configs.expiries);
+            certificates.add(Some("peer"), Arc::clone(&tls.files), |configs| &configs.findings);
             Some(tls)
         }
         None => None,

@@ -103,6 +103,7 @@ impl Shared {
         let mut warnings = self.certificates.warnings();
         warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend(self.info.failed_compactions.warning());
+        warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings

@@ -90,7 +90,7 @@ mod waiting_changes;
 mod worker_spawner;
 mod worker_thread;
 
-pub use accounts::{ResetError, reset_root};
+pub use accounts::{ResetError, is_password_file_spent, reset_root};
 pub use cluster_recovery::{
     CopySummary, GroupSummary, IfDamaged, PLAN_FILE, RecoverError, Recovery, RecoveryInput,
     RecoverySummary, RefusedDirectory, write_report,

@@ -80,6 +80,6 @@ fn router_trust(
 ) -> Result<Option<RouterTrust>, TlsError> {
     let (Some(peer), Some(_)) = (&options.peer_tls, &options.client_tls) else { return Ok(None) };
     let files = Arc::new(load_router_trust(&peer.ca, peer.crl.as_deref())?);
-    certificates.add(None, Arc::clone(&files), |_| &[]);
+    certificates.add(None, Arc::clone(&files), |trust| &trust.findings);
     Ok(Some(files.subscribe()))
 }

@@ -3,6 +3,7 @@
 use ringfort_door::MetricsFormat;
 use ringfort_node::host::EngineStats;
 use ringfort_node::{ForwardStats, WorkerStats};
+use ringfort_serving::metrics::credentials::CredentialMetrics;
 use ringfort_types::GroupId;
 
 use crate::host::Host;
@@ -80,6 +81,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     all.engine.name = host.shared.info.engine.name();
     all.engine.tables = host.shared.info.tables.as_ref().map(|tables| tables.stats());
     all.memory = host.shared.memory.figures();
-    all.certificates = host.shared.certificates.expiries();
+    all.credentials =
+        CredentialMetrics::of(&host.shared.certificates, &host.shared.accounts.authenticator);
     metrics::write(all, format)
 }

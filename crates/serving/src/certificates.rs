@@ -1,4 +1,4 @@
-//! The certificates of a process: their reload while it runs, and their expiry.
+//! The certificates of a process: their reload while it runs, their expiry, and warnings about them.
 //!
 //! The files for clients and those for other nodes are two sets. A set that is refused does not hold back the other one.
 
@@ -7,8 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringfort_tls::{Expiry, Reloadable, SettingError};
-use rustls::pki_types::UnixTime;
+use ringfort_tls::{Findings, Reloadable, SettingError};
 
 use crate::panics;
 
@@ -38,16 +37,16 @@ impl Certificates {
         &self,
         name: Option<&'static str>,
         files: Arc<Reloadable<T, E>>,
-        expiries: fn(&T) -> &[Expiry],
+        findings: fn(&T) -> &Findings,
     ) where
         T: Send + Sync + 'static,
         E: From<SettingError> + Display + 'static,
     {
-        let set = Arc::new(Files { name, files, expiries });
+        let set = Arc::new(Files { name, files, findings });
         self.sets.lock().unwrap_or_else(PoisonError::into_inner).push(set);
     }
 
-    /// Starts a thread that reloads changed files and logs warnings about expiry.
+    /// Starts a thread that reloads changed files and logs warnings about them.
     pub fn watch(&self) -> std::io::Result<CertificateWatch> {
         let (alive, dropped) = sync_channel(0);
         let certificates = self.clone();
@@ -55,7 +54,7 @@ impl Certificates {
             let mut logged = Vec::new();
             while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 certificates.sets().iter().for_each(|set| set.poll());
-                let warnings = certificates.expiry_warnings();
+                let warnings = certificates.findings().present_warnings();
                 for warning in warnings.iter().filter(|warning| !logged.contains(*warning)) {
                     tracing::warn!("{warning}");
                 }
@@ -66,24 +65,18 @@ impl Certificates {
         Ok(CertificateWatch { _alive: alive })
     }
 
-    /// The expiry of each file in use.
-    pub fn expiries(&self) -> Vec<Expiry> {
-        let mut all: Vec<_> = self.sets().iter().flat_map(|set| set.expiries()).collect();
-        // A file can have several uses.
-        all.sort_by_key(|expiry| expiry.setting);
-        all.dedup_by_key(|expiry| expiry.setting);
+    /// What is known about the files in use.
+    pub fn findings(&self) -> Findings {
+        let mut all = Findings::default();
+        self.sets().iter().for_each(|set| all.merge(set.findings()));
         all
     }
 
-    /// What the operator should know: files that expire soon, and changes that were refused.
+    /// What the operator should know: changes that were refused, content that is doubtful, and files that expire soon.
     pub fn warnings(&self) -> Vec<String> {
         let refused = self.sets().into_iter().filter_map(|set| set.failure());
         let refused = refused.map(|why| format!("the certificates in use are kept: {why}"));
-        refused.chain(self.expiry_warnings()).collect()
-    }
-
-    fn expiry_warnings(&self) -> Vec<String> {
-        self.expiries().iter().filter_map(|expiry| expiry.warning(UnixTime::now())).collect()
+        refused.chain(self.findings().present_warnings()).collect()
     }
 
     /// A copy, so that no lock is held while files are read.
@@ -97,13 +90,13 @@ trait Set: Send + Sync {
     fn reload(&self, cause: &str);
     fn poll(&self);
     fn failure(&self) -> Option<String>;
-    fn expiries(&self) -> Vec<Expiry>;
+    fn findings(&self) -> Findings;
 }
 
 struct Files<T, E> {
     name: Option<&'static str>,
     files: Arc<Reloadable<T, E>>,
-    expiries: fn(&T) -> &[Expiry],
+    findings: fn(&T) -> &Findings,
 }
 
 impl<T: Send + Sync, E: From<SettingError> + Display> Set for Files<T, E> {
@@ -119,8 +112,8 @@ impl<T: Send + Sync, E: From<SettingError> + Display> Set for Files<T, E> {
         self.name.and(self.files.failure())
     }
 
-    fn expiries(&self) -> Vec<Expiry> {
-        (self.expiries)(&self.files.current()).to_vec()
+    fn findings(&self) -> Findings {
+        self.name.map(|_| (self.findings)(&self.files.current()).clone()).unwrap_or_default()
     }
 }
 

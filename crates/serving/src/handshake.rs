@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ringfort_auth::{Peer, PeerCertificate};
-use ringfort_tls::{Accepted, Acceptor, ClientCertificate, HandshakeError};
+use ringfort_tls::{Accepted, Acceptor, CertificateId, ClientCertificate, HandshakeError};
 use rustls::pki_types::UnixTime;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -44,6 +44,14 @@ impl PeerCertificate for Presented {
 
     fn router(&self) -> Option<Arc<str>> {
         self.0.router(UnixTime::now)
+    }
+
+    fn path(&self) -> Vec<u64> {
+        self.0.path().into_iter().map(|id| id.0).collect()
+    }
+
+    fn is_user_revoked(&self, id: u64) -> bool {
+        self.0.is_user_revoked(CertificateId(id))
     }
 }
 

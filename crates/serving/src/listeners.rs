@@ -90,7 +90,7 @@ impl ClientListeners {
         let files = options.tls.as_ref().map(|tls| tls.files.load_with_routers(routers));
         let tls = files.transpose()?.map(|files| {
             let tls = files.subscribe();
-            certificates.add(Some("client"), Arc::new(files), |tls| &tls.expiries);
+            certificates.add(Some("client"), Arc::new(files), |tls| &tls.findings);
             tls
         });
         let client = bind("listen.client", options.client)?;

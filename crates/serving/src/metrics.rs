@@ -1,7 +1,8 @@
 //! The metrics that nodes and routers have in common, and their text.
 
-pub mod auth;
-pub mod certificates;
+mod auth;
+mod certificates;
+pub mod credentials;
 pub mod encoding;
 pub mod histogram;
 pub mod process;

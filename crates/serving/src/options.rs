@@ -40,6 +40,8 @@ pub struct AuthOptions {
     pub jwt_roles_claim: String,
     /// The accepted algorithms, spelled as in a JWT's header. Not empty.
     pub jwt_algorithms: Vec<String>,
+    /// The accepted values of `typ` in a JWT's header. A JWT without one is accepted too.
+    pub jwt_types: Vec<String>,
     /// The origins that browsers may call from, spelled as in the header `Origin`. Empty: no CORS.
     pub allowed_origins: Vec<String>,
 }
@@ -58,6 +60,7 @@ impl Default for AuthOptions {
             jwt_audience: None,
             jwt_roles_claim: "ringfort_roles".into(),
             jwt_algorithms: ["RS256", "ES256", "EdDSA"].map(String::from).into(),
+            jwt_types: ["JWT", "at+jwt", "JOSE", "JWS", "Bearer"].map(String::from).into(),
             allowed_origins: Vec::new(),
         }
     }
@@ -84,6 +87,7 @@ impl AuthOptions {
             audience,
             roles_claim: options.jwt_roles_claim,
             algorithms: options.jwt_algorithms,
+            types: options.jwt_types,
         });
         provider.map(Some)
     }

@@ -86,8 +86,8 @@ pub enum HandshakeError {
     #[error("the client certificate {}", explain(.0))]
     Certificate(#[source] rustls::Error),
     /// The two sides did not agree, or the connection broke.
-    #[error(transparent)]
-    Failed(io::Error),
+    #[error("{}", crate::explain::connection(.0))]
+    Failed(#[source] io::Error),
 }
 
 /// Performs handshakes. Each thread has its own.

@@ -33,6 +33,12 @@ impl Expiry {
         all.min_by_key(|period| period.until).map(|period| Self { setting, period })
     }
 
+    /// The end, in seconds since 1970.
+    #[must_use]
+    pub fn unix_seconds(&self) -> i64 {
+        self.period.until
+    }
+
     /// Days until the end; negative after it.
     #[must_use]
     pub fn days_left(&self, now: UnixTime) -> f64 {

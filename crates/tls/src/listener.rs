@@ -9,9 +9,12 @@ use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{Error, ServerConfig};
+use x509_parser::extensions::GeneralName;
 
 use crate::expiry::{Expiry, seconds};
+use crate::explain;
 use crate::files::{read_certificates, read_key};
+use crate::findings::Findings;
 use crate::reload::Reloadable;
 use crate::routers::{RouterTrust, UsersAndRouters};
 use crate::setting::{FileSetting, SettingError};
@@ -44,10 +47,10 @@ pub enum ClientCertificates {
 pub struct ListenerTls {
     requesting: Arc<ServerConfig>,
     not_requesting: Arc<ServerConfig>,
-    pub(crate) verifier: Option<Arc<dyn ClientCertVerifier>>,
+    pub(crate) users: Option<Arc<Trust>>,
     pub(crate) routers: Option<RouterTrust>,
-    /// The expiry of each file.
-    pub expiries: Vec<Expiry>,
+    /// What the operator should know about the files.
+    pub findings: Findings,
 }
 
 impl ListenerFiles {
@@ -94,17 +97,19 @@ impl ListenerTls {
         routers: Option<RouterTrust>,
     ) -> Result<Self, SettingError> {
         let own = Arc::new(read_own(cert, key)?);
-        let (verifier, expiries) = trust.map(|trust| (trust.verifier, trust.expiries)).unzip();
-        let mut expiries = expiries.unwrap_or_default();
-        expiries.extend(Expiry::of(cert.setting, &own.cert));
-        let config =
-            |verifier| configure(&own, verifier).map_err(|error| cert.unusable(error.to_string()));
+        let users = trust.map(Arc::new);
+        let mut findings = users.as_ref().map(|trust| trust.findings.clone()).unwrap_or_default();
+        findings.expiries.extend(Expiry::of(cert.setting, &own.cert));
+        findings.warnings.extend(own.cert.iter().take(1).flat_map(|own| doubts(cert.setting, own)));
+        let config = |verifier| {
+            configure(&own, verifier).map_err(|error| cert.unusable(explain::error(&error)))
+        };
         let of_handshakes = match routers.clone() {
-            Some(routers) => Some(Arc::new(UsersAndRouters::new(verifier.clone(), routers)) as _),
-            None => verifier.clone(),
+            Some(routers) => Some(Arc::new(UsersAndRouters::new(users.clone(), routers)) as _),
+            None => users.clone().map(|users| users as _),
         };
         let (requesting, not_requesting) = (config(of_handshakes)?, config(None)?);
-        Ok(Self { requesting, not_requesting, verifier, routers, expiries })
+        Ok(Self { requesting, not_requesting, users, routers, findings })
     }
 }
 
@@ -117,7 +122,8 @@ fn read_own(cert: &FileSetting, key: &FileSetting) -> Result<CertifiedKey, Setti
             key.path.display()
         )),
         Error::InvalidCertificate(why) => cert.unusable(format!(
-            "it must be an X.509 version 3 certificate with subject alternative names: {why}"
+            "the certificate {}: have one signed with version 3 and subject alternative names",
+            explain::certificate(&why)
         )),
         _ => key.unusable("the key is damaged, or is not RSA with 2048 bits or more, ECDSA or Ed25519"),
     })
@@ -125,7 +131,7 @@ fn read_own(cert: &FileSetting, key: &FileSetting) -> Result<CertifiedKey, Setti
 
 /// Fails if every client would refuse the certificate. Which CAs and names clients expect is not known here.
 fn check_own(der: &CertificateDer<'_>) -> Result<(), String> {
-    let (_, own) = x509_parser::parse_x509_certificate(der).map_err(|error| error.to_string())?;
+    let (_, own) = x509_parser::parse_x509_certificate(der).map_err(|_| "it is damaged")?;
     let (from, until) = (own.validity().not_before, own.validity().not_after);
     let now = seconds(UnixTime::now());
     if until.timestamp() < now {
@@ -141,6 +147,26 @@ fn check_own(der: &CertificateDer<'_>) -> Result<(), String> {
         ),
         _ => Ok(()),
     }
+}
+
+/// What some clients would refuse: curl accepts more than the command line and routers do.
+fn doubts(setting: &str, der: &CertificateDer<'_>) -> Vec<String> {
+    let Ok((_, own)) = x509_parser::parse_x509_certificate(der) else { return Vec::new() };
+    let names = own.subject_alternative_name().ok().flatten();
+    let mut names = names.iter().flat_map(|names| &names.value.general_names);
+    let mut doubts = Vec::new();
+    if !names.any(|name| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_))) {
+        doubts.push(format!(
+            "{setting} names no host, so the command line and routers refuse it: the common name does not count. Create it with \
+             `-addext subjectAltName=DNS:HOST`, or with `ringfort certs`"
+        ));
+    }
+    if own.is_ca() && own.subject().as_raw() != own.issuer().as_raw() {
+        doubts.push(format!(
+            "{setting} is marked as a CA, so the command line and routers refuse it: have it signed with basicConstraints = CA:FALSE"
+        ));
+    }
+    doubts
 }
 
 /// Each configuration has its own ticket keys and session cache, so no session outlives the files that it was verified with.

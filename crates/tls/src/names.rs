@@ -37,7 +37,7 @@ pub fn router_name(certificate: &CertificateDer<'_>) -> Option<Arc<str>> {
 /// The user of the only URI `user:NAME`, or a sentence for the client.
 pub(crate) fn user(certificate: &CertificateDer<'_>) -> Result<Arc<str>, String> {
     let parsed = EndEntityCert::try_from(certificate)
-        .map_err(|error| format!("the client certificate cannot be read: {error}"))?;
+        .map_err(|_| "the client certificate is damaged".to_owned())?;
     let uris = parsed.valid_uri_names().filter_map(|uri| uri.split_once(':'));
     let mut users = uris.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("user"));
     let problem = match (users.next(), users.next()) {

@@ -37,15 +37,15 @@ pub fn load_router_trust(
 /// The verifier of a node's handshakes.
 #[derive(Debug)]
 pub(crate) struct UsersAndRouters {
-    users: Option<Arc<dyn ClientCertVerifier>>,
+    users: Option<Arc<Trust>>,
     routers: RouterTrust,
     /// Checks signatures, which needs no CA, and names CAs to clients. Routers send their certificate whichever are named.
-    common: Arc<dyn ClientCertVerifier>,
+    common: Arc<Trust>,
 }
 
 impl UsersAndRouters {
-    pub(crate) fn new(users: Option<Arc<dyn ClientCertVerifier>>, routers: RouterTrust) -> Self {
-        let common = users.clone().unwrap_or_else(|| Arc::clone(&routers.borrow().verifier));
+    pub(crate) fn new(users: Option<Arc<Trust>>, routers: RouterTrust) -> Self {
+        let common = users.clone().unwrap_or_else(|| Arc::clone(&routers.borrow()));
         Self { users, routers, common }
     }
 }
@@ -58,7 +58,7 @@ impl ClientCertVerifier for UsersAndRouters {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verifier = match (router_name(own), &self.users) {
-            (Some(_), _) => Arc::clone(&self.routers.borrow().verifier),
+            (Some(_), _) => Arc::clone(&self.routers.borrow()),
             (None, Some(users)) => Arc::clone(users),
             // The client was asked only because it might be a router. Its certificate will stand for nothing.
             (None, None) => return Ok(ClientCertVerified::assertion()),

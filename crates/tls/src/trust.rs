@@ -1,123 +1,160 @@
-//! The CAs and revocation lists by which certificates of the other side are judged.
-//!
-//! A CA without a list has revoked nothing. A list that is past its next update still counts, and causes a warning: refusing every
-//! certificate would turn a late renewal into an outage.
+//! The verifier of clients' certificates. Nodes and routers are clients too.
 
 use std::sync::Arc;
 
-use rustls::RootCertStore;
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::revocation_list::CertificateRevocationList;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
+use webpki::KeyUsage;
 
-use crate::expiry::{Expiry, Period};
-use crate::files::{read_certificates, read_revocation_lists};
+use crate::authorities::Authorities;
+use crate::explain;
+use crate::findings::Findings;
+use crate::ids::CertificateId;
+use crate::revocation::Revocation;
 use crate::setting::{FileSetting, SettingError};
 
-/// CAs with their revocation lists.
+/// CAs with their revocation lists. Checks a chain for client authentication.
 #[derive(Debug)]
 pub struct Trust {
-    /// The CAs.
+    /// The CAs, also revoked ones.
     pub roots: Arc<RootCertStore>,
-    /// Checks a chain for client authentication, including revocation.
-    pub verifier: Arc<dyn ClientCertVerifier>,
-    /// The expiry of each file.
-    pub expiries: Vec<Expiry>,
+    /// What the operator should know about the files.
+    pub findings: Findings,
+    webpki: Arc<dyn ClientCertVerifier>,
+    revocation: Revocation,
+    /// A chain is refused unless a list is about it.
+    needs_list: bool,
 }
 
 impl Trust {
-    /// Reads the files. The verifier refuses a client without a certificate.
+    /// Reads the files of nodes and routers. A client without a certificate is refused.
+    ///
+    /// Lists that match nothing only cause a warning: refusing all nodes would stop the cluster.
     ///
     /// # Errors
     /// A file cannot be used, or a list does not fit its CA.
     pub fn required(ca: &FileSetting, crl: Option<&FileSetting>) -> Result<Self, SettingError> {
-        Self::read(ca, crl, |builder| builder)
+        Self::read(ca, crl, true)
     }
 
-    /// Like [`Self::required`], but the verifier accepts a client without a certificate.
+    /// Reads the files of users. A client without a certificate is accepted. If the lists match nothing, they are probably the wrong
+    /// ones, and any certificate may be revoked.
     pub(crate) fn optional(
         ca: &FileSetting,
         crl: Option<&FileSetting>,
     ) -> Result<Self, SettingError> {
-        Self::read(ca, crl, ClientCertVerifierBuilder::allow_unauthenticated)
+        let mut trust = Self::read(ca, crl, false)?;
+        if let Some(crl) = crl.filter(|_| trust.revocation.matches_nothing) {
+            trust.needs_list = true;
+            trust.findings.warnings.push(format!(
+                "no list in {} matches a CA in {}, so client certificates without a list are refused: correct either file",
+                crl.setting, ca.setting
+            ));
+        }
+        Ok(trust)
+    }
+
+    /// Checks the chain of this process. Returns a warning if it is revoked in a way that does not prevent a start.
+    ///
+    /// # Errors
+    /// The chain is invalid, or the list of its CA revokes it.
+    pub fn check_own(
+        &self,
+        setting: &str,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Option<String>, Error> {
+        let (own, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.webpki.verify_client_cert(own, intermediates, now)?;
+        Ok(self.verify(own, intermediates, now).is_err().then(|| {
+            format!("{setting} or its CA is revoked, so nodes refuse it: have a new one signed")
+        }))
+    }
+
+    /// Verifies a chain. Returns the certificates that the trust in it depends on.
+    pub(crate) fn verify(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Vec<CertificateId>, Error> {
+        self.webpki.verify_client_cert(own, intermediates, now)?;
+        let path = self.revocation.path(own, intermediates, now, KeyUsage::client_auth())?;
+        if self.needs_list && !self.revocation.covers(&path) {
+            return Err(CertificateError::UnknownRevocationStatus.into());
+        }
+        Ok(path.iter().map(|link| link.id).collect())
+    }
+
+    pub(crate) fn revokes(&self, id: CertificateId) -> bool {
+        self.revocation.contains(id)
     }
 
     fn read(
         ca: &FileSetting,
         crl: Option<&FileSetting>,
-        adjust: fn(ClientCertVerifierBuilder) -> ClientCertVerifierBuilder,
+        is_mandatory: bool,
     ) -> Result<Self, SettingError> {
-        let authorities = ca.read(read_certificates)?;
-        let mut roots = RootCertStore::empty();
-        for authority in &authorities {
-            roots.add(authority.clone()).map_err(|error| ca.unusable(error.to_string()))?;
-        }
-        let roots = Arc::new(roots);
-        let mut expiries = Vec::from_iter(Expiry::of(ca.setting, &authorities));
+        let (authorities, blamed) = (Authorities::read(&[ca], crl)?, crl.unwrap_or(ca));
+        authorities.check_lists().map_err(|why| blamed.unusable(why))?;
+        let Authorities { roots, lists, revocation, findings, .. } = authorities;
         let provider = Arc::new(default_provider());
-        let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
-        if let Some(crl) = crl {
-            let lists = crl.read(read_revocation_lists)?;
-            let periods = check_lists(&lists, &authorities).map_err(|why| crl.unusable(why))?;
-            expiries.extend(Expiry::first(crl.setting, periods.into_iter()));
-            builder = builder.with_crls(lists).allow_unknown_revocation_status();
-        }
-        let verifier = adjust(builder).build();
-        let verifier = verifier.map_err(|error| crl.unwrap_or(ca).unusable(error.to_string()))?;
-        Ok(Self { roots, verifier, expiries })
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
+            .with_crls(lists)
+            .allow_unknown_revocation_status();
+        let builder = if is_mandatory { builder } else { builder.allow_unauthenticated() };
+        let webpki = builder.build().map_err(|error| blamed.unusable(explain::files(&error)))?;
+        Ok(Self { roots, findings, webpki, revocation, needs_list: false })
     }
 }
 
-/// Returns the periods of the lists. A handshake takes the first list with the issuer's name, and fails if its signature is wrong.
-/// So a second list would be ignored, and a list of another CA with the same name would lock out every certificate.
-fn check_lists(
-    lists: &[CertificateRevocationListDer<'_>],
-    authorities: &[CertificateDer<'_>],
-) -> Result<Vec<Period>, String> {
-    // They were parsed when they were read.
-    let parsed = authorities.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
-    let authorities: Vec<_> = parsed.map(|(_, authority)| authority).collect();
-    let (mut issuers, mut periods) = (Vec::new(), Vec::new());
-    for der in lists {
-        let (_, list) = x509_parser::parse_x509_crl(der)
-            .map_err(|error| format!("a revocation list is damaged: {error}"))?;
-        let issuer = list.tbs_cert_list.issuer.clone();
-        if list.version().is_none() {
-            return Err(format!(
-                "the list of {issuer} has version 1: create it with a CRL number (`crlnumber` in openssl.cnf)"
-            ));
+impl ClientCertVerifier for Trust {
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if !self.revocation.has_entries() && !self.needs_list {
+            return self.webpki.verify_client_cert(own, intermediates, now);
         }
-        if issuers.contains(&issuer) {
-            return Err(format!("it has two lists of {issuer}: keep only the newest"));
-        }
-        for authority in authorities.iter().filter(|ca| ca.subject().as_raw() == issuer.as_raw()) {
-            check_signer(&list, authority)?;
-        }
-        issuers.push(issuer);
-        let from = list.last_update().timestamp();
-        periods.extend(list.next_update().map(|next| Period { from, until: next.timestamp() }));
+        self.verify(own, intermediates, now).map(|_| ClientCertVerified::assertion())
     }
-    Ok(periods)
-}
 
-fn check_signer(
-    list: &CertificateRevocationList<'_>,
-    authority: &X509Certificate<'_>,
-) -> Result<(), String> {
-    let name = authority.subject();
-    if matches!(authority.key_usage(), Ok(Some(usage)) if !usage.value.crl_sign()) {
-        return Err(format!("the CA {name} may not sign lists: its key usage lacks cRLSign"));
+    fn client_auth_mandatory(&self) -> bool {
+        self.webpki.client_auth_mandatory()
     }
-    let key = &authority.public_key().subject_public_key.data;
-    let (signed, signature) = (list.tbs_cert_list.as_ref(), &list.signature_value.data);
-    let algorithms = default_provider().signature_verification_algorithms.all;
-    if algorithms.iter().any(|one| one.verify_signature(key, signed, signature).is_ok()) {
-        return Ok(());
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.webpki.root_hint_subjects()
     }
-    Err(format!(
-        "the CA {name} did not sign the list with its name: use a list of that CA, and give each CA a name of its own"
-    ))
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.webpki.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.webpki.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.webpki.supported_verify_schemes()
+    }
 }

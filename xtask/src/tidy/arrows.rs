@@ -19,7 +19,7 @@ const ARROWS: [(&str, &[&str]); 25] = [
     ("node", &["raft", "gossip", "placement", "route", "env", "log", "engine", "replica", "proto"]),
     ("proto", &["raft", "gossip", "placement"]),
     ("dial", &[]),
-    ("auth", &[]),
+    ("auth", &["tls"]),
     ("tls", &[]),
     ("door", &["auth", "proto"]),
     ("serving", &["auth", "tls", "door"]),

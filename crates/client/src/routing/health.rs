@@ -38,6 +38,8 @@ pub struct NodeHealth {
     pub endpoint: Endpoint,
     /// Whether it was ready at its last health check, and is not known to belong to another cluster.
     pub is_healthy: bool,
+    /// Why its last health check failed, if a certificate was refused or only one side uses TLS. The text has a remedy.
+    pub tls_error: Option<String>,
     /// Whether calls avoid it because earlier ones failed.
     pub is_breaker_open: bool,
     /// The number of finished attempts, without health checks and refreshes.
@@ -64,6 +66,7 @@ impl Routing {
                 id: map.id_of(node).cloned(),
                 endpoint: node.pool.endpoint().clone(),
                 is_healthy: status.is_up() && status.check == Check::Ready,
+                tls_error: status.tls_error.clone(),
                 is_breaker_open: status.breaker.is_open(),
                 requests: status.requests,
                 failures: status.failures,

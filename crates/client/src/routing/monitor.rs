@@ -111,7 +111,11 @@ async fn check(routing: &Routing, node: &Node) -> Check {
     let call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
     let attempt = Attempt::new(&node.pool, &call, Bounds::new(routing.options, CHECK_TIMEOUT));
     for _ in 0..CHECK_ATTEMPTS {
-        match attempt.run(|_| false).await {
+        let result = attempt.run(|_| false).await;
+        let refused = result.as_ref().err().and_then(Failure::connect_error);
+        node.status().tls_error =
+            refused.filter(|error| error.is_tls_mismatch()).map(ToString::to_string);
+        match result {
             Ok(answer) if answer.status == StatusCode::OK => return Check::Ready,
             Ok(_) => return Check::NotReady,
             Err(Failure::Lost(_)) => {}

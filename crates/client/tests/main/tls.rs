@@ -100,6 +100,20 @@ async fn a_node_with_a_wrong_certificate_is_passed_over() {
 }
 
 #[tokio::test]
+async fn a_self_signed_server_is_accepted_if_it_is_the_given_ca() {
+    let (ca, key) = (Authority::new(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let own = Authority(CertifiedIssuer::self_signed(params, key).unwrap());
+    let shown = (own.0.as_ref().clone(), KeyPair::from_pem(&own.0.key().serialize_pem()).unwrap());
+    let server = [ca.server(shown, vec![WRITTEN]).await.endpoint];
+    fails_at_once(ca.put(&server, ca.valid()).await, "if it is self-signed, trust it as the CA");
+    let security = Security::default().with_tls(own.tls(ca.valid()).unwrap());
+    let client = Client::with_security(&server, Options::default(), security).unwrap();
+    crate::nodes::put(&client).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_refused_certificate_fails_at_once_with_its_cause() {
     let (ca, other) = (Authority::new(), Authority::new());
     for (server, client, text) in [

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::arguments::CheckArguments;
 use crate::config::origin::Origin;
-use crate::config::{Effective, Problems, Role, Sources, table};
+use crate::config::{Effective, Problems, Role, Sources, security, table};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -38,14 +38,15 @@ pub(crate) fn run(arguments: CheckArguments) -> Result<Exit, Failure> {
 /// What is valid, and may turn out to be unwise on this machine.
 fn warnings(effective: &Effective) -> Vec<String> {
     let settings = &effective.settings;
-    match settings.role {
+    let of_role = match settings.role {
         Role::Node => [
             data_dir_warnings(&settings.node.data_dir, settings.storage.segment_bytes),
             engine_warnings(&settings.storage),
         ]
         .concat(),
         Role::Router => effective.without_effect(),
-    }
+    };
+    [of_role, security::warnings(settings), security::file_warnings(settings)].concat()
 }
 
 /// The configuration as TOML, every value with where it comes from as a comment.

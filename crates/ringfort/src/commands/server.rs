@@ -56,7 +56,8 @@ fn run_from(sources: &Sources, stop_with_stdin: bool) -> Result<Exit, Failure> {
             return Ok(Exit::Usage);
         }
     };
-    for warning in effective.without_effect() {
+    let of_security = crate::config::security::warnings(&effective.settings);
+    for warning in effective.without_effect().into_iter().chain(of_security) {
         tracing::warn!("{warning}");
     }
     let ended = serve(stop_with_stdin, sources, &effective, &log);

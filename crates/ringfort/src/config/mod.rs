@@ -23,7 +23,7 @@ pub(crate) mod layers;
 pub(crate) mod origin;
 pub(crate) mod role;
 mod rule;
-mod security;
+pub(crate) mod security;
 pub(crate) mod settings;
 pub(crate) mod table;
 mod text;

@@ -4,11 +4,13 @@ use std::path::Path;
 
 use ringfort_auth::JwksSource;
 use ringfort_client::Endpoint;
-use ringfort_server::AUTH_MARKER;
+use ringfort_server::{AUTH_MARKER, is_password_file_spent};
 use ringfort_types::text_file;
 
+use super::role::Role;
 use super::rule::Rule;
 use super::settings::Settings;
+use crate::host;
 
 /// A larger file is neither a password nor a key set.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -77,22 +79,58 @@ pub(super) static RULES: &[Rule] = &[
 
 /// Rules about the content of files. They apply to a start, and not to SIGHUP.
 pub(super) static FILE_RULES: &[Rule] = &[
-    Rule {
-        key: "security.root_password_file",
-        with: &[],
-        what: |s| {
-            unfit_file(s.auth.root_password_file.as_ref()?, |b| text_file::only_line(b).map(drop))
-        },
-    },
+    Rule { key: "security.root_password_file", with: &[], what: unfit_password_file },
     Rule {
         key: "security.jwks_file",
         with: &[],
         what: |s| {
             let path = s.auth.jwks_file.clone()?;
-            unfit_file(&path, |_| Ok(())).or_else(|| JwksSource::File(path).check().err())
+            unfit_file(&path, |_| Ok(()))
+                .or_else(|| JwksSource::File(path).check(&s.auth.jwt_algorithms).err())
         },
     },
 ];
+
+/// What is valid, and weaker than it seems. A process logs the warnings about the content of its files by itself.
+pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
+    let security = &settings.security;
+    let mut warnings = Vec::new();
+    if settings.role == Role::Router {
+        if security.client_ca.is_some() && security.client_crl.is_none() {
+            warnings.push(
+                "security.client_crl is not set, so this router accepts revoked client certificates, and leaves their refusal to \
+                 the nodes: give it the list that the nodes have"
+                    .to_owned(),
+            );
+        }
+        if security.peer_ca.is_some() && security.peer_crl.is_none() {
+            warnings.push(
+                "security.peer_crl is not set, so this router trusts nodes with revoked certificates: give it the list that the \
+                 nodes have"
+                    .to_owned(),
+            );
+        }
+    }
+    warnings
+}
+
+/// The warnings that a process would have about its certificates and the keys of its identity provider. A URL is not read.
+pub(crate) fn file_warnings(settings: &Settings) -> Vec<String> {
+    let keys = settings.auth.jwks_file.clone().map(JwksSource::File);
+    // Errors are reported as problems.
+    let of_keys = keys.and_then(|keys| keys.check(&settings.auth.jwt_algorithms).ok());
+    [host::certificate_warnings(settings), of_keys.unwrap_or_default()].concat()
+}
+
+fn unfit_password_file(settings: &Settings) -> Option<String> {
+    let path = settings.auth.root_password_file.as_ref()?;
+    if is_password_file_spent(path, &settings.node.data_dir) {
+        return None;
+    }
+    let why = unfit_file(path, |bytes| text_file::only_line(bytes).map(drop))?;
+    let advice = "; a node needs it until authentication is on in its data directory, and a node that joins can do without the setting";
+    Some(if path.exists() { why } else { why + advice })
+}
 
 fn exposed(settings: &Settings) -> Option<String> {
     const AUTH: &str = "authentication (set security.root_password_file, or first run `ringfort auth enable` on loopback)";

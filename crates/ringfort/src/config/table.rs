@@ -355,6 +355,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.auth.jwt_algorithms),
     },
     Setting {
+        key: "security.jwt_types",
+        set: set!(auth.jwt_types, |value| value.strings()?),
+        show: |s| json!(s.auth.jwt_types),
+    },
+    Setting {
         key: "security.allowed_origins",
         set: set!(auth.allowed_origins, |value| urls::origins(value)?),
         show: |s| json!(s.auth.allowed_origins),

@@ -95,3 +95,26 @@ fn values_are_normalised_and_variables_of_clients_are_ignored() {
         assert_eq!(document["settings"][format!("security.{name}")]["value"], expected);
     }
 }
+
+#[test]
+fn files_that_do_less_than_they_seem_to_cause_warnings() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+    let files = authority.sign(Vec::new(), |_| {}).unwrap();
+    let foreign = Authority::new().unwrap().revocation_list(&[]).unwrap();
+    std::fs::write(dir.path().join("crl"), foreign).unwrap();
+    let weak = json!({"keys": [{"kty": "RSA", "kid": "old", "n": "AQAB", "e": "AQAB"}]});
+    std::fs::write(dir.path().join("keys"), weak.to_string()).unwrap();
+    let tls = format!(
+        "client_cert = {:?}\nclient_key = {:?}\nclient_ca = {:?}\n",
+        files.cert, files.key, files.ca
+    );
+    let lines = format!("{tls}{JWT}client_crl = 'crl'\njwks_file = 'keys'");
+    let warnings = check(dir.path(), &lines, &[]).exits(0).json()["warnings"].to_string();
+    for expected in ["matches no CA", "client_cert names no host", "a modulus of 17 bits"] {
+        assert!(warnings.contains(expected), "{expected}: {warnings}");
+    }
+    std::fs::write(dir.path().join("r.toml"), format!("[security]\n{tls}")).unwrap();
+    let mut of_router = command(&["check-config", "r.toml", "--router"]);
+    of_router.current_dir(dir.path());
+    finish(of_router, b"").exits(0).says("warning: security.client_crl is not set");
+}

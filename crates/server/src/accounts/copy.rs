@@ -56,12 +56,14 @@ impl AccountsCopy {
     /// Reads the files that the settings name, and those of the data directory.
     pub(crate) fn open(options: &ServerOptions) -> Result<Self, StartError> {
         let (data_dir, options) = (options.node.data_dir.clone(), options.auth.clone());
-        let first_password = options.root_password_file.as_deref().map(read_password).transpose();
+        let file = options.root_password_file.as_deref();
+        let unspent = file.filter(|file| !files::is_password_file_spent(file, &data_dir));
+        let first_password = unspent.map(read_password).transpose();
         let first_password = first_password.map_err(setting("security.root_password_file"))?;
         let reset = files::read_reset(&data_dir).map_err(setting("node.data_dir"))?;
         let has_marker =
             data_dir.join(AUTH_MARKER).try_exists().map_err(system("the data directory"))?;
-        let is_guarded = has_marker || first_password.is_some() || options.is_required;
+        let is_guarded = has_marker || file.is_some() || options.is_required;
         let trust = if is_guarded { Trust::never(UNCONFIRMED) } else { Trust::ALWAYS };
         let guarded_since = is_guarded.then(Monotonic::default);
         Ok(Self {

@@ -5,9 +5,10 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use ringfort_auth::PasswordHash;
+use ringfort_auth::{Accounts, PasswordHash};
+use ringfort_node::control::{CATALOG_FILE, CatalogCopy};
 
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::{AUTH_MARKER, DataDir, DataDirError};
 use crate::identity::node_id_of;
 
 /// The hash of a new password of `root`, until a start has stored it in the catalog.
@@ -33,6 +34,19 @@ pub fn reset_root(data_dir: &Path, hash: &PasswordHash) -> Result<(), ResetError
     let _held = DataDir::hold(data_dir)?;
     let written = write(data_dir, RESET_FILE, hash.as_str());
     Ok(written.map_err(|source| DataDirError::Unusable { path: data_dir.to_owned(), source })?)
+}
+
+/// Whether `security.root_password_file` was deleted after it has done its work: the data directory shows that authentication is on,
+/// or has been.
+#[must_use]
+pub fn is_password_file_spent(file: &Path, data_dir: &Path) -> bool {
+    // If the catalog cannot be read, the start asks for the file.
+    let was_enabled = || {
+        let catalog = CatalogCopy::decode(&fs::read(data_dir.join(CATALOG_FILE)).ok()?).ok()?;
+        Some(Accounts::from_bytes(&catalog.accounts()?.1.content)?.was_enabled)
+    };
+    matches!(file.try_exists(), Ok(false))
+        && (data_dir.join(AUTH_MARKER).exists() || was_enabled() == Some(true))
 }
 
 pub(super) fn read_reset(data_dir: &Path) -> Result<Option<PasswordHash>, String> {

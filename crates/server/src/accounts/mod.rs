@@ -5,4 +5,4 @@ mod files;
 
 pub(crate) use copy::AccountsCopy;
 pub(crate) use files::{RESET_FILE, remove};
-pub use files::{ResetError, reset_root};
+pub use files::{ResetError, is_password_file_spent, reset_root};

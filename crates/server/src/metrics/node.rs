@@ -6,11 +6,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_node::host::{LogStats, Status};
 use ringfort_node::{ForwardStats, ShardSummary, WorkerStats};
+use ringfort_serving::metrics::credentials::CredentialMetrics;
 use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_serving::metrics::process::ProcessMetrics;
 use ringfort_serving::metrics::requests::RequestMetrics;
-use ringfort_serving::metrics::{auth, certificates};
-use ringfort_tls::Expiry;
 use ringfort_types::request::TaskView;
 
 use super::engine::EngineMetrics;
@@ -42,7 +41,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) engine: EngineMetrics,
     pub(crate) memory: MemoryFigures,
     pub(crate) peers: PeerMetrics,
-    pub(crate) certificates: Vec<Expiry>,
+    pub(crate) credentials: CredentialMetrics,
     pub(crate) tasks: Vec<TaskView>,
     pub(crate) gossip: GossipMetrics,
     pub(crate) process: ProcessMetrics,
@@ -61,8 +60,7 @@ impl Collector for NodeMetrics {
         disk::encode(&self.disk, &mut encoder)?;
         memory::encode(&self.memory, &mut encoder)?;
         self.peers.encode(&mut encoder)?;
-        auth::encode(&mut encoder)?;
-        certificates::encode(&self.certificates, &mut encoder)?;
+        self.credentials.encode(&mut encoder)?;
         tasks::encode(&self.tasks, &mut encoder)?;
         self.gossip.encode(&mut encoder)?;
         self.process.encode(encoder)

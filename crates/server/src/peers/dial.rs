@@ -159,11 +159,13 @@ pub(super) fn explain(error: &io::Error) -> String {
                 .to_owned()
         }
         Some(rustls::Error::AlertReceived(alert)) => {
-            format!("the other side does not accept this node's certificate ({alert:?})")
+            let why = ringfort_tls::explain::alert(*alert);
+            format!("the other side does not accept this node's certificate ({why})")
         }
         Some(rustls::Error::InvalidCertificate(why)) => {
-            format!("the other side's certificate is not accepted: {why}")
+            let why = ringfort_tls::explain::certificate(why);
+            format!("the other side's certificate is not accepted: it {why}")
         }
-        _ => error.to_string(),
+        _ => ringfort_tls::explain::connection(error),
     }
 }

@@ -16,13 +16,16 @@
 use std::sync::Arc;
 
 use ringfort_tls::files::{read_certificates, read_key};
-use ringfort_tls::{Expiry, FileSetting, Reloadable, Trust, alternative_names, router_name};
+use ringfort_tls::{
+    Expiry, FileSetting, Findings, Reloadable, Trust, alternative_names, router_name,
+};
 use ringfort_types::NodeId;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
@@ -36,8 +39,8 @@ impl PeerTlsFiles {
     ///
     /// # Errors
     /// A node could not start with them.
-    pub fn check(&self, node_id: Option<&NodeId>) -> Result<(), TlsError> {
-        read(self, node_id, UnixTime::now()).map(drop)
+    pub fn check(&self, node_id: Option<&NodeId>) -> Result<Findings, TlsError> {
+        read(self, node_id, UnixTime::now()).map(|configs| configs.findings)
     }
 }
 
@@ -52,7 +55,7 @@ pub(crate) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
     verifier: Arc<ByChain>,
-    pub(crate) expiries: Vec<Expiry>,
+    pub(crate) findings: Findings,
 }
 
 impl PeerTls {
@@ -157,16 +160,18 @@ fn configure(
 ) -> Result<Configs, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let versions = [&rustls::version::TLS13];
-    let expiries = trust.expiries.iter().copied().chain(Expiry::of(CERT, &chain)).collect();
+    let (mut findings, trust) = (trust.findings.clone(), Arc::new(trust));
+    findings.expiries.extend(Expiry::of(CERT, &chain));
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)?
-        .with_client_cert_verifier(Arc::clone(&trust.verifier))
+        .with_client_cert_verifier(trust.clone())
         .with_single_cert(chain.clone(), key.clone_key())?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
     let verifier = Arc::new(ByChain { trust, provider: Arc::clone(&provider) });
     let (own, between) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-    verifier.verify(own, between, now)?;
+    verifier.verify_as_server(own, between, now)?;
+    findings.warnings.extend(verifier.trust.check_own(CERT, &chain, now)?);
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)?
         .dangerous()
@@ -174,19 +179,30 @@ fn configure(
         .with_client_auth_cert(chain, key)?;
     client.resumption = Resumption::disabled();
     client.enable_sni = false;
-    Ok(Configs { client: Arc::new(client), server: Arc::new(server), verifier, expiries })
+    Ok(Configs { client: Arc::new(client), server: Arc::new(server), verifier, findings })
 }
 
 /// Checks that the CA signed the certificate of the node that was dialled, and that it is valid now. Which node it names is
 /// checked by the dialer: a node id is not a host name, and the expected one is not always known.
 #[derive(Debug)]
 struct ByChain {
-    trust: Trust,
+    trust: Arc<Trust>,
     provider: Arc<CryptoProvider>,
 }
 
 impl ByChain {
     fn verify(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.verify_as_server(end_entity, intermediates, now)?;
+        // A node's certificate is also that of a client, and this check includes revocation.
+        self.trust.verify_client_cert(end_entity, intermediates, now).map(drop)
+    }
+
+    fn verify_as_server(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -200,9 +216,7 @@ impl ByChain {
             intermediates,
             now,
             algorithms,
-        )?;
-        // A node's certificate is also that of a client, and this check includes revocation.
-        self.trust.verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
+        )
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use ringfort_tls::SettingError;
+use ringfort_tls::{SettingError, explain};
 use ringfort_types::NodeId;
-use rustls::{CertificateError, Error, ExtendedKeyPurpose, OtherError};
+use rustls::{CertificateError, Error, ExtendedKeyPurpose};
 
 use super::tls_files::{CERT, PeerTlsFiles};
 
@@ -86,15 +86,13 @@ fn explain(files: &PeerTlsFiles, error: &Error) -> String {
                  with extendedKeyUsage = serverAuth, clientAuth"
             )
         }
-        Error::InvalidCertificate(CertificateError::Other(OtherError(other)))
-            if matches!(other.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
-        {
+        Error::InvalidCertificate(why) if explain::is_authority(why) => {
             "it is the certificate of a CA: have that CA sign one for this node".to_owned()
         }
         Error::InvalidCertificate(CertificateError::Revoked) => {
             "security.peer_crl revokes it: have a new one signed".to_owned()
         }
-        other => other.to_string(),
+        other => explain::error(other),
     }
 }
 

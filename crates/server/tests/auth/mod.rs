@@ -4,6 +4,7 @@ mod cluster;
 mod fixture;
 mod jwt;
 mod node;
+mod provider;
 mod rotation;
 pub(crate) mod routed;
 mod router;

@@ -56,6 +56,26 @@ fn the_password_file_counts_before_the_first_request_and_only_once() -> Result<(
 }
 
 #[test]
+fn the_password_file_may_be_deleted_once_it_has_counted() -> Result<()> {
+    let setup = Setup::new()?;
+    let mut server = setup.apply(ServerOptions::new()).start()?;
+    server.kill()?;
+    std::fs::remove_file(setup.file("password"))?;
+    start_closed(&mut server)?;
+    manage(&server, "POST", "disable", &Value::Null)?;
+    ensure!(server.terminate()?.success());
+    server.restart()?;
+    ensure!(HttpClient::new(server.port()).put("a", b"1")?.status == 200);
+    // A node that never had authentication must not start without it.
+    let mut open = ServerOptions::new().set("cluster.shards", "8").start()?;
+    ensure!(open.terminate()?.success());
+    open.set_options(|options| setup.apply(options));
+    open.spawn()?;
+    ensure!(open.wait()?.code() == Some(2) && open.log_text().contains("password cannot be read"));
+    Ok(())
+}
+
+#[test]
 fn a_token_expires_on_an_open_connection() -> Result<()> {
     let setup = Setup::new()?;
     let server = setup.apply(ServerOptions::new()).set("security.token_ttl", "2s").start()?;

@@ -124,3 +124,58 @@ fn the_copy_of_the_accounts_is_trusted_for_a_limited_time() -> Result<()> {
     ensure!(router.client().get("/metrics")?.status == 503);
     Ok(())
 }
+
+#[test]
+fn the_list_of_a_node_holds_behind_a_router_that_has_none() -> Result<()> {
+    let mut routed = Routed::start(|options| options)?;
+    let (crl, revoked) = (routed.setup.file("users.crl"), routed.clients.sign_user("root")?);
+    std::fs::write(&crl, routed.clients.revocation_list(&[])?)?;
+    routed.node.kill()?;
+    routed
+        .node
+        .restart_with(|options| options.set("security.client_crl", &crl.to_string_lossy()))?;
+    let router = routed.router()?;
+    await_log(&router, "security.client_crl is not set")?;
+    let mut open = routed.certified(&router, Some(&revoked))?;
+    ensure!(open.put("a", b"1")?.status == 200);
+    std::fs::write(&crl, routed.clients.revocation_list(&[&revoked])?)?;
+    await_log(&routed.node, "the certificates were read again")?;
+    for mut client in [open, routed.certified(&router, Some(&revoked))?] {
+        for answer in
+            [client.put("a", b"2")?, client.get("/v1/kv/a")?, client.get("/v1/auth/users")?]
+        {
+            ensure!(
+                answer.status == 401 && answer.text().contains("is revoked"),
+                "{}",
+                answer.text()
+            );
+        }
+    }
+    let mut other = routed.certified(&router, Some(&routed.clients.sign_user("root")?))?;
+    ensure!(other.get("/v1/kv/a")?.text() == "1");
+    Ok(())
+}
+
+#[test]
+fn a_router_says_which_nodes_it_cannot_verify() -> Result<()> {
+    let mut routed = Routed::start(|options| options)?;
+    let peer_ca = routed.own.ca.to_string_lossy().into_owned();
+    let router =
+        routed.spawn(|options| routed.own.apply(options).set("router.nodes_ca", &peer_ca))?;
+    await_refusal(&router, "give the CA of the cluster (router.nodes_ca)")?;
+    ensure!(!router.log_text().contains("--ca"));
+
+    // The node advertises its IP address, and only the given name is in its certificate.
+    let named = routed.clients.sign(vec![SanType::DnsName("localhost".try_into()?)], |_| {})?;
+    let given = format!("https://localhost:{}", routed.node.port());
+    let mut router =
+        routed.spawn(|options| routed.own.apply(options).set("router.nodes", &given))?;
+    router.await_ready()?;
+    routed.node.kill()?;
+    routed.node.set_options(|options| named.serve_clients(options));
+    routed.node.spawn()?;
+    let problem = "is not for 127.0.0.1, but for [localhost]";
+    await_log(&router, problem)?;
+    wait_until(problem, PATIENCE, || Ok(router.client().get("/readyz")?.text().find(problem)))
+        .map(drop)
+}

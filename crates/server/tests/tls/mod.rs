@@ -4,5 +4,7 @@ mod files;
 mod listeners;
 mod nodes;
 mod reload;
+mod revocation;
+mod self_signed;
 mod support;
 mod users;

@@ -50,7 +50,7 @@ pub(super) fn run(arguments: &RevokeArguments) -> Result<(), Failure> {
     write(&path, &text, 0o644)?;
     output::print_answer(&path.display());
     output::say(&format!(
-        "revoked certificates: {}. Copy the list to every node, as security.client_crl and security.peer_crl",
+        "revoked certificates: {}. Copy the list to every node and every router, as security.client_crl and security.peer_crl",
         revoked.len()
     ));
     Ok(())
@@ -74,8 +74,8 @@ impl List {
         }
         let mut lists = Vec::new();
         for der in read_revocation_lists(&path).map_err(unusable)? {
-            let (_, list) =
-                x509_parser::parse_x509_crl(&der).map_err(|error| damaged(&path, error))?;
+            let (_, list) = x509_parser::parse_x509_crl(&der)
+                .map_err(|_| damaged(&path, "a list is damaged"))?;
             let entries = list.iter_revoked_certificates();
             lists.push(Self {
                 issuer: list.issuer().to_string(),

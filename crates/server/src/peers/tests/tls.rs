@@ -136,7 +136,7 @@ fn an_expired_certificate_is_refused_on_both_sides() {
         let one = secure(1, PeerTls::load_with_clock(expired, id("n1"), then).unwrap());
         let two = secure(2, tls_of(&authority, "n2"));
         let error = one.links.ask(&two.address.to_string(), b"?").await.unwrap_err();
-        assert!(error.to_string().contains("CertificateExpired"), "{error}");
+        assert!(error.to_string().contains("the certificate has expired"), "{error}");
         let error = two.links.ask(&one.address.to_string(), b"?").await.unwrap_err();
         assert!(error.to_string().contains("expired"), "{error}");
     });

@@ -1,0 +1,37 @@
+//! What the operator should know about files that are in use.
+
+use rustls::pki_types::UnixTime;
+
+use crate::expiry::Expiry;
+
+/// What a reading of files has found, other than errors.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// The expiry of each file.
+    pub expiries: Vec<Expiry>,
+    /// Sentences about content that does not do what it seems to do, each with a remedy.
+    pub warnings: Vec<String>,
+}
+
+impl Findings {
+    /// Adds what is not known yet. A file can have several uses.
+    pub fn merge(&mut self, other: Self) {
+        for expiry in other.expiries {
+            if !self.expiries.iter().any(|known| known.setting == expiry.setting) {
+                self.expiries.push(expiry);
+            }
+        }
+        for warning in other.warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
+    }
+
+    /// The warnings, and those about files that expire soon.
+    #[must_use]
+    pub fn present_warnings(&self) -> Vec<String> {
+        let expiring = self.expiries.iter().filter_map(|expiry| expiry.warning(UnixTime::now()));
+        self.warnings.iter().cloned().chain(expiring).collect()
+    }
+}

@@ -275,7 +275,7 @@ pub(crate) struct PutArguments {
     /// The value; - reads it from standard input
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: OsString,
-    /// Let it expire after this time: 250ms, 30s, 5m, 2h, 7d
+    /// Let it expire after this time: 250ms, 30s, 1h30m, 7d
     #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) ttl: Option<Duration>,
     /// Only if the key is at this version; 0: only if it is absent

@@ -7,22 +7,16 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use hickory_resolver::config::{
-    LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts,
-};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RData};
-use hickory_resolver::{TokioResolver, system_conf};
 use ringfort_node::control::formation::{RESOLVED_MAX, Resolution};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-/// Time for the resolution of one seed, with all search domains, attempts and targets.
-const TIMEOUT: Duration = Duration::from_secs(15);
+use self::name_servers::{Found, Kind, NameServers, NotFound, TIMEOUT};
+
+mod name_servers;
+
 /// Targets of SRV records that are resolved at the same time.
 const TARGETS_AT_ONCE: usize = 8;
 
@@ -74,9 +68,9 @@ pub(crate) async fn resolve(seed: &str, name_servers: Arc<[SocketAddr]>) -> Reso
         Err(expected) => return failed(&format!("is malformed: {expected}")),
     };
     // The system's configuration is in files.
-    let built = tokio::task::spawn_blocking(move || Resolver::new(&name_servers)).await;
+    let built = tokio::task::spawn_blocking(move || NameServers::new(&name_servers)).await;
     match built.unwrap_or_else(|error| Err(error.to_string())) {
-        Ok(resolver) => resolver.resolve(seed, Instant::now() + TIMEOUT).await,
+        Ok(servers) => resolve_at(&Arc::new(servers), seed, Instant::now() + TIMEOUT).await,
         Err(cause) => failed(&format!("cannot be resolved: {cause}")),
     }
 }
@@ -85,126 +79,96 @@ fn failed(problem: &str) -> Resolution {
     Resolution { problem: Some(problem.to_owned()), ..Resolution::default() }
 }
 
-fn resolved(addresses: BTreeSet<SocketAddr>) -> Resolution {
-    let addresses: BTreeSet<_> = some_of(addresses).into_iter().collect();
-    let addresses = addresses.iter().map(SocketAddr::to_string).collect();
-    Resolution { addresses: Some(addresses), ..Resolution::default() }
-}
-
-#[derive(Clone)]
-struct Resolver {
-    client: TokioResolver,
-    /// The addresses of the name servers, for messages.
-    servers: String,
-}
-
-impl Resolver {
-    fn new(name_servers: &[SocketAddr]) -> Result<Self, String> {
-        if name_servers.is_empty() {
-            let (config, options) = system_conf::read_system_conf().map_err(|error| {
-                format!("/etc/resolv.conf cannot be used ({error}); correct it, or set cluster.name_servers")
-            })?;
-            return Self::with(config, options);
+async fn resolve_at(servers: &Arc<NameServers>, seed: DnsSeed, deadline: Instant) -> Resolution {
+    let kind = if seed.port.is_some() { Kind::Addresses } else { Kind::Services };
+    let found = match servers.search(&seed.name, kind, deadline).await {
+        Ok(found) => found,
+        Err(NotFound { is_absent, cause }) => {
+            let addresses = is_absent.then(Vec::new);
+            return Resolution { addresses, ..failed(&format!("cannot be resolved: {cause}")) };
         }
-        let mut options = ResolverOpts::default();
-        (options.use_hosts_file, options.timeout) = (ResolveHosts::Never, Duration::from_secs(2));
-        options.attempts = 1;
-        let servers = name_servers.iter().map(name_server).collect();
-        Self::with(ResolverConfig::from_name_servers(servers), options)
+    };
+    let mut gathered = Gathered::default();
+    if let Some(port) = seed.port {
+        gathered.add(&found, port);
+    } else {
+        gathered.note_failures(&found);
+        gathered.add_targets(servers, &found, deadline).await;
+    }
+    gathered.into_resolution()
+}
+
+/// What the searches for one seed have found.
+#[derive(Default)]
+struct Gathered {
+    addresses: BTreeSet<SocketAddr>,
+    is_partial: bool,
+    /// Why targets of SRV records have no address.
+    missing: BTreeSet<String>,
+    /// The failures in searches that found records nevertheless.
+    failures: BTreeSet<String>,
+}
+
+impl Gathered {
+    fn add(&mut self, found: &Found, port: u16) {
+        let ips = found.records.iter().filter_map(RData::ip_addr);
+        self.addresses.extend(ips.map(|ip| SocketAddr::new(ip, port)));
+        self.note_failures(found);
     }
 
-    fn with(config: ResolverConfig, mut options: ResolverOpts) -> Result<Self, String> {
-        let address = |server: &NameServerConfig| {
-            Some(SocketAddr::new(server.ip, server.connections.first()?.port).to_string())
-        };
-        let servers: Vec<_> = config.name_servers().iter().filter_map(address).collect();
-        options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-        let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let client = builder.with_options(options).build().map_err(|error| error.to_string())?;
-        Ok(Self { client, servers: servers.join(", ") })
+    fn note_failures(&mut self, found: &Found) {
+        self.is_partial |= found.is_partial;
+        self.failures.extend(found.failures.clone());
     }
 
-    async fn resolve(&self, DnsSeed { name, port }: DnsSeed, deadline: Instant) -> Resolution {
-        let (found, records) = match port {
-            Some(port) => (self.addresses(name, port, deadline).await.map(resolved), "A or AAAA"),
-            None => (self.services(name, deadline).await, "SRV"),
-        };
-        found.unwrap_or_else(|error| Resolution {
-            addresses: error.is_no_records_found().then(Vec::new),
-            ..failed(&format!("cannot be resolved: {}", self.explain(&error, records)))
-        })
-    }
-
-    async fn addresses(
-        &self,
-        name: Name,
-        port: u16,
+    /// Adds the addresses of all targets. Priorities and weights do not matter: all nodes are contacted.
+    async fn add_targets(
+        &mut self,
+        servers: &Arc<NameServers>,
+        services: &Found,
         deadline: Instant,
-    ) -> Result<BTreeSet<SocketAddr>, NetError> {
-        let found = timeout_at(deadline, self.client.lookup_ip(name)).await;
-        let found = found.unwrap_or(Err(NetError::Timeout))?;
-        Ok(found.iter().map(|ip| SocketAddr::new(ip, port)).collect())
-    }
-
-    /// The addresses of all targets, and why some are missing. Priorities and weights do not matter: all nodes are contacted.
-    async fn services(&self, name: Name, deadline: Instant) -> Result<Resolution, NetError> {
-        let found = timeout_at(deadline, self.client.srv_lookup(name)).await;
-        let found = found.unwrap_or(Err(NetError::Timeout))?;
-        let targets = found.answers().iter().filter_map(|record| match &record.data {
+    ) {
+        let targets = services.records.iter().filter_map(|record| match record {
             // The root as the target says that there is no such service.
             RData::SRV(srv) if !srv.target.is_root() => Some((srv.target.clone(), srv.port)),
             _ => None,
         });
         let mut targets = some_of(targets.collect()).into_iter();
-        let (mut addresses, mut failures) = (BTreeSet::new(), BTreeSet::new());
-        let (mut lookups, mut is_partial) = (JoinSet::new(), false);
+        let mut searches = JoinSet::new();
         loop {
-            for (target, port) in targets.by_ref().take(TARGETS_AT_ONCE - lookups.len()) {
-                let this = self.clone();
-                lookups.spawn(async move {
-                    let found = this.addresses(target.clone(), port, deadline).await;
-                    found.map_err(|error| (target, error))
+            for (target, port) in targets.by_ref().take(TARGETS_AT_ONCE - searches.len()) {
+                let servers = Arc::clone(servers);
+                searches.spawn(async move {
+                    (servers.search(&target, Kind::Addresses, deadline).await, target, port)
                 });
             }
-            let Some(ended) = lookups.join_next().await else { break };
-            match ended.map_err(|error| NetError::Msg(error.to_string()))? {
-                Ok(found) => addresses.extend(found),
-                Err((target, error)) => {
-                    is_partial |= !error.is_no_records_found();
-                    let cause = self.explain(&error, "A or AAAA");
-                    failures.insert(format!("{target} cannot be resolved: {cause}"));
+            match searches.join_next().await {
+                None => return,
+                Some(Ok((Ok(found), _, port))) => self.add(&found, port),
+                Some(Ok((Err(NotFound { is_absent, cause }), target, _))) => {
+                    self.is_partial |= !is_absent;
+                    self.missing.insert(format!("{target} cannot be resolved: {cause}"));
+                }
+                Some(Err(error)) => {
+                    self.is_partial = true;
+                    self.missing.insert(error.to_string());
                 }
             }
         }
-        let problem = match failures.first() {
-            Some(first) => {
-                Some(format!("lacks the addresses of {} of its targets: {first}", failures.len()))
-            }
-            None => addresses.is_empty().then(|| "has no SRV record with a target".to_owned()),
-        };
-        Ok(Resolution { is_partial, problem, ..resolved(addresses) })
     }
 
-    /// The cause of a failed query for these kinds of records.
-    fn explain(&self, error: &NetError, records: &str) -> String {
-        let cause = match error {
-            NetError::Dns(DnsError::NoRecordsFound(none)) => match none.response_code {
-                ResponseCode::NXDomain => "the name does not exist".to_owned(),
-                _ => format!("the name has no {records} record"),
-            },
-            NetError::Dns(DnsError::ResponseCode(code)) => format!("the answer is \"{code}\""),
-            NetError::Timeout => "there was no answer in time".to_owned(),
-            NetError::NoConnections => "no name server can be reached".to_owned(),
-            other => other.to_string(),
+    fn into_resolution(self) -> Resolution {
+        let problem = if let Some(first) = self.missing.first() {
+            Some(format!("lacks the addresses of {} of its targets: {first}", self.missing.len()))
+        } else if self.addresses.is_empty() {
+            Some("has no SRV record with a target".to_owned())
+        } else {
+            self.failures.first().map(|first| format!("was resolved, but a query failed: {first}"))
         };
-        format!("{cause} (asked {})", self.servers)
+        let addresses: BTreeSet<_> = some_of(self.addresses).into_iter().collect();
+        let addresses = Some(addresses.iter().map(SocketAddr::to_string).collect());
+        Resolution { addresses, is_partial: self.is_partial, problem }
     }
-}
-
-fn name_server(address: &SocketAddr) -> NameServerConfig {
-    let mut server = NameServerConfig::udp_and_tcp(address.ip());
-    server.connections.iter_mut().for_each(|connection| connection.port = address.port());
-    server
 }
 
 /// At most [`RESOLVED_MAX`] items. Each call begins at another one, so that none is left out or last for ever.

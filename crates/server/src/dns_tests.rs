@@ -1,5 +1,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
 
+use hickory_resolver::{Hosts, system_conf};
 use ringfort_testkit::{Behavior, NameServer};
 
 use super::*;
@@ -10,6 +12,23 @@ const SIX: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 
 async fn ask(server: &NameServer, seed: &str) -> Resolution {
     resolve(seed, [server.address()].into()).await
+}
+
+/// Resolves a seed with these lines in `resolv.conf` and `hosts`.
+async fn ask_with(
+    servers: &[&NameServer],
+    [file, hosts_file]: [&str; 2],
+    seed: &str,
+) -> Resolution {
+    let file = format!("nameserver 127.0.0.1\n{file}\n");
+    let (mut config, options) = system_conf::parse_resolv_conf(file).unwrap();
+    // The file cannot name a port.
+    config.name_servers =
+        servers.iter().map(|server| name_servers::config_of(&server.address())).collect();
+    let mut hosts = Hosts::default();
+    hosts.read_hosts_conf(hosts_file.as_bytes()).unwrap();
+    let servers = Arc::new(NameServers::with(&config, options, hosts).unwrap());
+    resolve_at(&servers, seed.parse().unwrap(), Instant::now() + TIMEOUT).await
 }
 
 fn found(addresses: &[&str]) -> Resolution {
@@ -99,7 +118,7 @@ async fn answers_that_need_tcp_are_complete_up_to_the_limit() {
 async fn failures_name_their_cause_and_the_name_server() {
     let server = NameServer::start().unwrap();
     server.set_addresses("db.test", &[ONE]).unwrap();
-    let resolver = Resolver::new(&[server.address()]).unwrap();
+    let resolver = Arc::new(NameServers::new(&[server.address()]).unwrap());
     for (behavior, seed, cause, is_empty) in [
         (Behavior::Answers, "dns+a://other.test:7", "the name does not exist", true),
         (Behavior::Answers, "dns+srv://db.test", "the name has no SRV record", true),
@@ -109,7 +128,7 @@ async fn failures_name_their_cause_and_the_name_server() {
         server.set_behavior(behavior);
         let time =
             if behavior == Behavior::IsSilent { Duration::from_millis(200) } else { TIMEOUT };
-        let resolution = resolver.resolve(seed.parse().unwrap(), Instant::now() + time).await;
+        let resolution = resolve_at(&resolver, seed.parse().unwrap(), Instant::now() + time).await;
         let problem = Some(format!("cannot be resolved: {cause} (asked {})", server.address()));
         let addresses = is_empty.then(Vec::new);
         assert_eq!(resolution, Resolution { addresses, is_partial: false, problem });
@@ -117,28 +136,88 @@ async fn failures_name_their_cause_and_the_name_server() {
 }
 
 #[tokio::test]
-async fn a_second_name_server_answers_for_a_silent_one() {
+async fn the_first_name_server_decides_while_it_answers() {
+    let [first, second] = [(); 2].map(|()| NameServer::start().unwrap());
+    first.set_addresses("db.test", &[ONE]).unwrap();
+    second.set_addresses("db.test", &[TWO]).unwrap();
+    second.set_addresses("other.test", &[TWO]).unwrap();
+    let ask = |seed| resolve(seed, [first.address(), second.address()].into());
+    for _ in 0..20 {
+        assert_eq!(ask("dns+a://db.test:7").await, found(&["127.0.0.1:7"]));
+        assert_eq!(ask("dns+a://other.test:7").await.addresses, Some(Vec::new()));
+    }
+}
+
+#[tokio::test]
+async fn a_fallback_answers_for_a_failed_name_server_but_proves_no_absence() {
+    let [first, second] = [(); 2].map(|()| NameServer::start().unwrap());
+    second.set_addresses("db.test", &[ONE]).unwrap();
+    let ask = |seed| resolve(seed, [first.address(), second.address()].into());
+    for (behavior, cause) in [
+        (Behavior::Fails, "the answer is \"Server Failure\""),
+        (Behavior::Refuses, "the answer is \"Query Refused\""),
+        (Behavior::IsSilent, "there was no answer in time"),
+    ] {
+        first.set_behavior(behavior);
+        let cause = format!("{cause} (asked {})", first.address());
+        let (known, unknown) = tokio::join!(ask("dns+a://db.test:7"), ask("dns+a://other.test:7"));
+        let problem = Some(format!("was resolved, but a query failed: {cause}"));
+        assert_eq!(known, Resolution { problem, ..found(&["127.0.0.1:7"]) });
+        assert_eq!(unknown, failed(&format!("cannot be resolved: {cause}")));
+    }
+}
+
+#[tokio::test]
+async fn a_silent_name_server_is_waited_for_only_once() {
     let [silent, sound] = [(); 2].map(|()| NameServer::start().unwrap());
     silent.set_behavior(Behavior::IsSilent);
-    sound.set_addresses("db.test", &[ONE]).unwrap();
-    let servers = [silent.address(), sound.address()];
-    assert_eq!(resolve("dns+a://db.test:7", servers.into()).await, found(&["127.0.0.1:7"]));
+    sound.set_addresses("db.d19.test", &[ONE]).unwrap();
+    // A second for each domain would exceed the time of a resolution.
+    let domains: Vec<_> = (0..20).map(|n| format!("d{n}.test")).collect();
+    let file = format!("search {}\noptions timeout:1", domains.join(" "));
+    let resolution = ask_with(&[&silent, &sound], [&file, ""], "dns+a://db:7").await;
+    assert_eq!(resolution.addresses.unwrap(), ["127.0.0.1:7"]);
+}
+
+#[tokio::test]
+async fn a_failure_in_one_family_or_search_domain_keeps_the_earlier_addresses() {
+    let server = NameServer::start().unwrap();
+    server.set_addresses("six.a.test", &[SIX]).unwrap();
+    server.set_addresses("both.b.test", &[ONE, SIX]).unwrap();
+    server.set_services("_peer.a.test", &[("both.b.test", 7)]).unwrap();
+    for (behavior, seed, addresses) in [
+        (Behavior::FailsForIpv6, "dns+a://six.a.test.:7", None),
+        (Behavior::FailsForIpv6, "dns+a://both.b.test.:7", Some(1)),
+        (Behavior::FailsForIpv6, "dns+srv://_peer", Some(1)),
+        (Behavior::FailsForKnownNames, "dns+a://six:7", None),
+        (Behavior::FailsForKnownNames, "dns+srv://_peer", None),
+        (Behavior::FailsForUnknownNames, "dns+a://both:7", Some(2)),
+    ] {
+        server.set_behavior(behavior);
+        let got = ask_with(&[&server], ["search a.test b.test", ""], seed).await;
+        let count = got.addresses.map(|addresses| addresses.len());
+        assert_eq!((count, got.is_partial), (addresses, addresses.is_some()), "{seed}");
+        assert!(got.problem.unwrap().contains("Server Failure"), "{seed}");
+    }
+}
+
+#[tokio::test]
+async fn the_hosts_file_needs_no_name_server() {
+    let server = NameServer::start().unwrap();
+    server.set_behavior(Behavior::Fails);
+    let files = ["search a.test", "127.0.0.2 db\n"];
+    assert_eq!(ask_with(&[&server], files, "dns+a://db:7").await, found(&["127.0.0.2:7"]));
 }
 
 #[tokio::test]
 async fn search_domains_apply_as_in_a_pod_of_kubernetes() {
     let server = NameServer::start().unwrap();
-    let file = "search shop.svc.cluster.test svc.cluster.test cluster.test\nnameserver 127.0.0.1\noptions ndots:5\n";
-    let (mut config, mut options) = system_conf::parse_resolv_conf(file).unwrap();
-    // The file cannot name a port.
-    config.name_servers = vec![name_server(&server.address())];
-    options.use_hosts_file = ResolveHosts::Never;
-    let resolver = Resolver::with(config, options).unwrap();
+    let file = "search shop.svc.cluster.test svc.cluster.test cluster.test\noptions ndots:5";
     let pod = "db-0.db.shop.svc.cluster.test";
     server.set_addresses("db.shop.svc.cluster.test", &[ONE]).unwrap();
     server.set_addresses(pod, &[TWO]).unwrap();
     server.set_services("_peer._tcp.db.shop.svc.cluster.test", &[(pod, 9)]).unwrap();
-    let ask = |seed: &str| resolver.resolve(seed.parse().unwrap(), Instant::now() + TIMEOUT);
+    let ask = async |seed: &str| ask_with(&[&server], [file, ""], seed).await;
     for name in
         ["db", "db.shop", "db.shop.svc", "db.shop.svc.cluster.test", "db.shop.svc.cluster.test."]
     {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::SRV;
-use hickory_proto::rr::{Name, RData, Record};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use crate::free_ports;
 
@@ -29,6 +29,12 @@ pub enum Behavior {
     Fails,
     /// It does so only for names without records.
     FailsForUnknownNames,
+    /// It does so only for names with records.
+    FailsForKnownNames,
+    /// It does so only for AAAA queries.
+    FailsForIpv6,
+    /// It answers with REFUSED.
+    Refuses,
     /// It does not answer.
     IsSilent,
 }
@@ -169,11 +175,17 @@ fn answer(state: &Mutex<State>, query: &[u8], is_udp: bool) -> Option<Vec<u8>> {
     let state = lock(state);
     match (state.behavior, state.records.get(&question.name)) {
         (Behavior::IsSilent, _) => return None,
-        (Behavior::Fails, _) | (Behavior::FailsForUnknownNames, None) => {
+        (Behavior::Fails, _)
+        | (Behavior::FailsForUnknownNames, None)
+        | (Behavior::FailsForKnownNames, Some(_)) => {
             answer.metadata.response_code = ResponseCode::ServFail;
         }
-        (Behavior::Answers, None) => answer.metadata.response_code = ResponseCode::NXDomain,
-        (Behavior::Answers | Behavior::FailsForUnknownNames, Some(records)) => {
+        (Behavior::FailsForIpv6, _) if question.query_type == RecordType::AAAA => {
+            answer.metadata.response_code = ResponseCode::ServFail;
+        }
+        (Behavior::Refuses, _) => answer.metadata.response_code = ResponseCode::Refused,
+        (_, None) => answer.metadata.response_code = ResponseCode::NXDomain,
+        (_, Some(records)) => {
             let asked = records.iter().filter(|data| data.record_type() == question.query_type);
             let record =
                 |data: &RData| Record::from_rdata(question.name.clone(), TTL, data.clone());

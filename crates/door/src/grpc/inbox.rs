@@ -9,8 +9,9 @@ use std::future::poll_fn;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use ringfort_types::{Code, Refusal};
+use ringfort_types::Refusal;
 
+use super::compression::Compression;
 use super::fields::invalid;
 use super::method::Method;
 use crate::Backend;
@@ -24,6 +25,7 @@ pub(super) const PREFIX_BYTES: usize = 5;
 pub(super) struct Inbox<'a, B: Backend> {
     backend: &'a B,
     method: Method,
+    compression: &'a Compression,
     body: &'a mut Arriving,
     /// The rest of the latest frame.
     unread: Bytes,
@@ -31,8 +33,20 @@ pub(super) struct Inbox<'a, B: Backend> {
 }
 
 impl<'a, B: Backend> Inbox<'a, B> {
-    pub(super) fn new(backend: &'a B, method: Method, body: &'a mut Arriving) -> Self {
-        Self { backend, method, body, unread: Bytes::new(), reservation: Reservation::none() }
+    pub(super) fn new(
+        backend: &'a B,
+        method: Method,
+        compression: &'a Compression,
+        body: &'a mut Arriving,
+    ) -> Self {
+        Self {
+            backend,
+            method,
+            compression,
+            body,
+            unread: Bytes::new(),
+            reservation: Reservation::none(),
+        }
     }
 
     /// Reads a request of exactly one message, to its end.
@@ -51,10 +65,7 @@ impl<'a, B: Backend> Inbox<'a, B> {
         }
         let length = match *self.read(PREFIX_BYTES, false).await? {
             [0, a, b, c, d] => u32::from_be_bytes([a, b, c, d]),
-            [1, ..] => {
-                let detail = "the message is compressed; turn compression off in the client";
-                return Err(Refusal::new(Code::UnsupportedMediaType, detail));
-            }
+            [1, ..] => return Err(self.compression.refuse()),
             _ => return Err(invalid("the compression flag of the message is neither 0 nor 1")),
         };
         let limit = self.method.limit(self.backend.limits());

@@ -27,6 +27,7 @@
 mod batch;
 mod call;
 mod cluster;
+mod compression;
 mod descriptors;
 mod fields;
 mod generated;

@@ -12,6 +12,7 @@ use ringfort_types::request::ClusterChange::{CancelDrain, Drain, Remove};
 use ringfort_types::{Code, Monotonic, Refusal};
 
 use super::call::{Call, Timing, too_late};
+use super::compression::Compression;
 use super::inbox::Inbox;
 use super::method::{self, Method, MethodInfo};
 use super::outbox::{Exchange, Outbox};
@@ -85,17 +86,23 @@ impl<B: Backend> Arrival<B> {
         let _open = self.link.open_request();
         let authorization = self.parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let access = Access::new(&self.link.client, authorization);
-        let result = caught(pin!(self.answer(&access, &mut body))).await;
+        let compression = Compression::of(&self.parts.headers);
+        let result = caught(pin!(self.answer(&access, &compression, &mut body))).await;
         let result = result.unwrap_or_else(|panicked| Err(panicked.report(&self.request_id)));
         let refusal = result.err().map(|refusal| self.refuse(&access, refusal));
         if body.is_open() {
             tokio::task::spawn_local(body.drop_rest());
         }
         self.link.active_at.set(self.door.backend.now());
-        status::trailers(refusal.as_ref())
+        status::trailers(refusal.as_ref(), compression.status())
     }
 
-    async fn answer(&self, access: &Access<'_>, body: &mut Arriving) -> Result<(), Refusal> {
+    async fn answer(
+        &self,
+        access: &Access<'_>,
+        compression: &Compression,
+        body: &mut Arriving,
+    ) -> Result<(), Refusal> {
         let (backend, headers) = (&*self.door.backend, &self.parts.headers);
         let MethodInfo { method, permission, .. } = self.served_method()?;
         let began = self.tally.arrived;
@@ -111,7 +118,7 @@ impl<B: Backend> Arrival<B> {
             link: &self.link,
             head,
             progress: &self.tally.progress,
-            inbox: Inbox::new(backend, method, body),
+            inbox: Inbox::new(backend, method, compression, body),
             outbox: &self.outbox,
             timing,
         };

@@ -34,13 +34,14 @@ pub(super) fn of(refusal: &Refusal) -> Status {
     }
 }
 
-/// The trailers that end a call.
-pub(super) fn trailers(refusal: Option<&Refusal>) -> HeaderMap {
+/// The trailers that end a call. `prescribed` replaces the status of the refusal where gRPC itself demands one.
+pub(super) fn trailers(refusal: Option<&Refusal>, prescribed: Option<tonic::Code>) -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    let Some(status) = refusal.map(of) else {
+    let Some(mut status) = refusal.map(of) else {
         trailers.insert(STATUS, HeaderValue::from_static("0"));
         return trailers;
     };
+    status.code = prescribed.map_or(status.code, i32::from);
     let details = status.encode_to_vec().into();
     let full = tonic::Status::with_details(status.code.into(), status.message, details);
     if let Err(error) = full.add_header(&mut trailers) {

@@ -71,7 +71,7 @@ fn fields_out_of_range_are_refused() {
 }
 
 #[test]
-fn a_request_is_one_whole_uncompressed_message() {
+fn a_request_is_one_whole_message() {
     run(async {
         let house = House::new();
         let good = framed(&put("a", "1"));
@@ -80,7 +80,6 @@ fn a_request_is_one_whole_uncompressed_message() {
             (good[..3].to_vec(), Then::End, "invalid_argument", "middle"),
             (good[..8].to_vec(), Then::End, "invalid_argument", "middle"),
             (good.repeat(2), Then::Silence, "invalid_argument", "more than one"),
-            ([&[1], &good[1..]].concat(), Then::End, "unsupported_media_type", "compressed"),
             ([&[2], &good[1..]].concat(), Then::End, "invalid_argument", "flag"),
             ([prefix(1), vec![0xff]].concat(), Then::End, "invalid_argument", "malformed"),
             (prefix(u32::MAX as usize), Then::Silence, "too_large", "4294967295"),
@@ -93,6 +92,26 @@ fn a_request_is_one_whole_uncompressed_message() {
         let bytewise = good.chunks(1).map(<[u8]>::to_vec).collect();
         assert_eq!(raw_put(&house, &[], bytewise, Then::End).await.code(), Code::Ok);
         assert_eq!(house.fake.value(b"a").unwrap(), "1");
+    });
+}
+
+#[test]
+fn a_compressed_message_gets_the_status_that_grpc_prescribes() {
+    run(async {
+        let house = House::new();
+        let plain = framed(&put("a", "1"));
+        let gzip = [("grpc-encoding", "gzip")];
+        for (headers, expected) in [
+            (&gzip[..], "Unimplemented"),
+            (&[("grpc-encoding", "identity")], "Internal"),
+            (&[], "Internal"),
+        ] {
+            let marked = [&[1], &plain[1..]].concat();
+            let status = raw_put(&house, headers, vec![marked], Then::End).await;
+            assert_eq!(summary(&status), format!("{expected} unsupported_media_type not_applied"));
+        }
+        assert_eq!(house.fake.writes_begun.get(), 0);
+        assert_eq!(raw_put(&house, &gzip, vec![plain], Then::End).await.code(), Code::Ok);
     });
 }
 

@@ -83,6 +83,21 @@ fn symbols_are_found_by_their_full_names() {
 }
 
 #[test]
+fn the_schemas_name_their_packages_for_go_and_java() {
+    run(async {
+        let stub = Stub::connect(&House::new()).await;
+        for file in files_of(&stub, &["ringfort.v1.KV", "ringfort.v1.Cluster"]).await {
+            let options = file.unwrap().options.unwrap();
+            assert_eq!(options.go_package(), "ringfort/v1;ringfortv1");
+            assert_eq!(options.java_package(), "ringfort.v1");
+            assert!(
+                options.java_multiple_files() && options.java_outer_classname().ends_with("Proto")
+            );
+        }
+    });
+}
+
+#[test]
 fn a_silent_stream_ends_after_a_while_or_when_the_node_stops() {
     run(async {
         let mut stub = Stub::connect(&House::new()).await;

@@ -292,3 +292,40 @@ fn only_allowed_origins_get_answers_that_their_pages_can_read() {
         assert_eq!(house.get("/v1/auth/whoami").await.json()["kind"], "none");
     });
 }
+
+#[test]
+fn a_refused_preflight_names_the_origin_and_the_setting() {
+    run(async {
+        for allowed_origins in [vec![], vec!["https://other.example".to_owned()]] {
+            let house = secured(HttpOptions { allowed_origins, ..HttpOptions::default() }).await;
+            let headers = "Origin: https://app.example\r\nAccess-Control-Request-Method: PUT\r\n";
+            let detail = house.ask("OPTIONS", "/v1/kv/a", headers, b"").await.detail();
+            assert!(detail.contains("https://app.example"), "{detail}");
+            assert!(detail.contains("security.allowed_origins"), "{detail}");
+            let detail = house.ask("OPTIONS", "/v1/kv/a", "", b"").await.detail();
+            assert!(detail.contains("does not support OPTIONS"), "{detail}");
+        }
+    });
+}
+
+#[test]
+fn the_root_path_points_to_the_api_without_credentials() {
+    run(async {
+        let house = secured(HttpOptions::default()).await;
+        let index = house.get("/").await.json();
+        assert_eq!(index["openapi"], "/openapi.json");
+        for (name, path) in index.as_object().unwrap().iter().filter(|(name, _)| *name != "name") {
+            let answer = house.ask("GET", path.as_str().unwrap(), &basic("root:r"), b"").await;
+            assert_eq!(answer.status, 200, "{name}");
+        }
+    });
+}
+
+#[test]
+fn roles_that_are_null_stay() {
+    run(async {
+        let house = secured(HttpOptions::default()).await;
+        assert_eq!(manage(&house, "PUT", "users/app", r#"{"roles":null}"#).await.status, 200);
+        assert_eq!(as_app(&house, "GET", "/v1/kv/d", "").await.status, 200);
+    });
+}

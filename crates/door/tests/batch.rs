@@ -126,14 +126,13 @@ fn what_is_malformed_is_named() {
         (&many, "1000"),
         (&deep, "body"),
         ("{\"ops\":[],\"ops\":[]}", "duplicate field `ops`"),
-        (r#"{"ops":[{"op":"get","key":"a"}],"atomic":null}"#, "null"),
         (r#"{"ops":[{"op":"get","key":"a"}],"atomic":"yes"}"#, "yes"),
         (r#"{"ops":[{"op":"get","key":"a"}],"Atomic":true}"#, "Atomic"),
         (r#"{"ops":[{"op":"get","key":"a"}]} x"#, "trailing"),
         (r#"{"ops":[{"op":"patch","key":"a"}]}"#, "patch"),
         (r#"{"ops":[{"key":"a"}]}"#, "op"),
         (r#"{"ops":[{"op":"get"}]}"#, "ops[0]: it names no key"),
-        (r#"{"ops":[{"op":"get","key":null}]}"#, "null"),
+        (r#"{"ops":[{"op":"get","key":null}]}"#, "names no key"),
         (r#"{"ops":[{"op":"get","key":""}]}"#, "ops[0]: the key is empty"),
         (r#"{"ops":[{"op":"get","key":"a","key_b64":"YQ=="}]}"#, "exclude"),
         (r#"{"ops":[{"op":"get","key_b64":"a*"}]}"#, "key_b64 is not Base64"),
@@ -145,8 +144,12 @@ fn what_is_malformed_is_named() {
         (r#"{"ops":[{"op":"put","key":"a","value":"1","value_b64":"MQ=="}]}"#, "exclude"),
         (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl":"1w"}]}"#, "ops[0]: ttl"),
         (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl":"0s"}]}"#, "ttl"),
-        (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl":null}]}"#, "null"),
-        (r#"{"ops":[{"op":"put","key":"a","value":"1","if_version":null}]}"#, "null"),
+        (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl":""}]}"#, "ttl"),
+        (r#"{"ops":[{"op":"put","key":"a","value":null}]}"#, "needs a value"),
+        (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl_ms":0}]}"#, "ttl_ms is from"),
+        (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl_ms":864000000001}]}"#, "ttl_ms is from"),
+        (r#"{"ops":[{"op":"put","key":"a","value":"1","ttl":"1s","ttl_ms":1}]}"#, "exclude"),
+        (r#"{"ops":[{"op":"get","key":"a","ttl_ms":1}]}"#, "ttl_ms has no meaning"),
         (r#"{"ops":[{"op":"put","key":"a","value":"1","if_version":-1}]}"#, "-1"),
         (r#"{"ops":[{"op":"put","key":"a","value":"1","if_version":1.5}]}"#, "1.5"),
         (
@@ -301,7 +304,7 @@ fn a_member_of_another_type_is_named() {
         (r#"{"op":0,"key":"a"}"#, "ops[1].op is one of"),
         (r#"{"op":"Get","key":"a"}"#, "ops[1].op is one of"),
         (r#"{"op":"get ","key":"a"}"#, "ops[1].op is one of"),
-        (r#"{"op":null,"key":"a"}"#, "ops[1].op is one of"),
+        (r#"{"op":null,"key":"a"}"#, "ops[1].op is missing"),
         (r#"{"key":"a"}"#, "ops[1].op is missing"),
         (r#"{"op":"get","op":"put","key":"a"}"#, "ops[1]: duplicate field `op`"),
         (r#"{"op":"get","key":"a","k\u0065y":"b"}"#, "ops[1]: duplicate field `key`"),
@@ -314,7 +317,9 @@ fn a_member_of_another_type_is_named() {
         (&put(r#""ttl":" 30s""#), "ops[1]: ttl"),
         (&put(r#""ttl":"+30s""#), "ops[1]: ttl"),
         (&put(r#""ttl":"30S""#), "ops[1]: ttl"),
-        (&put(r#""ttl":"1.5s""#), "ops[1]: ttl"),
+        (&put(r#""ttl":"1.5ms""#), "ops[1]: ttl"),
+        (&put(r#""ttl_ms":"5""#), "ops[1].ttl_ms is a whole number"),
+        (&put(r#""ttl":null,"ttl":"1s""#), "ops[1]: duplicate field `ttl`"),
         (&put(r#""if_version":"17""#), "ops[1].if_version is a whole number"),
         (&put(r#""if_version":17.0"#), "ops[1].if_version is a whole number"),
         (&put(r#""if_version":1e1"#), "ops[1].if_version is a whole number"),
@@ -334,7 +339,7 @@ fn a_member_of_another_type_is_named() {
             assert_eq!((answer.status, answer.code()), (400, "invalid_argument"), "{operation}");
             assert!(answer.detail().contains(detail), "{operation}: {}", answer.detail());
         }
-        for atomic in ["1", "\"true\"", "[true]", "{\"true\":null}", "null"] {
+        for atomic in ["1", "\"true\"", "[true]", "{\"true\":null}"] {
             let body = format!(r#"{{"ops":[{{"op":"get","key":"a"}}],"atomic":{atomic}}}"#);
             let answer = house.post("/v1/batch", &body).await;
             assert_eq!((answer.status, answer.code()), (400, "invalid_argument"), "{atomic}");

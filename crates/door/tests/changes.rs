@@ -122,7 +122,7 @@ fn malformed_settings_are_refused_with_the_name_of_the_member() {
             ("{}", "names no setting"),
             (r#"{"replication":5}"#, "replication"),
             (r#"{"moves_max":1,"moves_max":2}"#, "moves_max"),
-            (r#"{"moves_max":null}"#, "moves_max is a whole number"),
+            (r#"{"moves_max":null}"#, "names no setting"),
             (r#"{"replication_factor":"5"}"#, "replication_factor is a whole number"),
             (r#"{"replication_factor":4294967296}"#, "replication_factor is too large"),
             (r#"{"balancer":"off"}"#, r#"balancer is one of ["on", "paused"]"#),

@@ -285,6 +285,7 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ("/v1/cluster/init", "POST", "/v1/cluster/init", "Content-Type: application/json\r\n", ""),
     ("/v1/cluster/init", "POST", "/v1/cluster/init", "Content-Type: application/json\r\n", "LONG"),
     ("/v1/cluster/init", "POST", "/v1/cluster/init", "", "{}"),
+    ("/", "GET", "/", "", ""),
     ("/livez", "GET", "/livez", "", ""),
     ("/readyz", "GET", "/readyz", "", ""),
     ("/metrics", "GET", "/metrics", "", ""),
@@ -296,7 +297,9 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
 /// What a backend may refuse, by what it is asked.
 fn refusals(path: &str, method: &str) -> Vec<Code> {
     let mut codes = match path {
-        "/livez" | "/readyz" | "/metrics" | "/openapi.json" | "/version" => return Vec::new(),
+        "/" | "/livez" | "/readyz" | "/metrics" | "/openapi.json" | "/version" => {
+            return Vec::new();
+        }
         "/v1/sessions" => return vec![Code::Internal, Code::Unavailable, Code::Conflict],
         _ => vec![Code::Internal, Code::Unavailable, Code::Timeout, Code::InvalidArgument],
     };

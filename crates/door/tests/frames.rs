@@ -31,7 +31,10 @@ pub(crate) struct Frames {
 impl Frames {
     /// Connects with these settings: numbers of two bytes, each with a value of four.
     pub(crate) async fn begin(house: &House, settings: &[u8]) -> Self {
-        let mut client = house.connect();
+        Self::begin_through(house.connect(), settings).await
+    }
+
+    async fn begin_through(mut client: Client, settings: &[u8]) -> Self {
         client.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
         let mut frames = Self { client, unread: Vec::new() };
         frames.send(SETTINGS, 0, 0, settings).await;
@@ -209,5 +212,53 @@ fn a_value_that_looks_like_an_answer_of_hypers_stays_on_its_stream() {
             assert!(got == expected, "{length}");
             stream += 4;
         }
+    });
+}
+
+/// The door reads all of this at once, as after a stall.
+#[test]
+fn cancelled_calls_do_not_end_their_connection() {
+    const GET: &str = "/ringfort.v1.KV/Get";
+    const MESSAGE: &[u8] = b"\0\0\0\0\x03\x0a\x01a";
+    const CANCEL: [u8; 4] = [0, 0, 0, 8];
+    run(async {
+        let house = House::new();
+        let mut frames = Frames::begin_through(house.connect_through(1 << 20), b"").await;
+        let last = 6001;
+        let send = async {
+            for stream in (1..=last).step_by(2) {
+                frames.ask(stream, 0, "POST", GET, &[["content-type", "application/grpc"]]).await;
+                frames.send(DATA, END_STREAM, stream, MESSAGE).await;
+                if stream < last {
+                    frames.send(RST_STREAM, 0, stream, &CANCEL).await;
+                }
+            }
+        };
+        tokio::task::unconstrained(send).await;
+        loop {
+            let frame = frames.next().await;
+            if (frame.stream, frame.kind) == (last, DATA) {
+                break;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_body_may_arrive_in_many_small_frames_at_once() {
+    const LINE: &[u8] = b"one short line\n";
+    run(async {
+        let house = House::new();
+        let mut frames = Frames::begin(&house, b"").await;
+        frames.ask(1, 0, "PUT", "/v1/kv/a", &[]).await;
+        let send = async {
+            for _ in 0..4000 {
+                frames.send(DATA, 0, 1, LINE).await;
+            }
+            frames.send(DATA, END_STREAM, 1, b"").await;
+        };
+        tokio::task::unconstrained(send).await;
+        while frames.next().await.stream != 1 {}
+        assert_eq!(house.fake.value(b"a").unwrap(), LINE.repeat(4000));
     });
 }

@@ -195,7 +195,7 @@ fn a_refusal_reaches_a_client_that_sends_its_whole_body_first() {
     run(async {
         let house = House::new();
         let mut client = connect(&house).await;
-        let large: &'static [u8] = Box::leak(vec![b'x'; 9 << 20].into_boxed_slice());
+        let large: &'static [u8] = Box::leak(vec![b'x'; 20 << 20].into_boxed_slice());
         for _ in 0..2 {
             let refused = client.send_request(request("PUT", "/v1/kv/a", large)).await.unwrap();
             assert_eq!(refused.headers()["ringfort-code"], "too_large");

@@ -16,6 +16,7 @@ mod grpc;
 mod http2;
 mod kv;
 mod leaving;
+mod libraries;
 mod list;
 mod overload;
 mod property;

@@ -1,6 +1,6 @@
 //! What bad input gets: a table, line by line what the contract says. Nothing of it may reach the backend.
 
-use ringfort_door::{Hosts, HttpOptions, ROUTES, Surface};
+use ringfort_door::{Hosts, HttpOptions, Surface};
 use ringfort_types::request::Limits;
 
 use crate::client::{House, run};
@@ -34,6 +34,7 @@ const LINES: &[Line] = &[
     ("PUT", "/v1/kv/a?ttl", "", "1", 400, "invalid_argument", NO, "ttl"),
     ("PUT", "/v1/kv/a?ttl=", "", "1", 400, "invalid_argument", NO, "ttl"),
     ("PUT", "/v1/kv/a?ttl=30", "", "1", 400, "invalid_argument", NO, "ttl"),
+    ("PUT", "/v1/kv/a?ttl=1.5ms", "", "1", 400, "invalid_argument", NO, "whole milliseconds"),
     ("PUT", "/v1/kv/a?ttl=0s", "", "1", 400, "invalid_argument", NO, "ttl"),
     ("PUT", "/v1/kv/a?ttl=10001d", "", "1", 400, "invalid_argument", NO, "10000d"),
     ("PUT", "/v1/kv/a?ttl=-1s", "", "1", 400, "invalid_argument", NO, "ttl"),
@@ -52,7 +53,6 @@ const LINES: &[Line] = &[
     ("GET", "/v1/kv?limit=", "", "", 400, "invalid_argument", "-", "limit"),
     ("GET", "/v1/kv?keys_only=yes", "", "", 400, "invalid_argument", "-", "keys_only"),
     ("GET", "/v1/kv?encoding=hex", "", "", 400, "invalid_argument", "-", "encoding"),
-    ("GET", "/v1/kv?cursor=", "", "", 400, "invalid_argument", "-", "cursor"),
     ("GET", "/v1/kv?cursor=abc", "", "", 400, "invalid_argument", "-", "cursor"),
     ("GET", "/livez?verbose", "", "", 400, "invalid_argument", "-", "verbose"),
     ("GET", "/v1/cluster?x=1", "", "", 400, "invalid_argument", "-", "x"),
@@ -112,7 +112,7 @@ const LINES: &[Line] = &[
     ("POST", "/v1/batch", "Content-Type: application/json\r\nContent-Encoding: gzip\r\n", "{}", 415, "unsupported_media_type", NO, "Content-Encoding"),
     ("POST", "/v1/cluster/nodes/a/drain", "Content-Type: application/json\r\nContent-Encoding: gzip\r\n", "{}", 415, "unsupported_media_type", NO, "Content-Encoding"),
     // Routes and methods.
-    ("GET", "/", "", "", 404, "route_not_found", "-", "no route"),
+    ("GET", "/v1", "", "", 404, "route_not_found", "-", "no route"),
     ("GET", "/v1/kv2", "", "", 404, "route_not_found", "-", "/v1/kv2"),
     ("PUT", "/v1/kvs/a", "", "1", 404, "route_not_found", NO, "no route"),
     ("GET", "/v1/kv%2Fa", "", "", 404, "route_not_found", "-", "no route"),
@@ -151,45 +151,6 @@ fn every_line_of_the_table() {
         }
         assert_eq!(house.fake.writes_begun.get(), 0);
         assert!(house.fake.is_empty() && house.fake.changes.borrow().is_empty());
-    });
-}
-
-/// `curl -G --data-urlencode 'prefix=order 4'` sends `prefix=order+4` and means a space. A listing for a literal plus would be wrong.
-#[test]
-fn a_raw_plus_is_refused_in_every_query_parameter() {
-    run(async {
-        let house = House::new();
-        house.put("/v1/kv/order%204", b"1").await;
-        house.fake.last_context.borrow_mut().take();
-        let mut parameters = 0;
-        for route in ROUTES {
-            for (method, names) in route.methods {
-                for name in *names {
-                    let target = format!("{}?{name}=order+4", route.path);
-                    let answer = house.ask(method, &target, "", b"").await;
-                    assert_eq!(
-                        (answer.status, answer.code()),
-                        (400, "invalid_argument"),
-                        "{target}"
-                    );
-                    if *method != "HEAD" {
-                        let detail = answer.detail();
-                        let parts = [*name, "raw +", "%20 for a space", "%2B for a plus"];
-                        assert!(
-                            parts.iter().all(|part| detail.contains(part)),
-                            "{target}: {detail}"
-                        );
-                    }
-                    parameters += 1;
-                }
-            }
-        }
-        assert!(parameters > 20 && house.fake.last_context.borrow().is_none());
-        let listed = house.get("/v1/kv?prefix=order%204&keys_only=true").await.json();
-        assert_eq!(listed["items"][0]["key"], "order 4");
-        house.put("/v1/kv/order+4", b"1").await;
-        let listed = house.get("/v1/kv?prefix=order%2B4&keys_only=true").await.json();
-        assert_eq!(listed["items"][0]["key"], "order+4");
     });
 }
 

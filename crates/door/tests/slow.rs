@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringfort_door::{ConnectionError, HttpOptions};
+use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 use crate::client::{Client, House, request, run};
@@ -273,5 +274,42 @@ fn an_answer_that_is_still_taken_when_the_server_stops() {
         drop(frames.client.stream);
         assert!(frames.client.serving.await.unwrap().is_ok());
         assert_eq!(begun.elapsed(), Duration::ZERO, "a client that closes is not waited for");
+    });
+}
+
+#[test]
+fn a_refusal_reaches_a_client_whose_upload_is_large_and_takes_seconds() {
+    run(async {
+        let house = House::new();
+        let mut client = house.connect();
+        client.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 50331648\r\n\r\n").await;
+        let mut sent = 0;
+        while sent < 48 && client.stream.write_all(&vec![0; 1 << 20]).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            sent += 1;
+        }
+        assert_eq!((sent, client.answer().await.status), (48, 413));
+    });
+}
+
+#[test]
+fn a_refused_upload_is_not_dropped_for_ever_and_does_not_delay_a_stop() {
+    run(async {
+        let house = House::new();
+        for (pause_ms, stops, seconds) in [(100, false, 30), (100, true, 2), (2500, false, 2)] {
+            let mut client = house.connect();
+            client
+                .send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 50331648\r\n\r\n")
+                .await;
+            assert_eq!(client.answer().await.status, 413);
+            let began = Instant::now();
+            if stops {
+                client.shutdown.take().unwrap().send(()).unwrap();
+            }
+            while client.stream.write_all(b"x").await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            }
+            assert_eq!(began.elapsed().as_secs(), seconds, "{pause_ms} {stops}");
+        }
     });
 }

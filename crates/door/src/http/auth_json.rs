@@ -5,12 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ringfort_auth::{Caller, Grant, Password, PublicKey, Receipt, Role, User, Verb};
 use ringfort_types::{Code, NodeId, Refusal};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::json_body;
-use super::member::{Member, present};
+use super::member::Member;
 use super::object::Object;
 
 /// The body of `PUT /v1/auth/users/{name}`. `None`: the member is omitted.
@@ -25,13 +25,17 @@ pub(crate) fn parse_user(body: &Bytes) -> Result<UserChange, Refusal> {
     struct Given {
         #[serde(default, deserialize_with = "present")]
         password: Option<Option<String>>,
-        #[serde(default, deserialize_with = "present")]
         roles: Option<Vec<String>>,
     }
 
     let given: Given = parse_secret(body, r#"{"password":"…","roles":["…"]}"#)?;
     let password = given.password.map(|text| text.map(Password::new).transpose()).transpose()?;
     Ok(UserChange { password, roles: given.roles })
+}
+
+/// Tells `null`, which removes the password, from an omitted member.
+fn present<'de, D: Deserializer<'de>>(given: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(given).map(Some)
 }
 
 pub(crate) fn parse_password(body: &Bytes) -> Result<Password, Refusal> {

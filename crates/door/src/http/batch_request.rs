@@ -1,10 +1,11 @@
-//! The JSON of a batch, parsed strictly: a member that is unknown, given twice, `null`, or of no use to its operation is
-//! refused, since what a client meant by it would otherwise silently not happen.
+//! The JSON of a batch, parsed strictly: a member that is unknown, given twice, or of no use to its operation is refused, since
+//! what a client meant by it would otherwise silently not happen. A member that is `null` is absent.
 //!
 //! Texts without escapes are not copied: keys and values are slices of the body.
 
 use std::borrow::Cow;
 use std::fmt;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -15,11 +16,11 @@ use ringfort_types::request::Operation;
 use ringfort_types::{Code, Key, Refusal};
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 
-use super::member::{Member, present};
+use super::member::Member;
 use super::object::{Object, refuse_text};
 use super::{json_body, kv};
 use crate::rules::batch;
-use crate::rules::operation::{check_value, condition_of, refuse_key};
+use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
 
 /// Base64 of requests: with padding or without.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -56,7 +57,7 @@ fn invalid(detail: String) -> Refusal {
 struct Request<'a> {
     #[serde(borrow)]
     ops: Operations<'a>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     atomic: Option<Member<'a>>,
 }
 
@@ -104,19 +105,21 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OperationMembers<'a> {
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     op: Option<Member<'a>>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     key: Option<Member<'a>>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     key_b64: Option<Member<'a>>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     value: Option<Member<'a>>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     value_b64: Option<Member<'a>>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
     ttl: Option<Member<'a>>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow)]
+    ttl_ms: Option<Member<'a>>,
+    #[serde(borrow)]
     if_version: Option<Member<'a>>,
 }
 
@@ -135,6 +138,7 @@ struct OperationRequest<'a> {
     value: Option<Cow<'a, str>>,
     value_b64: Option<Cow<'a, str>>,
     ttl: Option<Cow<'a, str>>,
+    ttl_ms: Option<u64>,
     if_version: Option<u64>,
 }
 
@@ -146,7 +150,9 @@ impl<'a> OperationRequest<'a> {
         };
         let op = members.op.ok_or_else(|| invalid(format!("ops[{position}].op is missing")))?;
         let kinds = [("get", Kind::Get), ("put", Kind::Put), ("delete", Kind::Delete)];
-        let version = |given: Member<'a>| given.whole(format_args!("ops[{position}].if_version"));
+        let whole = |member: &str, given: Option<Member<'a>>| {
+            given.map(|given| given.whole(format_args!("ops[{position}].{member}"))).transpose()
+        };
         Ok(Self {
             op: op.choice(format_args!("ops[{position}].op"), &kinds)?,
             key: text("key", members.key)?,
@@ -154,7 +160,8 @@ impl<'a> OperationRequest<'a> {
             value: text("value", members.value)?,
             value_b64: text("value_b64", members.value_b64)?,
             ttl: text("ttl", members.ttl)?,
-            if_version: members.if_version.map(version).transpose()?,
+            ttl_ms: whole("ttl_ms", members.ttl_ms)?,
+            if_version: whole("if_version", members.if_version)?,
         })
     }
 }
@@ -172,6 +179,7 @@ impl OperationRequest<'_> {
         if !matches!(self.op, Kind::Put) {
             misplaced("value", value.is_some())?;
             misplaced("ttl", self.ttl.is_some())?;
+            misplaced("ttl_ms", self.ttl_ms.is_some())?;
         }
         let condition = condition_of(self.if_version)?;
         match self.op {
@@ -185,10 +193,20 @@ impl OperationRequest<'_> {
                     invalid("a put needs a value (value or value_b64)".to_owned())
                 })?;
                 check_value(&value, value_bytes_max)?;
-                let ttl = self.ttl.map(|text| kv::parse_ttl(&text, "ttl")).transpose()?;
+                let ttl = ttl_of(self.ttl.as_deref(), self.ttl_ms)?;
                 Ok(Operation::Put { key, value, ttl, condition })
             }
         }
+    }
+}
+
+/// The time to live of `ttl` or `ttl_ms`; both is an error.
+fn ttl_of(text: Option<&str>, ms: Option<u64>) -> Result<Option<Duration>, Refusal> {
+    match (text, ms) {
+        (None, None) => Ok(None),
+        (Some(text), None) => kv::parse_ttl(text, "ttl").map(Some),
+        (None, Some(ms)) => check_ttl(Duration::from_millis(ms), "ttl_ms").map(Some),
+        (Some(_), Some(_)) => Err(invalid("ttl and ttl_ms exclude each other".to_owned())),
     }
 }
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::call::Call;
 use super::cluster::{SettingsDocument, render};
 use super::head::Head;
-use super::member::{Member, present};
+use super::member::Member;
 use super::object::Object;
 use super::query::Query;
 use super::reply::Reply;
@@ -155,7 +155,7 @@ fn changed(before: &ClusterSettingsView, change: &ClusterSettingsChange) -> Clus
 }
 
 fn is_dry_run(query: &Query) -> Result<bool, Refusal> {
-    Ok(query.choice("dry_run", &[("true", true), ("false", false)])?.unwrap_or(false))
+    query.flag("dry_run")
 }
 
 fn node_of(raw: &str) -> Result<NodeId, Refusal> {
@@ -175,15 +175,15 @@ async fn read_settings<B: Backend>(
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Settings<'a> {
-        #[serde(borrow, default, deserialize_with = "present")]
+        #[serde(borrow)]
         replication_factor: Option<Member<'a>>,
-        #[serde(borrow, default, deserialize_with = "present")]
+        #[serde(borrow)]
         balancer: Option<Member<'a>>,
-        #[serde(borrow, default, deserialize_with = "present")]
+        #[serde(borrow)]
         move_bytes_per_second: Option<Member<'a>>,
-        #[serde(borrow, default, deserialize_with = "present")]
+        #[serde(borrow)]
         moves_max: Option<Member<'a>>,
-        #[serde(borrow, default, deserialize_with = "present")]
+        #[serde(borrow)]
         repair_after_ms: Option<Member<'a>>,
     }
 

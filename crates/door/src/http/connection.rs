@@ -62,7 +62,8 @@ impl<B: Backend> HttpDoor<B> {
         let io = Rc::new(RefCell::new(io));
         let stream = TokioIo::new(Stream::new(io.clone(), link.clone()));
         let connection = self.protocols.builder.serve_connection(stream, service);
-        let result = self.drive(connection, &link, shutdown).await;
+        let mut shutdown = pin!(shutdown);
+        let result = self.drive(connection, &link, shutdown.as_mut()).await;
         let no_http = match &result {
             Err(ConnectionError::TooSlow) => return result,
             Err(ConnectionError::Broken(error)) => error.downcast_ref::<hyper::Error>(),
@@ -87,7 +88,18 @@ impl<B: Backend> HttpDoor<B> {
             false if answered_last => ON_ITS_WAY,
             false => Duration::ZERO,
         };
-        let ended = ending::end(&io, &last_bytes, linger).await;
+        // Many clients read the answer only after they have sent the whole body.
+        let may_upload = link.input_left.get() && !link.is_http2.get();
+        let has_time = link.closing.get().is_none() && !self.options.is_for_one_answer();
+        let until = async {
+            if may_upload && has_time {
+                let time = ending::UPLOAD_TIME_MAX - linger;
+                // The stop of the server only shortens the wait.
+                tokio::time::timeout(time, shutdown).await.unwrap_or(());
+            }
+            tokio::time::sleep(linger).await;
+        };
+        let ended = ending::end(&io, &last_bytes, (!linger.is_zero()).then_some(until)).await;
         result.and(ended.map_err(|error| ConnectionError::Broken(error.into())))
     }
 
@@ -114,6 +126,7 @@ impl<B: Backend> HttpDoor<B> {
         let mut bell = Bell::new(Waker::noop());
         let mut closing = false;
         poll_fn(|cx| {
+            link.turn.borrow_mut().begin();
             let verdict = bell.poll(cx, |cx| {
                 if leaving.as_mut().poll(cx).is_ready() {
                     return Poll::Ready(Verdict::Keep);

@@ -10,6 +10,8 @@ use http::header::{
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 
+use super::query::shown;
+
 const METHODS: &str = "GET, HEAD, PUT, POST, PATCH, DELETE";
 const REQUEST_HEADERS: &str = "authorization, content-type, idempotency-key, if-match, if-none-match, \
     ringfort-session, ringfort-timeout-ms, traceparent, tracestate";
@@ -33,11 +35,9 @@ impl Cors {
         if allowed.is_empty() {
             return Self::Off;
         }
-        let asks = parts.method == Method::OPTIONS
-            && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         match parts.headers.get(ORIGIN).filter(|origin| allowed.iter().any(|one| one == *origin)) {
             None => Self::Other,
-            Some(origin) if asks => Self::Preflight(origin.clone()),
+            Some(origin) if is_preflight(parts) => Self::Preflight(origin.clone()),
             Some(origin) => Self::Request(origin.clone()),
         }
     }
@@ -61,4 +61,16 @@ impl Cors {
         }
         headers.append(VARY, fixed("origin"));
     }
+}
+
+/// Explains the refusal of a preflight from an origin that is not allowed. `None` for other requests.
+pub(crate) fn explain_refusal(parts: &Parts) -> Option<String> {
+    let origin = shown(parts.headers.get(ORIGIN).filter(|_| is_preflight(parts))?.as_bytes());
+    Some(format!(
+        "web pages from the origin {origin} may not call this API (CORS); the setting security.allowed_origins lists those that may"
+    ))
+}
+
+fn is_preflight(parts: &Parts) -> bool {
+    parts.method == Method::OPTIONS && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }

@@ -15,7 +15,7 @@ use ringfort_types::{Code, Refusal};
 
 use super::body::{Body, Outgoing};
 use super::call::Call;
-use super::cors::Cors;
+use super::cors::{self, Cors};
 use super::head::Head;
 use super::link::Link;
 use super::options::{HttpOptions, Surface};
@@ -205,7 +205,8 @@ pub(crate) async fn serve<B: Backend>(
 
 fn method_not_allowed(call: &Call<'_>, info: &route::RouteInfo) -> Reply {
     let Parts { method, .. } = call.parts;
-    let detail = format!("this route does not support {method}, only {}", info.allow);
+    let detail = cors::explain_refusal(call.parts)
+        .unwrap_or_else(|| format!("this route does not support {method}, only {}", info.allow));
     let mut refusal = Refusal::new(Code::MethodNotAllowed, detail);
     call.progress.complete(&mut refusal);
     Reply { allow: Some(info.allow), ..Reply::refusal(&refusal, b"") }

@@ -15,14 +15,16 @@ use std::time::Duration;
 use http::HeaderValue;
 use ringfort_types::{Code, Refusal};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::timeout;
 
 use super::problem;
 use super::protocols::HEAD_BYTES_MAX;
 
-/// Bytes that are dropped after an answer that did not wait for its request's body.
-pub(crate) const LINGER_BYTES_MAX: usize = 16 << 20;
-/// How long the last bytes may take out, and the dropped ones in.
+/// How long the last bytes may take to leave, and how long a client whose input is dropped may be silent.
 pub(crate) const ENDING_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long the rest of a refused body is dropped while it keeps arriving. There is no limit in bytes: dropping them takes no memory,
+/// and a client that is cut off cannot tell a refusal from a dead node.
+pub(crate) const UPLOAD_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The answer to what hyper could not parse, in place of the bare one that it gave.
 pub(crate) fn answer_to_no_http(
@@ -62,22 +64,26 @@ pub(crate) fn answer_to_no_http(
     answer
 }
 
-/// Sends what is left to send, closes, and drops what the client still sends, until it closes or so much time has passed.
+/// Sends what is left to send, and closes. With `until`, then drops what the client still sends, until the client closes or is silent,
+/// or the future completes.
 pub(crate) async fn end<I: AsyncRead + AsyncWrite + Unpin>(
     stream: &RefCell<I>,
     last_bytes: &[u8],
-    linger: Duration,
+    until: Option<impl Future<Output = ()>>,
 ) -> io::Result<()> {
-    let ending = async {
+    let closing = async {
         write_all(stream, last_bytes).await?;
-        poll_fn(|cx| Pin::new(&mut *stream.borrow_mut()).poll_shutdown(cx)).await?;
-        if linger.is_zero() {
-            return Ok(());
-        }
-        tokio::time::timeout(linger, drop_input(stream)).await.unwrap_or(Ok(()))
+        poll_fn(|cx| Pin::new(&mut *stream.borrow_mut()).poll_shutdown(cx)).await
     };
     // Too late is an end like any other.
-    tokio::time::timeout(ENDING_TIME_MAX, ending).await.unwrap_or(Ok(()))
+    let Ok(closed) = timeout(ENDING_TIME_MAX, closing).await else { return Ok(()) };
+    closed?;
+    let Some(until) = until else { return Ok(()) };
+    tokio::select! {
+        biased;
+        () = until => Ok(()),
+        dropped = drop_input(stream) => dropped,
+    }
 }
 
 async fn write_all<I: AsyncWrite + Unpin>(stream: &RefCell<I>, mut bytes: &[u8]) -> io::Result<()> {
@@ -92,18 +98,15 @@ async fn write_all<I: AsyncWrite + Unpin>(stream: &RefCell<I>, mut bytes: &[u8])
 }
 
 async fn drop_input<I: AsyncRead + Unpin>(stream: &RefCell<I>) -> io::Result<()> {
-    let mut dropped = 0;
     let mut waste = vec![0; 8 << 10];
-    while dropped < LINGER_BYTES_MAX {
+    loop {
         let read = poll_fn(|cx| {
             let mut buffer = ReadBuf::new(&mut waste);
             ready!(Pin::new(&mut *stream.borrow_mut()).poll_read(cx, &mut buffer))?;
             std::task::Poll::Ready(io::Result::Ok(buffer.filled().len()))
         });
-        match read.await? {
-            0 => break,
-            read => dropped += read,
+        if timeout(ENDING_TIME_MAX, read).await.unwrap_or(Ok(0))? == 0 {
+            return Ok(());
         }
     }
-    Ok(())
 }

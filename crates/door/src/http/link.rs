@@ -10,6 +10,7 @@ use ringfort_types::Monotonic;
 use tokio::sync::Notify;
 
 use super::heads::Heads;
+use super::turn::Turn;
 
 /// Shared by a connection's stream, its driver and its requests.
 #[derive(Debug, Default)]
@@ -36,6 +37,8 @@ pub(crate) struct Link {
     pub(crate) write_blocked: Cell<bool>,
     /// Where requests begin in what was read.
     heads: RefCell<Heads>,
+    /// The frames that were read since the connection was last polled.
+    pub(crate) turn: RefCell<Turn>,
     /// The connection began as one of HTTP/2.
     pub(crate) is_http2: Cell<bool>,
     /// A request was answered behind which there is input that is not going to be read: the rest of its body, or more
@@ -72,6 +75,7 @@ impl Link {
         if heads.is_http2() {
             self.is_http2.set(true);
         }
+        self.turn.borrow_mut().note_read(bytes, heads.is_http2());
         // While a request is open, what comes is its body, or waits its turn.
         self.head_begun.set(self.open_requests.get() == 0);
     }

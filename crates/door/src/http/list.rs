@@ -53,7 +53,6 @@ fn parse(query: &Query) -> Result<(List, bool), Refusal> {
         None => LIST_LIMIT_DEFAULT,
         Some(text) => parse_limit(text)?,
     };
-    let keys_only = query.choice("keys_only", &[("true", true), ("false", false)])?;
     let mut list = List {
         prefix: bound(query, "prefix")?,
         start: bound(query, "start")?,
@@ -61,11 +60,11 @@ fn parse(query: &Query) -> Result<(List, bool), Refusal> {
         after: None,
         limit,
         bytes_max: LIST_PAGE_BYTES_MAX,
-        keys_only: keys_only.unwrap_or(false),
+        keys_only: query.flag("keys_only")?,
         consistency: query.consistency()?,
     };
     let base64 = query.base64()?;
-    if let Some(cursor) = query.bytes("cursor") {
+    if let Some(cursor) = query.bytes("cursor").filter(|cursor| !cursor.is_empty()) {
         list.after = Some(cursor::read(&list, base64, cursor)?);
     }
     Ok((list, base64))

@@ -71,6 +71,7 @@ mod route;
 mod session;
 mod stream;
 mod tags;
+mod turn;
 pub(crate) mod upload;
 mod watch;
 

@@ -13,6 +13,9 @@ use super::options::HttpOptions;
 pub(crate) const HEAD_BYTES_MAX: u32 = 96 << 10;
 /// Requests that one HTTP/2 connection may have open. More wait at the client.
 pub(crate) const STREAMS_MAX: u32 = 256;
+/// Cancelled requests that one HTTP/2 connection may have before hyper takes them. More end the connection. It is more than the
+/// calls that one [turn](super::turn) reads; the library's default is 20.
+const CANCELLED_MAX: usize = 4 * STREAMS_MAX as usize;
 /// Bytes of a body that one HTTP/2 stream may send ahead of its reader.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// The same for a whole HTTP/2 connection: what a connection can hold of bodies that were not yet admitted.
@@ -38,6 +41,7 @@ impl Protocols {
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
             .max_concurrent_streams(STREAMS_MAX)
+            .max_pending_accept_reset_streams(CANCELLED_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_header_list_size(HEAD_BYTES_MAX);

@@ -1,7 +1,6 @@
 //! Query parameters: every one known, none twice, each decoded once.
 //!
-//! A raw `+` in a value is refused. Forms write a space as `+`, and so do `curl --data-urlencode` and Python's `urlencode`;
-//! other clients mean a plus. A guess would find the wrong keys, and an empty listing would hide that.
+//! In a value `+` is a space and `%2B` a plus, as in forms and in the encoders of standard libraries.
 
 use std::borrow::Cow;
 
@@ -42,10 +41,8 @@ impl Query {
             if query.bytes(known).is_some() {
                 return Err(invalid(format!("the query parameter {known} is repeated")));
             }
-            if raw_value.contains('+') {
-                return Err(raw_plus(known));
-            }
-            let value = percent::decode(raw_value).map_err(|_| bad_escape("value", known))?;
+            let value = percent::decode(&without_plus(raw_value))
+                .map_err(|_| bad_escape("value", known))?;
             query.given.push((known, value));
         }
         Ok(query)
@@ -83,6 +80,19 @@ impl Query {
         }
     }
 
+    /// A parameter that is `true` or `false` in any letter case. False if it was not given.
+    pub(crate) fn flag(&self, name: &'static str) -> Result<bool, Refusal> {
+        match self.bytes(name) {
+            None => Ok(false),
+            Some(word) if word.eq_ignore_ascii_case(b"true") => Ok(true),
+            Some(word) if word.eq_ignore_ascii_case(b"false") => Ok(false),
+            Some(word) => Err(invalid(format!(
+                "the query parameter {name} is true or false; got {}",
+                shown(word)
+            ))),
+        }
+    }
+
     /// `consistency`.
     pub(crate) fn consistency(&self) -> Result<Consistency, Refusal> {
         let choices = [("linearizable", Consistency::Linearizable), ("stale", Consistency::Stale)];
@@ -95,6 +105,11 @@ impl Query {
     }
 }
 
+/// Writes each `+` of a query as `%20`, which nodes of all versions read as a space.
+pub(crate) fn without_plus(raw: &str) -> Cow<'_, str> {
+    if raw.contains('+') { raw.replace('+', "%20").into() } else { raw.into() }
+}
+
 fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::new(Code::InvalidArgument, detail)
 }
@@ -103,12 +118,6 @@ fn bad_escape(part: &str, name: &str) -> Refusal {
     let shown = shown(name.as_bytes());
     invalid(format!(
         "the {part} of the query parameter {shown} has a % without two hexadecimal digits"
-    ))
-}
-
-fn raw_plus(name: &str) -> Refusal {
-    invalid(format!(
-        "the query parameter {name} contains a raw +, which may mean a space or a plus: write %20 for a space, %2B for a plus"
     ))
 }
 

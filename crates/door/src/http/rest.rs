@@ -19,6 +19,12 @@ use crate::Backend;
 /// The API's own description.
 pub const OPENAPI: &str = include_str!("openapi.json");
 
+/// The answer to `GET /`. It needs no credentials, so it says nothing about the cluster.
+const INDEX: &str = concat!(
+    r#"{"name":"ringfort","openapi":"/openapi.json","keys":"/v1/kv","cluster":"/v1/cluster","#,
+    r#""ready":"/readyz","version":"/version"}"#
+);
+
 impl<B: Backend> HttpDoor<B> {
     /// Answers a request for anything but one key.
     pub(crate) async fn answer_rest(
@@ -55,6 +61,7 @@ impl<B: Backend> HttpDoor<B> {
         }
         body.expect_none(backend, call.deadline(&head)).await?;
         Ok(match route {
+            Route::Index => Reply::json(INDEX.as_bytes().to_vec()),
             Route::Live => Reply::json(b"{\"live\":true}".to_vec()),
             Route::Ready => readiness(&backend.readiness().await),
             Route::Metrics => {

@@ -41,6 +41,8 @@ pub(crate) enum Route<'a> {
     Init,
     /// A route under `/v1/auth`.
     Auth(AuthRoute<'a>),
+    /// `/`.
+    Index,
     /// `/livez`.
     Live,
     /// `/readyz`.
@@ -149,6 +151,7 @@ const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
 const CLUSTER: RouteInfo = get("/v1/cluster", FOR_CLUSTER, PLAIN);
 const NODES: RouteInfo = get("/v1/cluster/nodes", Permission::Identity, PLAIN);
 const MAP: RouteInfo = get("/v1/cluster/map", Permission::Identity, PLAIN);
+const INDEX: RouteInfo = get("/", Permission::Public, PLAIN);
 const LIVE: RouteInfo = get("/livez", Permission::Public, PLAIN);
 const READY: RouteInfo = get("/readyz", Permission::Public, PLAIN);
 const METRICS: RouteInfo = get("/metrics", Permission::Verb(Verb::Metrics), PLAIN);
@@ -203,7 +206,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 28] = [
+pub const ROUTES: [&RouteInfo; 29] = [
     &KEY,
     &LIST,
     &BATCH,
@@ -217,6 +220,7 @@ pub const ROUTES: [&RouteInfo; 28] = [
     &DRAIN,
     &SETTINGS,
     &INIT,
+    &INDEX,
     &LIVE,
     &READY,
     &METRICS,
@@ -254,6 +258,7 @@ impl<'a> Route<'a> {
             "/v1/cluster/route" => Self::WhereIs,
             "/v1/cluster/settings" => Self::Settings,
             "/v1/cluster/init" => Self::Init,
+            "/" => Self::Index,
             "/livez" => Self::Live,
             "/readyz" => Self::Ready,
             "/metrics" => Self::Metrics,
@@ -323,6 +328,7 @@ impl<'a> Route<'a> {
             Self::Settings => &SETTINGS,
             Self::Init => &INIT,
             Self::Auth(route) => route.info(),
+            Self::Index => &INDEX,
             Self::Live => &LIVE,
             Self::Ready => &READY,
             Self::Metrics => &METRICS,

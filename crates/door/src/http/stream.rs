@@ -75,6 +75,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for Stream<I> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.link.turn.borrow().is_over() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut *self.inner.borrow_mut()).poll_read(cx, buffer))?;
         let read = &buffer.filled()[before..];

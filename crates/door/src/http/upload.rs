@@ -13,7 +13,7 @@ use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
 use ringfort_types::{Code, Monotonic, Refusal};
 
-use super::ending::{ENDING_TIME_MAX, LINGER_BYTES_MAX};
+use super::ending::{ENDING_TIME_MAX, UPLOAD_TIME_MAX};
 use crate::Backend;
 use crate::rules::admission::{Limit, Reservation};
 
@@ -216,16 +216,13 @@ impl Arriving {
     /// goes on: a body that is dropped resets its stream, and some clients then forget the answer they have.
     pub(crate) async fn drop_rest(mut self) {
         let dropping = async {
-            let mut dropped = 0;
-            while let Some(Ok(piece)) = poll_fn(|cx| self.poll_data(cx)).await {
-                dropped += piece.len();
-                if dropped > LINGER_BYTES_MAX {
-                    return;
-                }
+            loop {
+                let next = tokio::time::timeout(ENDING_TIME_MAX, poll_fn(|cx| self.poll_data(cx)));
+                let Ok(Some(Ok(_))) = next.await else { return };
             }
         };
         // Too late is an end like any other.
-        tokio::time::timeout(ENDING_TIME_MAX, dropping).await.unwrap_or(());
+        tokio::time::timeout(UPLOAD_TIME_MAX, dropping).await.unwrap_or(());
     }
 }
 

@@ -14,7 +14,7 @@ use super::support::{Setup, basic, basic_with, client, manage, password, send, t
 /// What a request needs, written down independently of the table.
 fn needed(path: &str, method: &str) -> Result<&'static str> {
     Ok(match path.strip_prefix("/v1/").unwrap_or(path) {
-        "/livez" | "/readyz" | "/version" => "nothing",
+        "/" | "/livez" | "/readyz" | "/version" => "nothing",
         "/openapi.json" | "auth/whoami" | "cluster/map" | "cluster/nodes" | "cluster/route"
         | "cluster/shards" | "sessions" => "identity",
         "auth/token" => "password",

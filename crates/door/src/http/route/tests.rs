@@ -18,7 +18,7 @@ fn paths_name_routes() {
         ("/v1/cluster/nodes/a/drain/", None),
         ("/v1/cluster/", None),
         ("/V1/kv/a", None),
-        ("/", None),
+        ("/", Some(Route::Index)),
         ("*", None),
         ("", None),
     ] {

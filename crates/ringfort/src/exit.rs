@@ -83,6 +83,15 @@ impl Failure {
         Self { exit, message, document }
     }
 
+    /// The same failure with one more member in its JSON document, if it has one.
+    pub(crate) fn with_member(mut self, name: &str, value: serde_json::Value) -> Self {
+        if let Some(members) = self.document.as_mut().and_then(|document| document.as_object_mut())
+        {
+            members.insert(name.to_owned(), value);
+        }
+        self
+    }
+
     /// The same failure in this output format.
     pub(crate) fn in_format(mut self, format: Format) -> Self {
         if format == Format::Json && self.document.is_none() && !self.message.is_empty() {

@@ -10,7 +10,7 @@ use comfy_table::Color;
 
 mod table;
 
-pub(crate) use table::{print_table, table_text, terminal_columns, unbroken_table};
+pub(crate) use table::{columns, folded, narrowed_text, print_table, table_text, unbroken_table};
 
 /// How a command prints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

@@ -248,8 +248,7 @@ impl ItemPrinter {
             .add_rows(&rows)
             .column_max_content_widths();
         let used: usize = used.iter().map(|width| usize::from(*width) + 2).sum();
-        let columns = output::terminal_columns().unwrap_or(usize::MAX);
-        let room = columns.saturating_sub(used).clamp(SHOWN_MIN, SHOWN);
+        let room = output::columns().saturating_sub(used).clamp(SHOWN_MIN, SHOWN);
         let mut table = output::unbroken_table(["KEY", "VERSION", "TTL", "VALUE"]);
         for ([key, version, ttl], item) in rows.into_iter().zip(items) {
             table.add_row([key, version, ttl, shortened(&item.value, room)]);

@@ -1,7 +1,8 @@
 //! Tables for people: a head, no borders, and no cell that is broken.
 //!
-//! A table is as wide as its content. A row that is wider than the terminal goes on in the next line, between two cells: an address
-//! that is split over two lines can be neither read nor copied. States have colours on a terminal.
+//! A table fits into the terminal, and into 80 columns if there is none. If it is too wide, its optional columns are left out. Then a
+//! row goes on in the next line, between two cells or two items of a list: an address that is split over two lines can be neither read nor
+//! copied. States have colours on a terminal.
 
 use std::io;
 use std::ops::Range;
@@ -10,7 +11,9 @@ use comfy_table::{Cell, Color, ContentArrangement, Row, Table, presets};
 
 use super::{has_colours, print};
 
-/// Narrower terminals get lines as they are: some say that they have no columns.
+/// The width of output that does not go to a terminal.
+const COLUMNS: usize = 80;
+/// Narrower terminals get [`COLUMNS`] too: some say that they have no columns.
 const COLUMNS_MIN: u16 = 40;
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -26,16 +29,22 @@ pub(crate) fn unbroken_table<const N: usize>(head: [&str; N]) -> Table {
     table
 }
 
-/// The columns of the terminal that standard output is, if it is one.
-pub(crate) fn terminal_columns() -> Option<usize> {
-    let columns = Table::new().width();
-    columns.filter(|columns| *columns >= COLUMNS_MIN).map(usize::from)
+/// The columns that a table may take on standard output.
+pub(crate) fn columns() -> usize {
+    // What a test expects does not depend on the terminal in which it runs.
+    let columns = Table::new().width().filter(|_| !cfg!(test));
+    columns.filter(|columns| *columns >= COLUMNS_MIN).map_or(COLUMNS, usize::from)
 }
 
 /// The text of a table as it is printed.
-#[expect(clippy::needless_pass_by_value, reason = "a table is made to be printed")]
 pub(crate) fn table_text(table: Table) -> String {
-    fitted(&table, terminal_columns().unwrap_or(usize::MAX), has_colours(&io::stdout()))
+    narrowed_text(table, &[])
+}
+
+/// The same, but the columns with these titles are left out, in this order, while the table is too wide.
+pub(crate) fn narrowed_text(table: Table, optional: &[&str]) -> String {
+    let columns = columns();
+    fitted(&narrowed(table, optional, columns), columns, has_colours(&io::stdout()))
 }
 
 /// Prints a table.
@@ -53,22 +62,59 @@ pub(crate) fn colour_of(state: &str) -> Option<Color> {
     }
 }
 
+fn narrowed(mut table: Table, optional: &[&str], columns: usize) -> Table {
+    for title in optional {
+        if parts(&table.column_max_content_widths(), columns).len() == 1 {
+            break;
+        }
+        let head = table.header().map(cells).unwrap_or_default();
+        let kept = |row: Vec<Cell>| {
+            let cells = row.into_iter().zip(&head).filter(|(_, head)| head.content() != *title);
+            cells.map(|(cell, _)| cell).collect::<Vec<_>>()
+        };
+        let mut narrower = Table::new();
+        narrower.set_header(kept(head.clone())).add_rows(table.row_iter().map(cells).map(kept));
+        table = narrower;
+    }
+    table
+}
+
 /// Lays a table out for so many columns.
 fn fitted(table: &Table, columns: usize, colours: bool) -> String {
     let widths = table.column_max_content_widths();
     let head = table.header().into_iter();
     let rows: Vec<_> = head.chain(table.row_iter()).map(cells).collect();
-    let parts: Vec<_> =
-        parts(&widths, columns).into_iter().map(|part| part_lines(&rows, part, colours)).collect();
+    let parts: Vec<_> = parts(&widths, columns)
+        .into_iter()
+        .map(|part| (part.len(), part_lines(&rows, part, colours)))
+        .collect();
     let mut text = String::new();
     for row in 0..rows.len() {
-        for (number, part) in parts.iter().enumerate() {
+        for (number, (cells, part)) in parts.iter().enumerate() {
             let indent = if number == 0 { 0 } else { INDENT };
             let line = part.get(row).map_or("", |line| line.trim_end());
-            text += &format!("{:indent$}{line}\n", "");
+            // Only a cell that has its line for itself can be too wide. A list then takes several lines.
+            let room = if *cells == 1 { columns.saturating_sub(indent) } else { usize::MAX };
+            for line in folded(line, ", ", room) {
+                text += &format!("{:indent$}{line}\n", "");
+            }
         }
     }
     text
+}
+
+/// Breaks a text into lines of at most `room` characters, after separators only.
+pub(crate) fn folded(text: &str, separator: &str, room: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for piece in text.split_inclusive(separator) {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + piece.trim_end().chars().count() <= room => {
+                line.push_str(piece);
+            }
+            _ => lines.push(piece.to_owned()),
+        }
+    }
+    lines.iter().map(|line| line.trim_end().to_owned()).collect()
 }
 
 fn cells(row: &Row) -> Vec<Cell> {
@@ -152,6 +198,24 @@ b     down    b.cluster.example.org:7400
         assert!(last.ends_with("b.cluster.example.org:7401\n    rack-1\n"), "{last}");
         // A cell is whole even where it is wider than the terminal.
         assert_eq!(fitted(&nodes(), 10, false).matches("b.cluster.example.org:7401\n").count(), 1);
+    }
+
+    #[test]
+    fn optional_columns_are_left_out_only_while_the_table_is_too_wide() {
+        for (columns, head) in [(76, 5), (75, 4), (47, 3)] {
+            let text = fitted(&narrowed(nodes(), &["PEER", "ZONE"], columns), columns, false);
+            assert_eq!(text.lines().count(), 3, "{text}");
+            assert_eq!(text.lines().next().unwrap().split_whitespace().count(), head, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_long_list_goes_on_between_two_items() {
+        let mut table = unbroken_table(["USER", "ROLES"]);
+        table.add_row(["ada", &["a-role"; 30].join(", ")]);
+        let text = table_text(table);
+        assert_eq!(text.matches("a-role").count(), 30);
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
     }
 
     #[test]

@@ -30,6 +30,7 @@ fn a_cluster_of_one_tells_the_truth_about_itself() {
     assert!(node[5].parse::<u64>().unwrap() > 1, "{node:?}");
     assert_eq!(node[6], "z1");
     assert_eq!(lines.len(), 6, "{status:?}");
+    assert!(lines[4..].iter().all(|line| line.len() <= 80), "{status:?}");
     let document = target.run(&["cluster", "status", "-o", "json"]).exits(0).json();
     assert_eq!(document["shards"]["states"]["serving"], 4);
     assert_eq!(document["cluster_id"].as_str().unwrap().len(), 32);

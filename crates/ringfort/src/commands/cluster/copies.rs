@@ -1,45 +1,94 @@
-//! Copies of the data: which missing ones are a fault, and which are a fact.
+//! Copies of the data: how many there are, which missing ones are a fault, and whether they would survive a failure.
 //!
 //! A shard has at most one replica on each node. A cluster of fewer nodes than the replication factor has all the copies that
-//! it can have: that is how it was formed. A copy that is missing although a node is there for it is a fault.
+//! it can have. A copy that is missing although a node is there for it is a fault.
 
-use ringfort_client::{Cluster, NodeStatus, ReplicaStatus, ShardStatus};
+use ringfort_client::{Cluster, ClusterOverview, ClusterRecovery, ShardStatus};
 
-/// Copies that a shard of this cluster should have: as many as configured, on different nodes.
-fn expected(cluster: &Cluster) -> usize {
-    let in_state = |state| cluster.nodes.iter().filter(|node| node.state == state).count();
-    let members = cluster.nodes.len() - in_state("left") - in_state("draining");
-    let wanted = configured(cluster);
-    // With two voters the loss of either would stop a shard. The second node gets no data until there is a third.
-    let waits = members == 2 && wanted > 2 && in_state("joining") > 0;
-    if waits { 1 } else { members.min(wanted) }
+/// The fewest copies of which a majority is left after a failure.
+const TOLERANT_MIN: usize = 3;
+
+/// The complete copies of a shard on members of the cluster.
+struct Copies {
+    stored: usize,
+    /// Those that are open, on nodes that are not down.
+    working: usize,
 }
 
-fn configured(cluster: &Cluster) -> usize {
-    usize::try_from(cluster.replication_factor).unwrap_or(usize::MAX)
+impl Copies {
+    fn of(cluster: &Cluster, shard: &ShardStatus) -> Self {
+        let mut copies = Self { stored: 0, working: 0 };
+        for replica in &shard.replicas {
+            let node = cluster.nodes.iter().find(|node| node.id == replica.node);
+            let Some(node) = node.filter(|node| node.state != "left") else { continue };
+            let votes = matches!(&*replica.role, "leader" | "follower");
+            copies.stored += usize::from(votes || replica.role == "closed");
+            copies.working += usize::from(votes && node.state != "down");
+        }
+        copies
+    }
 }
 
 /// Whether a shard has fewer working copies than its cluster has nodes for.
 pub(super) fn are_missing(cluster: &Cluster, shard: &ShardStatus) -> bool {
-    if !shard.under_replicated || expected(cluster) >= configured(cluster) {
+    let (members, wanted) = (members(cluster), configured(cluster));
+    if !shard.under_replicated || members >= wanted {
         return shard.under_replicated;
     }
-    let is_there = |name: &str| {
-        let is_it = |node: &NodeStatus| node.id == name && !matches!(&*node.state, "down" | "left");
-        cluster.nodes.iter().any(is_it)
-    };
-    let works = |replica: &&ReplicaStatus| {
-        matches!(&*replica.role, "leader" | "follower") && is_there(&replica.node)
-    };
-    shard.replicas.iter().filter(works).count() < expected(cluster)
+    // With two voters the loss of either would stop a shard. The second node gets no data until there is a third.
+    let waits = members == 2 && shard.replicas.len() == 1;
+    Copies::of(cluster, shard).working < if waits { 1 } else { members }
 }
 
-/// The number of copies, if the cluster has fewer nodes than configured copies.
-pub(super) fn text(cluster: &Cluster) -> Option<String> {
-    let (copies, wanted) = (expected(cluster), configured(cluster));
-    if copies == 0 || copies >= wanted {
+/// Says that a cluster which is meant to survive a failure has too few nodes for that, and what helps. One that has only ever had one
+/// copy is not meant to. With enough nodes, copies that do not work [are missing](are_missing).
+pub(super) fn fragility(
+    ClusterOverview { cluster, recoveries, .. }: &ClusterOverview,
+) -> Option<String> {
+    let members = members(cluster);
+    if configured(cluster) < TOLERANT_MIN || members >= TOLERANT_MIN {
         return None;
     }
-    let copies = if copies == 1 { "one copy".into() } else { format!("{copies} copies") };
-    Some(format!("{copies} of the data; a cluster of {wanted} nodes keeps {wanted}"))
+    // Only a recovery leaves one copy of several without a change of the replication factor.
+    let lost_copies = |recovery: &ClusterRecovery| {
+        !recovery.lost_nodes.is_empty()
+            && recovery.rebuilt_shards.len() + recovery.emptied_shards.len() > 0
+    };
+    let has_several = cluster.shards.iter().any(|shard| Copies::of(cluster, shard).stored > 1);
+    // No node can join a cluster that has stopped already.
+    if cluster.quorum == Some(false) || !has_several && !recoveries.iter().any(lost_copies) {
+        return None;
+    }
+    let add = if members == 2 { "a node" } else { "two nodes" };
+    Some(format!("one more failure would stop the cluster: add {add}"))
+}
+
+/// The fewest copies that a shard has, if the cluster has fewer nodes than configured copies.
+pub(super) fn text(cluster: &Cluster) -> Option<String> {
+    let wanted = configured(cluster);
+    let all = || cluster.shards.iter().map(|shard| Copies::of(cluster, shard));
+    let Copies { stored, working } = all().min_by_key(|copies| (copies.stored, copies.working))?;
+    if members(cluster) >= wanted || stored >= wanted {
+        return None;
+    }
+    let copies = match stored {
+        0 => "no copy".to_owned(),
+        1 => "one copy".to_owned(),
+        _ => format!("{stored} copies"),
+    };
+    let data = if all().all(|copies| copies.stored == stored) { "the data" } else { "some data" };
+    let up = match stored > 1 && working < stored {
+        true => format!(", {working} on nodes that are up"),
+        false => String::new(),
+    };
+    Some(format!("{copies} of {data}{up}; a cluster of {wanted} nodes keeps {wanted}"))
+}
+
+/// The nodes that can hold a copy.
+fn members(cluster: &Cluster) -> usize {
+    cluster.nodes.iter().filter(|node| !matches!(&*node.state, "left" | "draining")).count()
+}
+
+fn configured(cluster: &Cluster) -> usize {
+    usize::try_from(cluster.replication_factor).unwrap_or(usize::MAX)
 }

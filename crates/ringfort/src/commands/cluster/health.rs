@@ -2,16 +2,17 @@
 //!
 //! ```text
 //!   unavailable   the catalog has no leader, or no shard is served
-//!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; or a disk or memory is full
+//!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
+//!                 or one more failure would stop a cluster that is meant to survive one
 //!   healthy       nothing is
 //! ```
 //!
-//! Draining and joining nodes, older epochs, other warnings, and copies that a cluster of so few nodes cannot have are no
+//! Draining and joining nodes, older epochs, other warnings, and other copies that a cluster of so few nodes cannot have are no
 //! reasons: they are shown beside it.
 
 use std::fmt;
 
-use ringfort_client::{Cluster, Readiness, ReplicaStatus};
+use ringfort_client::{Cluster, ClusterOverview, Readiness, ReplicaStatus};
 use ringfort_types::{FullDisk, FullMemory};
 use serde_json::json;
 
@@ -19,6 +20,9 @@ use super::copies;
 
 /// More nodes than these are counted, not named.
 const NAMED_MAX: usize = 4;
+
+/// The beginning of the only sign in an answer that the catalog lacks a replica.
+const CATALOG_QUARANTINED: &str = "the catalog's replica on ";
 
 /// The word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +54,8 @@ pub(super) struct Health {
 
 impl Health {
     /// Judges a cluster by what one node says.
-    pub(super) fn of(cluster: &Cluster, readiness: &Readiness) -> Self {
+    pub(super) fn of(overview: &ClusterOverview, readiness: &Readiness) -> Self {
+        let cluster = &overview.cluster;
         let mut reasons = Vec::new();
         let shards = cluster.shards.len();
         let in_state = |state| cluster.shards.iter().filter(|shard| shard.state == state).count();
@@ -82,6 +87,10 @@ impl Health {
             reasons
                 .push(format!("{quarantined} of {all} replicas {} quarantined", are(quarantined)));
         }
+        if cluster.warnings.iter().any(|warning| warning.starts_with(CATALOG_QUARANTINED)) {
+            reasons.push("a replica of the catalog is quarantined".into());
+        }
+        reasons.extend(copies::fragility(overview));
         if !readiness.ready {
             reasons.push(format!("{} is not ready ({})", cluster.answered_by, failed(readiness)));
         }

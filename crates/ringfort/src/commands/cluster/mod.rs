@@ -9,6 +9,7 @@ mod recover;
 mod route;
 mod settings;
 mod status;
+mod tables;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ mod wait;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use ringfort_client::{Client, Cluster, Endpoint, Error, ShardStatus};
+use ringfort_client::{Client, Cluster, Endpoint, Error};
 use ringfort_types::{Code, Key};
 use serde_json::json;
 
@@ -66,13 +67,15 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
     let (mut overview, endpoint) = match overview.await {
         Ok(answer) => answer,
         Err(error) => {
-            if arguments.connection.output == Format::Table
-                && error.code() == Some(Code::Unavailable)
+            if error.code() == Some(Code::Unavailable)
                 && let Some(endpoint) = &error.endpoint
                 && let Ok(readiness) = client.ready_at(endpoint).await
                 && !readiness.ready
             {
-                // Its checks say what it waits for.
+                // Its checks say what it waits for, and which nodes are missing.
+                if arguments.connection.output == Format::Json {
+                    return Err(failed(error).with_member("checks", json!(readiness.checks)));
+                }
                 output::say(&format!("the node is not ready ({})", health::failed(&readiness)));
             }
             return Err(failed(error));
@@ -88,7 +91,7 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
             output::print(output::with_coloured_state(&text).as_bytes())?;
         }
     }
-    Ok(match Health::of(&overview.cluster, &readiness).state {
+    Ok(match Health::of(&overview, &readiness).state {
         State::Healthy | State::Degraded => Exit::Done,
         State::Unavailable => Exit::NotDone,
     })
@@ -102,24 +105,7 @@ async fn nodes(arguments: &ClusterArguments) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let cluster = arguments.connection.ask(visible_cluster).await?;
-    let mut table = output::unbroken_table([
-        "NODE", "STATE", "CLIENT", "PEER", "ZONE", "CAPACITY", "SHARDS", "VERSION",
-    ]);
-    for node in &cluster.nodes {
-        let holds =
-            |shard: &&ShardStatus| shard.replicas.iter().any(|replica| replica.node == node.id);
-        table.add_row([
-            node.id.clone(),
-            node.state.clone(),
-            node.client.clone(),
-            node.peer.clone(),
-            node.zone.clone(),
-            node.capacity.to_string(),
-            cluster.shards.iter().filter(holds).count().to_string(),
-            node.version.clone(),
-        ]);
-    }
-    output::print_table(table)?;
+    output::print(tables::nodes(&cluster).as_bytes())?;
     Ok(Exit::Done)
 }
 
@@ -133,23 +119,7 @@ async fn shards(node: Option<&str>, arguments: &ClusterArguments) -> Result<Exit
     if let Some(node) = node.filter(|node| !cluster.nodes.iter().any(|known| known.id == *node)) {
         return Err(unknown_node(&cluster, node));
     }
-    let here = |shard: &&ShardStatus| {
-        node.is_none_or(|node| shard.replicas.iter().any(|replica| replica.node == node))
-    };
-    let mut table =
-        output::unbroken_table(["SHARD", "TOKENS", "STATE", "LEADER", "REPLICAS", "KEYS", "DATA"]);
-    for shard in cluster.shards.iter().filter(here) {
-        table.add_row([
-            shard.shard.to_string(),
-            format!("{}..{}", shard.first_token, shard.last_token),
-            shard.state.clone(),
-            shard.leader.clone().unwrap_or_else(|| "-".into()),
-            status::replicas(&cluster, &shard.replicas),
-            shard.keys.map_or_else(|| "-".into(), output::grouped),
-            shard.bytes.map_or_else(|| "-".into(), output::human_size),
-        ]);
-    }
-    output::print_table(table)?;
+    output::print(tables::shards(&cluster, node).as_bytes())?;
     Ok(Exit::Done)
 }
 

@@ -108,7 +108,7 @@ fn effect(summary: &RecoverySummary) -> String {
         shards.filter(|group| group.outcome == outcome).count()
     };
     format!(
-        "continue the cluster with only {}: of {} shards, {} may lose their latest writes and {} lose all keys",
+        "continue the cluster with only {}: of {} shards, {} may lose their latest writes and {} will lose all keys",
         names(&summary.survivors),
         summary.groups.len() - 1,
         count("rebuilt"),
@@ -125,14 +125,18 @@ fn text(summary: &RecoverySummary) -> String {
         let copies: Vec<_> = group.copies.iter().map(copy_text).collect();
         let lost: Vec<_> = group.lost.iter().map(NodeId::to_string).collect();
         let keys = source(group).filter(|_| group.shard.is_some());
+        let is_catalog_lost = group.shard.is_none() && group.outcome == "rebuilt";
         table.add_row([
             name.clone(),
             group.outcome.to_owned(),
             output::list(&copies),
             output::list(&lost),
             keys.map_or_else(|| "-".to_owned(), |copy| output::grouped(copy.keys)),
-            loss(group),
+            if is_catalog_lost { "its latest changes".to_owned() } else { loss(group) },
         ]);
+        if is_catalog_lost {
+            notes += &format!("The catalog may lose {}.\n", loss(group));
+        }
         for copy in group.copies.iter().filter(|copy| !copy.damage.is_empty()) {
             let damage = output::escape(copy.damage.as_bytes());
             let of = if group.shard.is_some() { "shard " } else { "the " };

@@ -3,8 +3,11 @@
 use ringfort_client::{Cluster, ReplicaStatus, Route};
 use ringfort_types::Key;
 
+use super::tables::{self, Roles};
 use super::{copies, status};
 use crate::output;
+
+const NAME_COLUMNS: usize = 10;
 
 /// The text for people.
 pub(super) fn text(key: &[u8], route: &Route, cluster: &Cluster) -> String {
@@ -16,7 +19,7 @@ pub(super) fn text(key: &[u8], route: &Route, cluster: &Cluster) -> String {
             "shard",
             format!("{}, of tokens {}..{}", shard.shard, shard.first_token, shard.last_token),
         ),
-        ("replicas", status::replicas(cluster, &shard.replicas)),
+        ("replicas", tables::replicas(cluster, &shard.replicas, Roles::All)),
     ];
     match &shard.leader {
         Some(leader) => rows.push(("leader", leader_text(leader, route, cluster))),
@@ -33,7 +36,17 @@ pub(super) fn text(key: &[u8], route: &Route, cluster: &Cluster) -> String {
             format!("under-replicated: fewer than {wanted} replicas are available"),
         ));
     }
-    rows.into_iter().map(|(name, text)| format!("{name:<10}{text}\n")).collect()
+    rows.into_iter().map(|(name, text)| row(name, &text)).collect()
+}
+
+/// A name and its text, which may take several lines.
+fn row(name: &str, text: &str) -> String {
+    // A key or a command is never broken.
+    let is_whole = |line: &str| name == "key" || line.starts_with('`');
+    let room = |line| if is_whole(line) { usize::MAX } else { output::columns() - NAME_COLUMNS };
+    let lines: Vec<_> =
+        text.lines().flat_map(|line| output::folded(line, " ", room(line))).collect();
+    format!("{name:NAME_COLUMNS$}{}\n", lines.join(&format!("\n{:NAME_COLUMNS$}", "")))
 }
 
 fn token(key: &[u8], token: &str) -> String {
@@ -60,7 +73,7 @@ fn advice(route: &Route, cluster: &Cluster) -> String {
     }
     if let Some((node, asked)) = status::silent_holder(cluster, shard) {
         return format!(
-            "only {node} has this shard, and does not serve it: it is closed, or {node} has just started. To find out, run {asked}"
+            "only {node} has this shard, and does not serve it: it is closed, or {node} has just started. To find out, run\n{asked}"
         );
     }
     let voters: Vec<_> =
@@ -79,9 +92,13 @@ fn advice(route: &Route, cluster: &Cluster) -> String {
     let names: Vec<_> =
         out.iter().map(|(replica, why)| format!("{} ({why})", replica.node)).collect();
     let is_down = |(_, why): &(_, String)| why == "down";
-    let help = if out.iter().any(is_down) { ". Start the nodes that are down" } else { "" };
+    let help = if out.iter().any(is_down) {
+        "Start the nodes that are down. If they are lost for good, see"
+    } else {
+        "To continue with what is left, see"
+    };
     format!(
-        "{needed} of {} replicas are needed, and {} are unavailable: {}{help}",
+        "{needed} of {} replicas are needed, and {} are unavailable: {}.\n{help}\n`ringfort cluster recover --help`",
         voters.len(),
         out.len(),
         names.join(", ")

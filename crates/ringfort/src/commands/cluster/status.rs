@@ -5,7 +5,7 @@
 //!   what is moving, how far it is, and what it waits for
 //!   the cluster in a line; another one where it has fewer nodes than configured copies, one for tables on disk, and one for the latest recovery
 //!   every node, then why some are not active, and their problems
-//!   the shards with something wrong, the worst first, at most SHARDS_SHOWN
+//!   the shards with something wrong, the worst first, at most SHARDS_SHOWN, then the reasons that are known
 //!   warnings
 //! ```
 
@@ -18,6 +18,7 @@ use ringfort_client::{
 use serde_json::json;
 
 use super::health::Health;
+use super::tables::{self, Roles};
 use super::{conditions, copies, tasks};
 use crate::output;
 
@@ -34,7 +35,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
     }
     let short = cluster.shards.iter().filter(|shard| shard.under_replicated).count();
     json!({
-        "health": Health::of(cluster, readiness).document(),
+        "health": Health::of(overview, readiness).document(),
         "cluster_id": cluster.cluster_id,
         "epoch": cluster.epoch,
         "answered_by": cluster.answered_by,
@@ -61,7 +62,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
 pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: bool) -> String {
     let cluster = &overview.cluster;
     let mut text =
-        format!("{}\n{}", Health::of(cluster, readiness), tasks::text(overview, has_bars));
+        format!("{}\n{}", Health::of(overview, readiness), tasks::text(overview, has_bars));
     text += &format!(
         "cluster {} at epoch {}, seen from {}: {} shards, replication factor {}; {}\n",
         cluster.cluster_id,
@@ -85,10 +86,10 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
     if !conditions.is_empty() {
         text += &format!("\n{conditions}");
     }
-    let shown = |shard| Some((wrong(cluster, shard)?, shard));
+    let shown = |shard| Some((Problem::of(cluster, shard)?, shard));
     let mut wrong: Vec<_> = cluster.shards.iter().filter_map(shown).collect();
     // A stable sort: by shard among those that are equally bad.
-    wrong.sort_by_key(|((badness, _), _)| *badness);
+    wrong.sort_by_key(|(problem, _)| *problem);
     if !wrong.is_empty() {
         text += &format!("\n{}", shards(cluster, &wrong));
     }
@@ -184,7 +185,8 @@ fn nodes(ClusterOverview { cluster, engines, .. }: &ClusterOverview) -> String {
             engines.get(&node.id).cloned().unwrap_or_default(),
         ]);
     }
-    output::table_text(table)
+    // `cluster nodes` has the addresses and zones.
+    output::narrowed_text(table, &["PEER", "CLIENT", "EPOCH", "ZONE"])
 }
 
 /// How long ago the node that answers heard from this one.
@@ -196,25 +198,49 @@ fn heard(cluster: &Cluster, node: &NodeStatus) -> String {
     }
 }
 
-/// What is wrong with a shard and how bad that is, the worst having the smallest number.
-fn wrong(cluster: &Cluster, shard: &ShardStatus) -> Option<(u8, String)> {
-    let damaged = shard.replicas.iter().find(|replica| replica.role == "quarantined");
-    match (shard.state.as_str(), damaged) {
-        ("closed", _) => Some((0, format!("closed: {}", shard.reason))),
-        ("no_leader", _) => Some((1, leaderless(cluster, shard))),
-        (_, Some(replica)) => Some((2, quarantined(cluster, replica))),
-        _ if copies::are_missing(cluster, shard) => Some((3, "under-replicated".into())),
-        _ => None,
+/// What is wrong with a shard, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    Closed,
+    NoLeader,
+    Quarantined,
+    UnderReplicated,
+}
+
+impl Problem {
+    fn of(cluster: &Cluster, shard: &ShardStatus) -> Option<Self> {
+        match shard.state.as_str() {
+            "closed" => Some(Self::Closed),
+            "no_leader" => Some(Self::NoLeader),
+            _ if damaged(shard).is_some() => Some(Self::Quarantined),
+            _ => copies::are_missing(cluster, shard).then_some(Self::UnderReplicated),
+        }
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Closed => "closed",
+            Self::NoLeader => "no leader",
+            Self::Quarantined => "quarantined",
+            Self::UnderReplicated => "under-replicated",
+        }
+    }
+
+    /// What is known beyond the word, as the rest of a sentence about the shard.
+    fn reason(self, cluster: &Cluster, shard: &ShardStatus) -> Option<String> {
+        match self {
+            Self::Closed => Some(format!("is closed: {}", shard.reason)),
+            Self::NoLeader => silent_holder(cluster, shard).map(|(node, asked)| {
+                format!("has no leader: only {node} has a replica; for the reason, run {asked}")
+            }),
+            Self::Quarantined => Some(format!("is {}", quarantined(cluster, damaged(shard)?))),
+            Self::UnderReplicated => None,
+        }
     }
 }
 
-fn leaderless(cluster: &Cluster, shard: &ShardStatus) -> String {
-    match silent_holder(cluster, shard) {
-        Some((node, asked)) => {
-            format!("no leader: only {node} has a replica; for the reason, run {asked}")
-        }
-        None => "no leader".into(),
-    }
+fn damaged(shard: &ShardStatus) -> Option<&ReplicaStatus> {
+    shard.replicas.iter().find(|replica| replica.role == "quarantined")
 }
 
 fn quarantined(cluster: &Cluster, replica: &ReplicaStatus) -> String {
@@ -244,39 +270,23 @@ pub(super) fn silent_holder<'a>(
     Some((node, ask(cluster, node)?))
 }
 
-fn shards(cluster: &Cluster, wrong: &[((u8, String), &ShardStatus)]) -> String {
-    let mut table = output::unbroken_table(["SHARD", "LEADER", "TERM", "REPLICAS", "PROBLEM"]);
-    for ((_, what), shard) in wrong.iter().take(SHARDS_SHOWN) {
+fn shards(cluster: &Cluster, wrong: &[(Problem, &ShardStatus)]) -> String {
+    let mut table = output::unbroken_table(["SHARD", "LEADER", "TERM", "PROBLEM", "REPLICAS"]);
+    let mut reasons = String::new();
+    for (problem, shard) in wrong.iter().take(SHARDS_SHOWN) {
         table.add_row([
             shard.shard.to_string(),
             shard.leader.clone().unwrap_or_else(|| "-".into()),
             shard.term.map_or_else(|| "-".into(), |term| term.to_string()),
-            replicas(cluster, &shard.replicas),
-            what.clone(),
+            problem.as_str().into(),
+            tables::replicas(cluster, &shard.replicas, Roles::Unusual),
         ]);
+        if let Some(reason) = problem.reason(cluster, shard) {
+            reasons += &format!("shard {} {reason}\n", shard.shard);
+        }
     }
-    output::table_text(table)
-        + &output::more(wrong.len(), SHARDS_SHOWN, "`ringfort cluster shards`")
-}
-
-/// Replicas with what matters of each: `n0 (leader), n1 (follower, 12 behind), n2 (follower, down)`.
-pub(super) fn replicas(cluster: &Cluster, replicas: &[ReplicaStatus]) -> String {
-    let texts: Vec<_> = replicas.iter().map(|replica| replica_text(cluster, replica)).collect();
-    texts.join(", ")
-}
-
-fn replica_text(cluster: &Cluster, replica: &ReplicaStatus) -> String {
-    let mut facts = vec![replica.role.clone()];
-    // `active` is the normal state, and is not shown.
-    let state = cluster.nodes.iter().find(|node| node.id == replica.node).map(|node| &*node.state);
-    // The name of a removed node has its number: its id may belong to a new one.
-    let state = state.or(replica.node.contains('~').then_some("removed"));
-    facts.extend(state.filter(|state| *state != "active").map(ToOwned::to_owned));
-    let behind = [(replica.commit_lag, "behind"), (replica.apply_lag, "to apply")];
-    let behind =
-        behind.into_iter().filter_map(|(lag, what)| Some((lag.filter(|lag| *lag > 0)?, what)));
-    facts.extend(behind.map(|(lag, what)| format!("{} {what}", output::grouped(lag))));
-    format!("{} ({})", replica.node, facts.join(", "))
+    let more = output::more(wrong.len(), SHARDS_SHOWN, "`ringfort cluster shards`");
+    [output::table_text(table), more, reasons].concat()
 }
 
 /// What the server warns of, and what only shows from outside: nodes with an older map, or executables of several versions.
@@ -291,7 +301,7 @@ fn warnings(overview: &ClusterOverview) -> Vec<String> {
     };
     let old = cluster.nodes.iter().filter(old).map(|node| {
         let epoch = node.epoch.unwrap_or_default();
-        format!("node {} has the map of epoch {epoch}, the newest known is {newest}", node.id)
+        format!("node {} has the map of epoch {epoch}, the newest known is {newest}: if it does not catch up within seconds, check its connections in its log", node.id)
     });
     cluster.warnings.iter().cloned().chain(old).chain(versions(cluster)).collect()
 }

@@ -11,7 +11,7 @@ use ringfort_client::{
 use ringfort_types::{FullDisk, FullMemory};
 use serde_json::json;
 
-use super::{route, status};
+use super::{route, status, tables};
 
 const SHARDS: u32 = 12;
 
@@ -203,6 +203,84 @@ fn status_of_a_single_node_with_the_default_replication_factor() {
         document["health"]["reasons"].to_string().contains("12 of 12 shards are under-replicated"),
         "{document}"
     );
+}
+
+/// A cluster of this many nodes that is configured for more or fewer copies.
+fn with_factor(nodes: u32, factor: u32) -> Cluster {
+    let mut cluster = cluster(nodes);
+    cluster.replication_factor = factor;
+    cluster.shards.iter_mut().for_each(|shard| shard.under_replicated = nodes < factor);
+    cluster
+}
+
+#[test]
+fn a_cluster_is_healthy_only_if_it_survives_the_failure_that_it_is_meant_to() {
+    let recovery =
+        |lost: &[&str]| json!([{"number": 1, "lost_nodes": lost, "rebuilt_shards": [0]}]);
+    for (nodes, factor, recoveries, state) in [
+        (2, 3, json!([]), "degraded"),
+        (2, 5, json!([]), "degraded"),
+        (2, 2, json!([]), "healthy"),
+        (3, 5, json!([]), "healthy"),
+        (1, 3, recovery(&["n1", "n2"]), "degraded"),
+        (1, 1, recovery(&["n1", "n2"]), "healthy"),
+        (3, 3, recovery(&["n3", "n4"]), "healthy"),
+        // A single node was recovered from damage.
+        (1, 3, recovery(&[]), "healthy"),
+    ] {
+        let mut overview = overview(&with_factor(nodes, factor));
+        overview.recoveries = serde_json::from_value(recoveries).unwrap();
+        let health = &status::document(&overview, &ready())["health"];
+        assert_eq!(health["state"], state, "{nodes} nodes, {factor} copies: {health}");
+    }
+    assert_golden("status-two-copies.txt", &text(&with_factor(2, 3), &ready()));
+    let mut damaged = cluster(3);
+    damaged.warnings.push("the catalog's replica on n1 is quarantined until it is replaced".into());
+    assert_eq!(document_of(&damaged, &ready())["health"]["state"], "degraded");
+}
+
+#[test]
+fn copies_are_counted_from_the_replicas() {
+    let mut pair = with_factor(2, 3);
+    for shard in &mut pair.shards {
+        shard.replicas.truncate(1);
+        (shard.replicas[0].role, shard.leader) = ("leader".into(), Some("n0".into()));
+    }
+    pair.nodes[1].state = "down".into();
+    let shown = text(&pair, &ready());
+    assert!(shown.starts_with("degraded: node n1 is down\n"), "{shown}");
+    assert!(shown.contains("\none copy of the data;"), "{shown}");
+    let shown = text(&lose(with_factor(2, 3), &["n1"]), &ready());
+    assert!(shown.contains("\n2 copies of the data, 1 on nodes that are up;"), "{shown}");
+}
+
+/// With generated node ids, long addresses, much data and a node that is down.
+#[test]
+fn tables_fit_into_80_columns() {
+    let mut large = lose(with_quarantine(cluster(3)), &["n1"]);
+    for shard in &mut large.shards {
+        (shard.keys, shard.bytes) = (Some(12_345_678), Some(900 << 30));
+    }
+    let short = serde_json::to_string(&large).unwrap();
+    let long =
+        short.replace("\"n0\"", "\"node-0123456789a0\"").replace("127.0.0.1", "a.db.example.org");
+    for cluster in [short, long].map(|text| serde_json::from_str::<Cluster>(&text).unwrap()) {
+        let status = text(&cluster, &ready());
+        let parts = status.split("\n\n").filter(|part| part.starts_with(['N', 'S']));
+        let mut all: Vec<_> =
+            parts.map(|part| part.split("\nshard ").next().unwrap().to_owned()).collect();
+        assert_eq!(all.len(), 2, "{status}");
+        all.extend([
+            tables::nodes(&cluster),
+            tables::shards(&cluster, None),
+            routed("k", &cluster),
+        ]);
+        for table in all {
+            assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
+        }
+    }
+    let down = lose(cluster(3), &["n1"]);
+    assert_golden("tables.txt", &[tables::nodes(&down), tables::shards(&down, None)].join("\n"));
 }
 
 #[test]

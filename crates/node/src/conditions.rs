@@ -1,7 +1,7 @@
 //! The condition of each node, for operators. It combines the node's record, the failure detector, the connection to the node, and what the
 //! node says about its health.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_placement::{MemberState, ShardPlacement};
@@ -9,6 +9,7 @@ use ringfort_types::{Monotonic, NodeCondition, NodeNumber, format_duration};
 
 use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
 use crate::health::Monitor;
+use crate::readiness::Contact;
 
 /// Only this many of the nodes that have left are shown, those with the highest numbers.
 const LEFT_SHOWN: usize = 16;
@@ -39,15 +40,26 @@ impl Conditions<'_> {
             condition.since_unix_ms = self.recorded_since(*number);
             condition
         });
-        map.members().map(|member| self.of_member(member)).chain(left).collect()
+        let is_down =
+            |node: &NodeNumber| self.failure(*node).is_some_and(|(state, ..)| state == "down");
+        let down = map.members().map(|member| member.number).filter(is_down).collect();
+        map.members().map(|member| self.of_member(member, &down)).chain(left).collect()
     }
 
-    fn of_member(&self, member: &MapMember) -> NodeCondition {
+    fn of_member(&self, member: &MapMember, down: &BTreeSet<NodeNumber>) -> NodeCondition {
         let number = member.number;
         let failed = self
-            .failure(member)
+            .failure(number)
             .filter(|(state, ..)| *state == "down" || member.state != MemberState::Draining);
         let (state, reason, since) = failed.unwrap_or_else(|| self.membership(member));
+        let reason = match state {
+            "down" | "suspect" if self.is_one_way(number) => format!(
+                "it runs, but this node cannot connect to it at {}: open that port, or correct its listen.advertise_peer and restart it",
+                member.info.peer
+            ),
+            "down" => format!("{reason}; {}", self.repair(member, down)),
+            _ => reason,
+        };
         let mut condition = NodeCondition::new(member.info.name.id.clone(), state, reason);
         condition.since_unix_ms = since;
         let health =
@@ -61,13 +73,12 @@ impl Conditions<'_> {
     }
 
     /// The state of a node that does not answer as it should.
-    fn failure(&self, member: &MapMember) -> Option<State> {
-        let (now, number) = (self.now, member.number);
+    fn failure(&self, number: NodeNumber) -> Option<State> {
+        let now = self.now;
         if number == self.me {
             return None;
         }
-        let down =
-            |why: &str, since| Some(("down", format!("{why}; {}", self.repair(member)), since));
+        let down = |why: &str, since| Some(("down", why.to_owned(), since));
         let suspect =
             |why: &str, since| Some(("suspect", why.to_owned(), self.control.unix_ms(since)));
         match (self.control.verdict(number), self.unconnected.get(&number).copied()) {
@@ -87,6 +98,12 @@ impl Conditions<'_> {
                 suspect("it is connected, but sends nothing", heard)
             }
         }
+    }
+
+    fn is_one_way(&self, node: NodeNumber) -> bool {
+        let broken = self.unconnected.get(&node).copied();
+        Contact::of(self.now, self.control, node, (Some(broken.is_none()), broken))
+            == Contact::OneWay
     }
 
     /// The state of a node that answers.
@@ -109,11 +126,34 @@ impl Conditions<'_> {
         ("active", reason.into(), recorded.max(self.control.unix_ms(answers)))
     }
 
-    /// What happens to the replicas of a node that is down.
-    fn repair(&self, member: &MapMember) -> String {
+    /// What happens to the replicas of a node that is down, and what helps.
+    fn repair(&self, member: &MapMember, down: &BTreeSet<NodeNumber>) -> String {
         let map = self.control.map();
-        let mut replicas = map.shards().iter().flat_map(ShardPlacement::replicas);
-        if !replicas.any(|replica| replica.id.node() == member.number) {
+        let holds = |group: &&ShardPlacement| {
+            group.replicas().iter().any(|replica| replica.id.node() == member.number)
+        };
+        let lacks_majority = |group: &ShardPlacement| {
+            let intact = group.voters().filter(|voter| !voter.quarantined);
+            let nodes = intact.map(|voter| voter.id.node());
+            let up = nodes.filter(|node| map.member(*node).is_some() && !down.contains(node));
+            up.count() * 2 <= group.voters().count()
+        };
+        // Without a majority, no node can join or be removed, and no replica is rebuilt.
+        let stopped = if lacks_majority(map.catalog()) {
+            Some("the cluster has lost its")
+        } else {
+            map.shards()
+                .iter()
+                .filter(holds)
+                .any(lacks_majority)
+                .then_some("shards have lost their")
+        };
+        if let Some(stopped) = stopped {
+            return format!(
+                "{stopped} majority: start the nodes that are down, or see `ringfort cluster recover --help` if they are lost for good"
+            );
+        }
+        if !map.shards().iter().any(|shard| holds(&shard)) {
             return "it holds no data: start it again, or remove it".into();
         }
         if member.state == MemberState::Draining || map.vacated().contains(&member.number) {

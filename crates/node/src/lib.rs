@@ -130,6 +130,7 @@ mod open;
 mod outbox;
 mod peer_space;
 mod pending;
+mod readiness;
 mod reclaim;
 pub mod recovery;
 mod resend;
@@ -157,6 +158,7 @@ pub use open::{
     expected_groups, open, split_by_worker,
 };
 pub use outbox::Untaken;
+pub use readiness::{Contact, Routes};
 pub use ringfort_route::NO_LEADER;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use stages::Stages;

@@ -28,6 +28,7 @@ use crate::control::{
 };
 use crate::gossip::{GossipStats, Gossiper};
 use crate::health::{Health, SlowNodes, Vitals};
+use crate::readiness::Contact;
 use crate::worker::Worker;
 use crate::worker::catalog::record_key;
 
@@ -150,6 +151,12 @@ impl Member {
         let (control, monitor) = (&self.control, &self.gossiper.monitor);
         let started = self.started.unwrap_or(now);
         Conditions { now, me: self.me, started, control, monitor, unconnected }.all()
+    }
+
+    /// How this node and another one reach each other. `link`: whether the host's connection to it is up, if one was tried.
+    #[must_use]
+    pub fn contact(&self, now: Monotonic, node: NodeNumber, link: Option<bool>) -> Contact {
+        Contact::of(now, &self.control, node, (link, self.unconnected.get(&node).copied()))
     }
 
     /// What the failure detector says about another node.

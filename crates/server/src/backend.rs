@@ -20,6 +20,7 @@ use crate::cluster_changes;
 use crate::cluster_recovery;
 use crate::host::Host;
 use crate::inflight::{Delivered, Executing, is_write};
+use crate::readiness;
 use crate::scrape;
 use crate::sessions;
 use crate::unavailable::{explained, explained_listing};
@@ -243,8 +244,7 @@ impl Backend for NodeBackend {
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {
-        let mut checks = view::readiness(&self.host).await;
-        checks.extend(self.host.shared.accounts.check(clock::now()));
+        let mut checks = readiness::checks(&self.host).await;
         if self.host.is_stopping.get() {
             let detail = "the node is stopping: use another one".to_owned();
             checks.push(ReadyCheck { name: "stays", ok: false, detail });

@@ -18,8 +18,8 @@ use crate::host::Host;
 
 /// How long the admission of a node may take: less than the node waits for an answer.
 const ADMISSION_MAX: Duration = Duration::from_secs(4);
-/// The answer must leave before the client's deadline.
-const MARGIN: Duration = Duration::from_millis(100);
+/// The answer must leave before the client's deadline. A command expires at a tick of the control plane, up to 100 ms late.
+const MARGIN: Duration = Duration::from_millis(400);
 
 /// Submits a command. Runs on the first worker's thread.
 fn submit(
@@ -74,7 +74,8 @@ pub(crate) async fn change_settings(
 /// The deadline for the work of a request with this deadline.
 pub(crate) fn before(deadline: Monotonic) -> Monotonic {
     let now = clock::now();
-    now + deadline.since(now).saturating_sub(MARGIN)
+    let left = deadline.since(now);
+    now + left.saturating_sub(MARGIN).max(left / 2)
 }
 
 /// Submits a command from any worker's thread, and waits for its answer.

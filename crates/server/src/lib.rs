@@ -32,7 +32,7 @@
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
 //! | the state of a worker's thread | `host` |
-//! | its users | `view`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `eviction`, `turns` |
+//! | its users | `view`, `readiness`, `removed`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `eviction`, `turns` |
 //! | threads and start-up | `recovery`, `worker_thread`, `worker_spawner`, `server` |
 
 mod account_changes;
@@ -73,8 +73,10 @@ mod peer_connections;
 mod peer_events;
 mod peers;
 mod phase;
+mod readiness;
 mod recovery;
 mod refusals;
+mod removed;
 mod scrape;
 mod server;
 mod sessions;

@@ -18,6 +18,7 @@ use crate::formation::FormationHost;
 use crate::host::{Host, WorkerInput};
 use crate::lineage_files::unix_ms;
 use crate::peers::{Channel, Hello, Loss, PeerHost, Received};
+use crate::removed;
 
 /// The worker as its links see it.
 pub(crate) struct PeerEvents {
@@ -52,7 +53,7 @@ impl PeerHost for PeerEvents {
             ledger.with(|ledger| ledger.handle_refused_copy(hello.incarnation, unix_ms()));
             tracing::warn!(node = %hello.node_id, "a copy of this node's data directory was refused, and ends");
         }
-        admitted
+        admitted.map_err(|refused| removed::explain_refusal(&host.shared.map(), hello, refused))
     }
 
     fn handle_frame(&self, received: Received) {
@@ -137,6 +138,10 @@ impl PeerHost for PeerEvents {
                 fatal::refused(&explanation)
             });
         });
+    }
+
+    fn handle_removed(&self) {
+        self.with_host(|host| removed::handle_removal(&host.shared));
     }
 
     fn answer(

@@ -29,7 +29,7 @@ use crate::phase::Phase;
 use crate::refusals::Refusals;
 use crate::settings::{Sizes, log_options, raft_settings, worker_config};
 use crate::start_error::{StartError, system};
-use crate::startup_warnings::warnings;
+use crate::startup_warnings::{differing_settings, warnings};
 
 /// If memory is scarce, about this many bytes of the log are read at once.
 const LOADED_BYTES_MAX: u64 = 16 << 20;
@@ -113,7 +113,9 @@ pub(crate) fn recover_node(
         engine: options.storage.engine,
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
-        warnings: warnings(control.map(), *number, options, &sizes)?,
+        differing_settings: differing_settings(control.map(), options)?,
+        warnings: warnings(control.map(), *number, options, &sizes),
+        is_removed: false.into(),
     };
     let has_peers = control.map().members().nth(1).is_some();
     let ledger = start_ledger(disk, identity, *boot, has_peers).map_err(IdentityError::from)?;

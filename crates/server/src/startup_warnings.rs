@@ -1,6 +1,7 @@
 //! What the operator should know about the configuration when the node starts.
 
-use ringfort_node::control::ClusterMap;
+use ringfort_node::control::{ClusterMap, ClusterSettings};
+use ringfort_node::host::Replica;
 use ringfort_types::NodeNumber;
 
 use crate::cluster_recovery::rejoin;
@@ -16,8 +17,8 @@ pub(crate) fn warnings(
     number: NodeNumber,
     options: &ServerOptions,
     sizes: &Sizes,
-) -> Result<Vec<String>, StartError> {
-    let mut warnings = map.settings().warnings(&cluster_settings(options)?);
+) -> Vec<String> {
+    let mut warnings = Vec::new();
     if let Some(info) = map.member(number).map(|member| &member.info) {
         let (zone, capacity) = (&*info.zone.0, f64::from(info.capacity.hundredths()) / 100.0);
         if zone != options.node.zone {
@@ -35,7 +36,7 @@ pub(crate) fn warnings(
     }
     let mut lowered = |setting, configured: usize, now: usize| {
         if now < configured {
-            warnings.push(format!("{setting} is lowered from {configured} to {now} bytes: larger ones do not fit into storage.segment_bytes"));
+            warnings.push(format!("{setting} is lowered from {configured} to {now} bytes: larger ones do not fit into storage.segment_bytes. Raise that, or set {setting} to {now}, and restart the node"));
         }
     };
     lowered(
@@ -53,7 +54,21 @@ pub(crate) fn warnings(
     if let Some(copies) = fewer_copies(map) {
         tracing::info!("{copies}");
     }
-    Ok(warnings)
+    warnings
+}
+
+/// The configured settings of the cluster, if the cluster has others. Logs the differences. Their warnings are not kept, because a command
+/// can end them.
+pub(crate) fn differing_settings(
+    map: &ClusterMap,
+    options: &ServerOptions,
+) -> Result<Option<ClusterSettings>, StartError> {
+    let configured = cluster_settings(options)?;
+    let warnings = map.settings().warnings(&configured);
+    for warning in &warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok((!warnings.is_empty()).then_some(configured))
 }
 
 /// Says how many copies of the data there are if the cluster has fewer nodes than the replication factor. That is no fault,
@@ -61,7 +76,9 @@ pub(crate) fn warnings(
 fn fewer_copies(map: &ClusterMap) -> Option<String> {
     let (wanted, nodes) = (map.settings().replication_factor.get(), map.members().count());
     // The second node waits for a third.
-    let copies = map.shards().iter().map(|shard| shard.voters().count()).min().unwrap_or_default();
+    let is_kept = |voter: &&Replica| !voter.quarantined && map.member(voter.id.node()).is_some();
+    let copies = map.shards().iter().map(|shard| shard.voters().filter(is_kept).count());
+    let copies = copies.min().unwrap_or_default();
     let copies = if copies < 2 { "one copy".to_owned() } else { format!("{copies} copies") };
     (wanted > nodes)
         .then(|| format!("{copies} of the data; a cluster of {wanted} nodes keeps {wanted}"))

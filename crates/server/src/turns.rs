@@ -222,6 +222,7 @@ impl Turns {
                 if let WorkerMessage::Map(map) = &message {
                     host.shared.set_map(map);
                     host.changes.handle_map();
+                    crate::removed::handle_map(&host.shared, map);
                 }
                 host.shared.workers[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
             }

@@ -41,32 +41,35 @@ fn lacks_leader(refusal: &Refusal) -> bool {
 /// What a shard lacks to elect a leader; `None` if nothing is known to be missing.
 fn missing(host: &Host, shard: ShardId) -> Option<String> {
     let map = host.shared.map();
-    let voters: Vec<_> = map.replicas(shard).iter().filter(|replica| replica.is_voter()).collect();
-    let is_there = |replica: &&&Replica| {
+    let voters = || map.replicas(shard).iter().filter(|replica| replica.is_voter());
+    // It does not help to start a node that was removed, or whose replica is damaged.
+    let can_vote =
+        |replica: &&Replica| !replica.quarantined && map.member(replica.id.node()).is_some();
+    let is_up = |replica: &&Replica| {
         let node = replica.id.node();
-        let is_up = node == host.shared.info.number || host.peers.is_up(node) != Some(false);
-        is_up && !replica.quarantined
+        node == host.shared.info.number || host.peers.is_up(node) != Some(false)
     };
-    let (there, away): (Vec<&Replica>, Vec<&Replica>) = voters.iter().partition(is_there);
+    let (there, away): (Vec<_>, Vec<_>) = voters().filter(can_vote).partition(is_up);
     let names: Vec<_> = away.iter().map(|replica| replica.node.as_str()).collect();
-    described(there.len(), &names)
+    described(voters().count(), there.len(), &names)
 }
 
-/// Describes a shard with this number of reachable replicas, and unreachable ones on these nodes.
-fn described(reachable: usize, away: &[&str]) -> Option<String> {
-    let all = reachable + away.len();
+/// Describes a shard with this number of voters: how many are reachable, and the nodes of those that can return.
+fn described(all: usize, reachable: usize, away: &[&str]) -> Option<String> {
     let needed = all / 2 + 1;
     let lacking = needed.checked_sub(reachable).filter(|lacking| *lacking > 0)?;
     let is = if reachable == 1 { "is" } else { "are" };
-    let start = if lacking == away.len() {
-        join_names(away, "and")
+    let remedy = if lacking > away.len() {
+        "Too many are damaged or removed: see `ringfort cluster recover --help`".to_owned()
+    } else if lacking == away.len() {
+        format!("Start {}", join_names(away, "and"))
     } else if lacking == 1 {
-        join_names(away, "or")
+        format!("Start {}", join_names(away, "or"))
     } else {
-        format!("{lacking} of {}", join_names(away, "and"))
+        format!("Start {lacking} of {}", join_names(away, "and"))
     };
     Some(format!(
-        "{reachable} of its {all} replicas {is} reachable, and {needed} are needed. Start {start}."
+        "{reachable} of its {all} replicas {is} reachable, and {needed} are needed. {remedy}."
     ))
 }
 
@@ -91,7 +94,14 @@ mod tests {
             (2, &["c"], None),
             (1, &[], None),
         ] {
-            assert_eq!(described(reachable, away).as_deref(), expected);
+            assert_eq!(described(reachable + away.len(), reachable, away).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn only_nodes_that_would_help_are_to_be_started() {
+        assert!(described(3, 1, &["b"]).unwrap().ends_with("Start b."));
+        let lost = described(3, 0, &["b"]).unwrap();
+        assert!(lost.contains("cluster recover") && !lost.contains("Start"), "{lost}");
     }
 }

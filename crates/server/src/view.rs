@@ -1,16 +1,14 @@
 //! The cluster as this node sees it: the map, and the state of its own replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use ringfort_door::ClusterReport;
 use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
-use ringfort_node::{Reach, ShardLead, ShardSummary};
+use ringfort_node::{ShardLead, ShardSummary};
 use ringfort_serving::clock;
 use ringfort_types::request::{
-    ClusterSettingsView, ClusterView, NodeView, ReadyCheck, ReplicaView, ShardView, TablesView,
-    TaskView,
+    ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
 use ringfort_types::{
     Code, Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeCondition, NodeNumber,
@@ -18,12 +16,6 @@ use ringfort_types::{
 };
 
 use crate::host::{Host, NodeWorker};
-
-/// A node that is connected but silent for longer may hang.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
-
-/// Longest time that a shard with enough replicas has no leader.
-const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// The cluster as this node knows it.
 pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
@@ -52,14 +44,18 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
     let closed = shards.iter().filter(|shard| shard.state == "closed").count();
     if closed > 0 {
         warnings.push(format!(
-            "{closed} of {} shards are closed; the state of each shard has the reason",
+            "{closed} of {} shards are closed; the state of each shard has the reason. Stop the node, and put back the damaged files from a copy; without one, see `ringfort cluster recover --help`",
             shards.len()
         ));
     }
     let catalog: Vec<_> = map.catalog().voters().collect();
     let damaged = catalog.iter().filter(|voter| voter.quarantined);
     warnings.extend(damaged.map(|voter| {
-        format!("the catalog's replica on {} is quarantined until it is replaced", voter.node)
+        // The command line recognizes this warning by its beginning.
+        format!(
+            "the catalog's replica on {} is quarantined until it is replaced, which happens by itself while most of the other replicas run",
+            voter.node
+        )
     }));
     let full = full.into_iter().filter_map(|number| map.member(number));
     warnings.extend(full.map(|member| FullDisk { node: member.info.name.id.as_str() }.to_string()));
@@ -218,17 +214,6 @@ fn heard(host: &Host, node: NodeNumber) -> Option<Monotonic> {
     host.with_driver(|driver| driver.member()?.heard(node))
 }
 
-/// The other nodes that are connected and not silent.
-fn nodes_up(host: &Host, now: Monotonic) -> BTreeSet<NodeNumber> {
-    let members = host.shared.map();
-    let numbers = members.members().map(|member| member.number);
-    let speaks = |number: &NodeNumber| {
-        host.peers.is_up(*number) != Some(false)
-            && heard(host, *number).is_some_and(|at| now.since(at) < SILENT_AFTER)
-    };
-    numbers.filter(speaks).collect()
-}
-
 /// The warnings of all reachable nodes: the same lines from whichever node answers.
 fn warnings_of_nodes(
     host: &Host,
@@ -361,58 +346,6 @@ pub(crate) async fn summaries(host: &Host) -> Result<Vec<ShardSummary>, Refusal>
         all.extend(host.on_worker(number, |worker| worker.shards()).await?);
     }
     Ok(all)
-}
-
-/// Whether the node can serve. After the start every shard must have a leader. Later, a shard that has lost its majority does not make the
-/// node unready: no node can serve it, and taking all of them out of service would make the other shards unavailable too. Nor does a
-/// shard that is electing a leader. A shard that other nodes can reach and this one cannot does.
-pub(crate) async fn readiness(host: &Host) -> Vec<ReadyCheck> {
-    let now = clock::now();
-    let up = host.on_host(0, move |host| nodes_up(host, now)).await.unwrap_or_default();
-    let (mut replayed_all, mut all, mut since) = (true, Reach::default(), Some(now));
-    for number in 0..host.shared.workers.len() {
-        let up = up.clone();
-        let look = move |worker: &mut NodeWorker| {
-            (worker.is_replayed(now), worker.reach(|node| up.contains(&node)))
-        };
-        let (replayed, reach) = host.on_worker(number, look).await.unwrap_or_default();
-        replayed_all &= replayed;
-        all.led += reach.led;
-        all.missed += reach.missed;
-        all.lost += reach.lost;
-        since = since.min(reach.whole);
-    }
-    let was_whole = since.is_some_and(|since| now.since(since) < LEADERLESS_MAX);
-    let has_settled = now.since(host.shared.started) >= LEADERLESS_MAX * 2;
-    let leaderless = all.missed + all.lost;
-    let is_excused = all.led > 0 && (was_whole || all.missed == 0 && has_settled);
-    let routes = leaderless == 0 || is_excused;
-    let nodes = host.shared.map().members().count();
-    let joined = match nodes {
-        1 => "a cluster of one node".to_owned(),
-        nodes => format!("a cluster of {nodes} nodes"),
-    };
-    let summaries = summaries(host).await.unwrap_or_default();
-    let closed = summaries.iter().filter(|shard| shard.closed.is_some()).count();
-    let replayed =
-        if replayed_all { "the log is replayed" } else { "shards are still being replayed" };
-    let detail = match (leaderless, closed) {
-        (0, 0) => "every shard has a leader".to_owned(),
-        (0, _) => {
-            format!(
-                "{closed} of {} shards are closed, the others have a leader; GET /v1/cluster says why",
-                summaries.len()
-            )
-        }
-        _ => format!("{leaderless} of {} shards here have no leader", all.led + leaderless),
-    };
-    vec![
-        ReadyCheck { name: "replayed", ok: replayed_all, detail: replayed.to_owned() },
-        ReadyCheck { name: "joined", ok: true, detail: joined },
-        ReadyCheck { name: "routes", ok: routes, detail },
-        host.shared.disk_space.check(),
-        host.shared.memory.check(),
-    ]
 }
 
 /// Why a node that has a cluster forms no other.

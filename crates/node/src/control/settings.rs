@@ -153,10 +153,10 @@ impl ClusterSettings {
         differ
             .map(|(name, configured, cluster)| {
                 let why = match name {
-                    "cluster.replication_factor" => {
-                        "which `ringfort cluster set replication_factor` changes"
-                    }
-                    _ => "as set when it was formed",
+                    "cluster.replication_factor" => format!(
+                        "which `ringfort cluster set replication_factor={configured}` changes. Run that, or configure {cluster} and restart the node"
+                    ),
+                    _ => format!("as set when it was formed: configure {cluster} and restart the node"),
                 };
                 format!(
                     "{name} is configured as {configured}, but the cluster uses {cluster}, {why}"

@@ -342,6 +342,13 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
         // Nothing waits for nodes that are given up.
         silent.retain(|number| !map.vacated().contains(number));
     }
+    let is_one_way = |number: &&NodeNumber| life(**number).is_heard;
+    if let Some(member) = silent.iter().find(is_one_way).and_then(|number| map.member(*number)) {
+        return (
+            format!("node {} runs, but is not reached at {}", id(member.number), member.info.peer),
+            "open that port, or correct its listen.advertise_peer and restart it".into(),
+        );
+    }
     if !silent.is_empty() {
         let names: Vec<_> = silent.iter().take(NAMED_MAX).map(|number| id(*number)).collect();
         let names: Vec<_> = names.iter().map(String::as_str).collect();

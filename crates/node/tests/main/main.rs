@@ -21,6 +21,7 @@ mod member;
 mod owner;
 mod peer_requests;
 mod power_loss;
+mod readiness;
 mod reconciler;
 mod restored_log;
 mod support;

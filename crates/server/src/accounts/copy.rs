@@ -50,6 +50,7 @@ struct State {
     is_malformed: bool,
     guarded_since: Option<Monotonic>,
     has_marker: bool,
+    has_ended: bool,
 }
 
 impl AccountsCopy {
@@ -94,6 +95,9 @@ impl AccountsCopy {
     /// enforced on all of its threads.
     pub(crate) fn follow(&self, now: Monotonic, member: &mut Member) {
         let mut state = self.state();
+        if state.has_ended {
+            return;
+        }
         let record = member.catalog().accounts().filter(|(version, _)| *version != state.version);
         let is_changed = record.is_some() || state.confirmed != member.confirmed();
         state.confirmed = member.confirmed();
@@ -116,6 +120,12 @@ impl AccountsCopy {
             self.decide(now, &mut state);
         }
         member.set_stays_fresh(state.guarded_since.is_some());
+    }
+
+    /// Refuses all requests from now on, for this reason.
+    pub(crate) fn end_trust(&self, reason: &'static str) {
+        self.state().has_ended = true;
+        self.authenticator.set_trust(Trust::ended(reason));
     }
 
     fn decide(&self, now: Monotonic, state: &mut State) {

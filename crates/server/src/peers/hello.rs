@@ -67,6 +67,8 @@ pub(crate) enum RefusalCode {
     WrongNode,
     /// No node of the cluster has this number and id.
     UnknownNode,
+    /// The node was removed from the cluster.
+    RemovedNode,
     /// The node id is known with another data directory.
     OtherIncarnation,
     /// Another start of this very node is at the address of its record, or is connected and speaks.
@@ -92,6 +94,7 @@ impl RefusalCode {
             Self::OtherRecovery => "other_recovery",
             Self::WrongNode => "wrong_node",
             Self::UnknownNode => "unknown_node",
+            Self::RemovedNode => "unknown_node_removed",
             Self::OtherIncarnation => "other_incarnation",
             Self::DuplicateNode => "duplicate_node",
             Self::OutdatedCopy => "outdated_copy",

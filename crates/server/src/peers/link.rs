@@ -235,6 +235,10 @@ impl Link {
             stats.refusals += u64::from(refused);
         });
         self.report(shared, error);
+        if matches!(error, DialError::Refused(why) if why.code == RefusalCode::RemovedNode.as_str())
+        {
+            shared.call(|host| host.handle_removed());
+        }
         match error {
             DialError::Refused(refused) if refused.code == RefusalCode::DuplicateNode.as_str() => {
                 if self.status.refused(Instant::now()) >= shared.options.duplicate_max {

@@ -61,7 +61,7 @@ mod tls_files;
 mod tests;
 
 pub(crate) use directory::{Directory, Own, Peer};
-pub(crate) use hello::{Channel, Hello};
+pub(crate) use hello::{Channel, Hello, RefusalCode};
 pub(crate) use lineage::SharedLedger;
 pub(crate) use link::{Unsent, WhyUnsent};
 pub(crate) use links::{Answered, PeerLinks};

@@ -54,6 +54,9 @@ pub(crate) trait PeerHost {
     /// start of its node, for as long as [`PeerOptions::duplicate_max`].
     fn handle_duplicate(&self, refused: &Refused);
 
+    /// A member has refused this node because it was removed from the cluster.
+    fn handle_removed(&self) {}
+
     /// Answers a question of formation. Without an answer the connection is closed.
     fn answer(&self, from: &Hello, question: Bytes)
     -> Pin<Box<dyn Future<Output = Option<Bytes>>>>;

@@ -135,6 +135,9 @@ fn a_node_that_cannot_be_reached_is_named_and_stops_trusting_its_copy() -> Resul
     (0..2).try_for_each(|node| cluster.node_mut(node).pause())?;
     await_whoami(&mut open, 503)?;
     ensure!(open.get("/readyz")?.text().contains("security.auth_staleness"));
+    wait_until("the missing nodes to be named", PATIENCE, || {
+        Ok(open.get("/readyz")?.text().contains("no contact with n0 and n1").then_some(()))
+    })?;
     cluster.node_mut(2).pause()?;
     (0..2).try_for_each(|node| cluster.node_mut(node).resume())?;
     let receipt = manage(cluster.node(0), "DELETE", "users/app", &Value::Null)?;

@@ -205,6 +205,23 @@ fn without_a_spare_node_the_dead_one_keeps_its_place_until_one_joins() {
 }
 
 #[test]
+fn without_a_majority_the_advice_is_to_start_nodes_or_to_recover() {
+    // The catalog has five voters. Two dead nodes stop some shards, and three stop the catalog.
+    let mut run = started(19, 5, 10, |formed| formed);
+    let holders = run.map().shards()[0].voters().map(|voter| usize::from(voter.id.node().0));
+    let holders: Vec<_> = holders.collect();
+    let asked = (0..5).find(|node| !holders.contains(node)).unwrap();
+    let advice = ["unless it returns", "shards have lost their", "the cluster has lost its"];
+    for (dead, advice) in holders.iter().zip(advice) {
+        run.power_off(*dead);
+        run.until_true(advice, |run| run.reason(asked, holders[0]).contains(advice));
+    }
+    assert!(run.reason(asked, holders[0]).contains("`ringfort cluster recover --help`"));
+    holders.iter().for_each(|node| run.power_on(*node));
+    run.check();
+}
+
+#[test]
 fn a_repair_respects_zones_and_capacities() {
     let mut run = started(6, 7, 24, |mut formed| {
         let nodes =

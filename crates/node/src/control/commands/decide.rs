@@ -19,6 +19,7 @@ use super::super::effect::RecordUpdate;
 use super::super::formation_record::NodeInfo;
 use super::{
     Command, CommandDone, CommandRefusal, CommandRefusalKind, CommandResult, SettingsChange,
+    wording,
 };
 
 /// Messages name at most this many shards.
@@ -99,7 +100,8 @@ fn nothing_to_do(detail: impl Into<String>) -> Decision {
     Decision::Answer(Ok(done(detail)))
 }
 
-pub(super) fn decide(situation: &Situation<'_>, command: &Command) -> Decision {
+/// `is_dry_run` only changes the words of the answer.
+pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: bool) -> Decision {
     let given_up = match command {
         Command::Remove(id) => Some(id),
         Command::Join { replaces, .. } => replaces.as_ref(),
@@ -112,12 +114,15 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command) -> Decision {
         Command::Join { node, replaces, level } => situation.join(node, replaces.as_ref(), *level),
         Command::Drain(id) => situation.drain(id),
         Command::CancelDrain(id) => situation.cancel_drain(id),
-        Command::Remove(id) => situation.remove(id),
+        Command::Remove(id) => situation.remove(id, is_dry_run),
         Command::Set(change) => situation.set(change),
         Command::Accounts { replaces, record } => Ok(situation.accounts(*replaces, record)),
     };
     match decided {
-        Ok(Decision::Write { mut updates, done }) => {
+        Ok(Decision::Write { mut updates, mut done }) => {
+            if is_dry_run && !matches!(command, Command::Remove(_)) {
+                done.detail = wording::planned(&done.detail);
+            }
             updates.extend(situation.raise_level());
             Decision::Write { updates, done }
         }
@@ -373,7 +378,7 @@ impl Situation<'_> {
         Ok(Decision::Write { updates, done: done(format!("node {id} holds replicas again")) })
     }
 
-    fn remove(&self, id: &NodeId) -> Result<Decision, CommandRefusal> {
+    fn remove(&self, id: &NodeId, is_dry_run: bool) -> Result<Decision, CommandRefusal> {
         let Some(member) = self.map.member_by_id(id) else {
             if self.map.left().values().any(|left| left.id == *id) {
                 return Ok(nothing_to_do(format!("node {id} is removed")));
@@ -394,20 +399,12 @@ impl Situation<'_> {
         }
         let under_replicated = self.check_removal(member)?;
         let updates = self.update_state(member.number, NodeState::Left).into_iter().collect();
-        let detail = match under_replicated.len() {
-            0 => format!("node {id} is removed; it held nothing"),
-            count => {
-                let is_active = |other: &&MapMember| {
-                    other.number != member.number && other.state == MemberState::Active
-                };
-                let rest = self.map.members().filter(is_active).count();
-                let then = match rest < self.map.settings().replication_factor.get() {
-                    true => "have one copy less until a node is added",
-                    false => "are copied to other nodes",
-                };
-                format!("node {id} is removed for good, and the {count} shards that it held {then}")
-            }
+        let is_active = |other: &&MapMember| {
+            other.number != member.number && other.state == MemberState::Active
         };
+        let rest = self.map.members().filter(is_active).count();
+        let has_spare = rest >= self.map.settings().replication_factor.get();
+        let detail = wording::removal(id, under_replicated.len(), has_spare, is_dry_run);
         Ok(Decision::Write { updates, done: CommandDone { under_replicated, ..done(detail) } })
     }
 

@@ -26,7 +26,7 @@ pub(in super::super) fn refuse_for_earlier_leader(
     if has_level || !situation.map.catalog().replicas().iter().any(is_earlier) {
         return None;
     }
-    match decide(situation, command) {
+    match decide(situation, command, false) {
         Decision::Answer(Err(refusal)) if refusal.kind == CommandRefusalKind::Conflict => {
             Some(refusal)
         }

@@ -15,6 +15,7 @@ mod earlier_leader;
 mod open;
 mod pending;
 mod wire;
+mod wording;
 
 use ringfort_placement::ReplicationFactor;
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};

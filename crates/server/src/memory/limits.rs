@@ -120,22 +120,23 @@ impl Cgroup {
     fn measure(&self) -> Option<Bound> {
         let read = |file: &str| read_to_string(self.directory.join(file)).ok();
         let number = |file: &str| read(file)?.trim().parse::<u64>().ok();
-        let (limit, usage, prefix) = match self.version {
-            // Above `memory.high` the kernel slows the process down until it hardly runs. "max" is not a number.
-            Version::V2 => {
-                let limits = [number("memory.max"), number("memory.high")];
-                (limits.into_iter().flatten().min(), "memory.current", "")
-            }
-            Version::V1 => (number("memory.limit_in_bytes"), "memory.usage_in_bytes", "total_"),
-        };
-        let limit = limit.filter(|limit| *limit < NO_LIMIT)?;
         let stat = read("memory.stat").unwrap_or_default();
-        let cache = |name: &str| {
-            let of =
-                |line: &str| line.strip_prefix(prefix)?.strip_prefix(name)?.trim().parse().ok();
-            stat.lines().find_map(of).unwrap_or(0)
+        let figure = |name: &str| {
+            stat.lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
         };
-        let cached: u64 = cache("active_file ") + cache("inactive_file ");
+        let (limits, usage, prefix) = match self.version {
+            // Above `memory.high` the kernel slows the process down until it hardly runs. "max" is not a number.
+            Version::V2 => ([number("memory.max"), number("memory.high")], "memory.current", ""),
+            // The second one includes the limits of parents, whose directories a container does not see.
+            Version::V1 => {
+                let limits = [number("memory.limit_in_bytes"), figure("hierarchical_memory_limit")];
+                (limits, "memory.usage_in_bytes", "total_")
+            }
+        };
+        let limit = limits.into_iter().flatten().min().filter(|limit| *limit < NO_LIMIT)?;
+        let cache = |name: &str| figure(&format!("{prefix}{name}")).unwrap_or(0);
+        let cached: u64 = cache("active_file") + cache("inactive_file");
         let used = number(usage)?.saturating_sub(cached);
         Some(Bound { source: Source::Cgroup, limit, used })
     }
@@ -257,6 +258,29 @@ mod tests {
         assert_eq!(measure(Version::V1), None);
         write("memory.limit_in_bytes", "268435456\n");
         assert_eq!(measure(Version::V1), bound(256));
+    }
+
+    #[test]
+    fn version_1_shows_the_limit_of_a_parent_that_is_not_visible() {
+        let directory = tempfile::tempdir().unwrap();
+        let limit = |own: u64, inherited: u64| {
+            let stat =
+                format!("hierarchical_memsw_limit 1\nhierarchical_memory_limit {inherited}\n");
+            for (file, text) in [
+                ("memory.limit_in_bytes", own.to_string()),
+                ("memory.usage_in_bytes", "1".to_owned()),
+                ("memory.stat", stat),
+            ] {
+                std::fs::write(directory.path().join(file), text).unwrap();
+            }
+            let cgroup = Cgroup { directory: directory.path().to_owned(), version: Version::V1 };
+            cgroup.measure().map(|bound| bound.limit)
+        };
+        let none = 9_223_372_036_854_771_712;
+        assert_eq!(limit(none, none), None);
+        assert_eq!(limit(none, 256 * MIB), Some(256 * MIB));
+        assert_eq!(limit(512 * MIB, 256 * MIB), Some(256 * MIB));
+        assert_eq!(limit(128 * MIB, none), Some(128 * MIB));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, HOST};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Collected, Full, Limited};
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 use tokio::time::Instant;
 
@@ -104,8 +104,12 @@ impl<'a> Attempt<'a> {
         };
         progress.has_head.store(true, Relaxed);
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, self.bounds.answer_bytes_max).collect().await;
-        let body = body.map_err(Failure::Lost)?.to_bytes();
+        let body = Limited::new(body, self.bounds.answer_bytes_max);
+        let body = match self.pool.arrivals() {
+            Some(arrivals) => arrivals.receive(body).await,
+            None => body.collect().await.map(Collected::to_bytes),
+        };
+        let body = body.map_err(Failure::Lost)?;
         self.pool.give_back(connection);
         let (status, headers, endpoint) = (head.status, head.headers, self.pool.endpoint().clone());
         Ok(Answer { status, headers, body, may_be_repeated: false, endpoint })

@@ -1,7 +1,7 @@
-//! The JSON bodies of batches.
+//! The JSON bodies of batches. A request has the shortest form, so that a router never passes on more than it has received.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use http::StatusCode;
 use ringfort_types::request::{BatchResults, Condition, Done, Found, Operation, OperationResult};
@@ -9,7 +9,7 @@ use ringfort_types::{Code, Outcome, Refusal, Version, format_duration};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Answer;
-use crate::wire::{bytes_of, code_of_status, json, outcome, text_or_base64};
+use crate::wire::{bytes_of, code_of_status, json, outcome};
 
 pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
     let ops = operations.iter().map(OperationRequest::of).collect::<Result<_, _>>()?;
@@ -34,6 +34,7 @@ pub(crate) fn decode(answer: &Answer, operations: &[Operation]) -> Result<BatchR
 #[derive(Serialize)]
 struct BatchRequest {
     ops: Vec<OperationRequest>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     atomic: bool,
 }
 
@@ -61,11 +62,14 @@ fn compact(bytes: &[u8]) -> (Option<String>, Option<String>) {
         ..0x20 => 5,
         _ => 0,
     };
-    // The padding and the longer name of the member take up to 7 bytes.
-    if bytes.iter().map(growth).sum::<usize>() > bytes.len() / 3 + 7 {
-        return (None, Some(STANDARD.encode(bytes)));
+    // The longer name of the member takes 4 bytes.
+    let base64_growth = bytes.len().div_ceil(3) + 4;
+    match std::str::from_utf8(bytes) {
+        Ok(text) if bytes.iter().map(growth).sum::<usize>() <= base64_growth => {
+            (Some(text.to_owned()), None)
+        }
+        _ => (None, Some(STANDARD_NO_PAD.encode(bytes))),
     }
-    text_or_base64(bytes)
 }
 
 impl OperationRequest {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::arrivals::Arrivals;
 use crate::client::{Client, Options, REFRESH_INTERVAL};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
@@ -95,7 +96,7 @@ impl Builder {
     /// # Errors
     /// As [`Client::new`], or the interval or the age is zero or longer than a day.
     pub fn build(self) -> Result<Client, Error> {
-        self.build_as(Mode::Monitored, REFRESH_INTERVAL)
+        self.build_as(Mode::Monitored, REFRESH_INTERVAL, None)
     }
 
     /// Creates a gateway. A program with a runtime for each thread should have one gateway in each.
@@ -103,13 +104,33 @@ impl Builder {
     /// # Errors
     /// As [`Builder::build`].
     pub fn build_gateway(self) -> Result<Gateway, Error> {
-        Ok(Gateway {
-            client: self.build_as(Mode::Gateway, GATEWAY_INTERVAL)?,
-            pages: Pages::default(),
-        })
+        self.gateway(None)
     }
 
-    fn build_as(self, mode: Mode, interval: Duration) -> Result<Client, Error> {
+    /// Creates a gateway that limits the memory of large responses while they arrive. `reserve` takes so many bytes from a budget until its
+    /// result is dropped, or returns `None` if there is no room. Responses then arrive one after the other.
+    ///
+    /// # Errors
+    /// As [`Builder::build`].
+    pub fn build_gateway_within<R: Send + 'static>(
+        self,
+        reserve: impl Fn(usize) -> Option<R> + Send + Sync + 'static,
+    ) -> Result<Gateway, Error> {
+        let boxed = move |bytes| reserve(bytes).map(|held| Box::new(held) as Box<dyn Send>);
+        self.gateway(Some(Arrivals::new(Box::new(boxed))))
+    }
+
+    fn gateway(self, arrivals: Option<Arrivals>) -> Result<Gateway, Error> {
+        let client = self.build_as(Mode::Gateway, GATEWAY_INTERVAL, arrivals)?;
+        Ok(Gateway { client, pages: Pages::default() })
+    }
+
+    fn build_as(
+        self,
+        mode: Mode,
+        interval: Duration,
+        arrivals: Option<Arrivals>,
+    ) -> Result<Client, Error> {
         let interval = self.health_interval.unwrap_or(interval);
         for (name, time) in [("health interval", interval), ("connection age", self.connection_age)]
         {
@@ -120,7 +141,8 @@ impl Builder {
                 ));
             }
         }
-        let shared = Shared::new(self.security, self.connection_age);
+        let mut shared = Shared::new(self.security, self.connection_age);
+        shared.arrivals = arrivals;
         let mut client = Client::assemble(
             &self.endpoints,
             self.options,

@@ -53,7 +53,7 @@ impl Default for Options {
 /// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently, each on its own connection.
 pub struct Client {
     pools: Vec<Arc<Pool>>,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) routing: Option<Arc<Routing>>,
     pub(crate) sessions: Option<Sessions>,
     retries: Retries,

@@ -26,6 +26,7 @@
 //!
 //! Not included: hedged requests, and the automatic renewal of tokens (see [`Client::set_credentials`]).
 
+mod arrivals;
 mod attempt;
 mod auth;
 mod batch_wire;

@@ -20,6 +20,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 
+use crate::arrivals::{Arrivals, READ_BUFFER_BYTES};
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::security::{Credentials, Security};
@@ -58,12 +59,14 @@ pub(crate) struct Shared {
     generation: AtomicU64,
     credentials: RwLock<Option<Credentials>>,
     age_max: Duration,
+    /// Only a gateway may have this.
+    pub(crate) arrivals: Option<Arrivals>,
 }
 
 impl Shared {
     pub(crate) fn new(security: Security, age_max: Duration) -> Self {
         let (tls, credentials) = (RwLock::new(security.tls), RwLock::new(security.credentials));
-        Self { tls, generation: AtomicU64::new(0), credentials, age_max }
+        Self { tls, generation: AtomicU64::new(0), credentials, age_max, arrivals: None }
     }
 
     pub(crate) fn tls(&self) -> Option<Tls> {
@@ -117,6 +120,11 @@ impl Pool {
         self.shared.credentials()
     }
 
+    /// The limit for responses that arrive, if the client has one.
+    pub(crate) fn arrivals(&self) -> Option<&Arrivals> {
+        self.shared.arrivals.as_ref()
+    }
+
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
@@ -159,7 +167,11 @@ impl Pool {
         let generation = self.shared.generation.load(Ordering::Acquire);
         let stream =
             Stream::connect(&self.endpoint, self.shared.tls().as_ref()).await.map_err(failed)?;
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let mut builder = http1::Builder::new();
+        if self.arrivals().is_some() {
+            builder.max_buf_size(READ_BUFFER_BYTES);
+        }
+        let handshake = builder.handshake(TokioIo::new(stream)).await;
         let (sender, driver) = handshake.map_err(|error| failed(io::Error::other(error)))?;
         // The open request receives any error of the driver. Without a request, the error does not matter.
         tokio::spawn(async move { driver.await.unwrap_or_default() });

@@ -62,7 +62,8 @@ impl Requester<'_> {
             let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
             return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
         }
-        let mut call = self.call(Method::GET, list_target(query), RetrySafety::Read);
+        let target = list_target(query, self.wants_base64());
+        let mut call = self.call(Method::GET, target, RetrySafety::Read);
         call.is_slow = self.client.is_monitored();
         let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
         self.client.decode(&call, &answer, |answer| {
@@ -123,8 +124,11 @@ impl Requester<'_> {
     ) -> Result<(BatchResults, bool), Error> {
         let writes = operations.iter().any(Operation::is_write);
         let safety = if writes { RetrySafety::of_write(identity) } else { RetrySafety::Read };
+        let reads = !operations.iter().all(Operation::is_write);
+        let target =
+            if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
         let mut call = self
-            .call(Method::POST, "/v1/batch".into(), safety)
+            .call(Method::POST, target.into(), safety)
             .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         call.body =
             batch_wire::encode(operations, atomic).map_err(|why| Error::invalid(why, writes))?;
@@ -138,6 +142,11 @@ impl Requester<'_> {
         let results =
             self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
         Ok((results, answer.may_be_repeated))
+    }
+
+    /// Whether values are asked for in base64. As text, each byte may take six.
+    fn wants_base64(&self) -> bool {
+        self.client.shared.arrivals.is_some()
     }
 
     /// A request with the headers of the envelope.
@@ -222,7 +231,7 @@ fn key_target(key: &Key) -> String {
     target
 }
 
-fn list_target(query: &ListQuery) -> String {
+fn list_target(query: &ListQuery, base64: bool) -> String {
     let mut pairs = Vec::new();
     let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
     if !query.prefix.is_empty() {
@@ -239,6 +248,9 @@ fn list_target(query: &ListQuery) -> String {
     }
     if query.keys_only {
         pair("keys_only", "true".into());
+    }
+    if base64 {
+        pair("encoding", "base64".into());
     }
     if query.consistency == Consistency::Stale {
         pair("consistency", "stale".into());

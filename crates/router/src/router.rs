@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringfort_client::{Client, Endpoint, Security, Tls};
 use ringfort_serving::certificates::{CertificateWatch, Certificates};
 use ringfort_serving::connections::Stop;
+use ringfort_serving::inflight::InFlight;
 use ringfort_serving::listeners::{ClientListeners, ListenError};
 use ringfort_serving::{limits, panics};
 use tokio::runtime::Runtime;
@@ -125,7 +126,10 @@ fn prepare(
         None => None,
     };
     let entered = runtime.enter();
-    let gateway = Client::builder(&options.nodes).security(security).build_gateway()?;
+    let inflight = InFlight::new(options.inflight_bytes);
+    let arriving = inflight.clone();
+    let builder = Client::builder(&options.nodes).security(security);
+    let gateway = builder.build_gateway_within(move |bytes| arriving.admit_to_half(bytes))?;
     drop(entered);
-    Ok((runtime, WorkerState::new(gateway, options)))
+    Ok((runtime, WorkerState::new(gateway, inflight, options)))
 }

@@ -42,11 +42,11 @@ pub(crate) struct Figures {
 }
 
 impl WorkerState {
-    pub(crate) fn new(gateway: Gateway, options: &RouterOptions) -> Self {
+    pub(crate) fn new(gateway: Gateway, inflight: InFlight, options: &RouterOptions) -> Self {
         Self {
             gateway,
             admission: Admission::new(options.inflight_requests),
-            inflight: InFlight::new(options.inflight_bytes),
+            inflight,
             connections: OpenConnections::default(),
             figures: Mutex::default(),
         }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringfort_types::{Code, Refusal};
 
-/// Bytes of request bodies and large answers that a worker's thread holds, and how many it may.
-#[derive(Debug)]
+/// Bytes of request bodies and large answers that a worker's thread holds, and how many it may. Clones share the budget.
+#[derive(Clone, Debug)]
 pub struct InFlight {
     bytes: Arc<AtomicUsize>,
     bytes_max: usize,
@@ -51,6 +51,12 @@ impl InFlight {
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(BytesInFlight { bytes, of: Arc::clone(&self.bytes) })
+    }
+
+    /// Reserves memory for something that can wait, unless that fills more than half of the budget. The other half stays for what would be
+    /// refused.
+    pub fn admit_to_half(&self, bytes: usize) -> Option<BytesInFlight> {
+        (self.bytes() + bytes <= self.bytes_max / 2).then(|| self.admit(bytes).ok())?
     }
 
     /// The number of bytes that can still be reserved.

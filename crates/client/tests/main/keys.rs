@@ -159,8 +159,8 @@ async fn a_batch_has_a_result_for_each_operation() {
     assert_eq!(after_doubt[4].as_ref().unwrap_err().outcome, Some(Outcome::Unknown));
 
     let sent: serde_json::Value = serde_json::from_slice(&fake.seen()[0].body).unwrap();
-    let expected = serde_json::json!({"atomic": false, "ops": [
-        {"op": "put", "key": "a", "value_b64": "/w==", "ttl": "30s", "if_version": 0},
+    let expected = serde_json::json!({"ops": [
+        {"op": "put", "key": "a", "value_b64": "/w", "ttl": "30s", "if_version": 0},
         {"op": "get", "key": "b"},
         {"op": "get", "key": "c"},
         {"op": "delete", "key": "d", "if_version": 4},

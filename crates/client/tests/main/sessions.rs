@@ -98,8 +98,7 @@ async fn only_the_expired_part_of_a_batch_is_repeated() {
     let results = client.batch(&operations, false, None).await.unwrap();
     assert_eq!(results[..2], [3, 4].map(|version| Ok(Done::Put(Version(version)))));
     assert!(matches!(results[2], Ok(Done::Got(Some(_)))));
-    let sent =
-        br#"{"ops":[{"op":"put","key":"b","value":"v"},{"op":"get","key":"b"}],"atomic":false}"#;
+    let sent = br#"{"ops":[{"op":"put","key":"b","value":"v"},{"op":"get","key":"b"}]}"#;
     assert_eq!(node.requests("POST /v1/batch")[1].body, sent);
 
     let results = client.batch(&operations, false, None).await.unwrap();

@@ -179,6 +179,22 @@ fn keys_conditions_and_repeated_headers_mean_the_same() -> Result<()> {
 }
 
 #[test]
+fn a_batch_of_exactly_the_largest_size_is_accepted() -> Result<()> {
+    let twins = Twins::start()?;
+    let batch = |filling: usize| {
+        let put =
+            |key, bytes| format!(r#"{{"op":"put","key":"{key}","value":"{}"}}"#, "v".repeat(bytes));
+        // Base64 without padding.
+        let binary = r#"{"op":"put","key_b64":"/w","value_b64":"AA"}"#;
+        format!(r#"{{"ops":[{},{},{binary}]}}"#, put("a", 8 << 20), put("b", filling))
+    };
+    let filling = (16 << 20) - batch(0).len();
+    let headers = [JSON, ("Ringfort-Timeout-Ms", "60000")];
+    assert_eq!(twins.compare("POST /v1/batch", &headers, batch(filling).as_bytes())?.status, 200);
+    Ok(())
+}
+
+#[test]
 fn conflicting_lengths_mean_the_same_and_smuggle_nothing() -> Result<()> {
     let twins = Twins::start()?;
     let inner = "PUT /v1/kv/smuggled HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n";

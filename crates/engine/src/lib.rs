@@ -30,6 +30,7 @@
 //! of its own: it recovers from the node's log. `docs/formats/snapshot.md` describes the bytes of
 //! snapshots. Outside this crate, the test suite needs the feature `suite`.
 
+mod heads;
 mod job;
 mod memory;
 mod records;
@@ -40,6 +41,7 @@ pub mod suite;
 mod table_engine;
 mod tables;
 
+pub use heads::{HEAD_BYTES, Scanned, ValueHead};
 pub use job::{Job, JobDone, JobId, JobLane};
 pub use memory::{MemoryEngine, MemoryOptions};
 pub use store::{
@@ -49,6 +51,6 @@ pub use store::{
 };
 pub use table_engine::{TableEngine, TableGuard, TableOptions};
 pub use tables::{
-    Backlog, Change, Rows, SharedTableStats, TableError, TableStats, TableStore, Tables, TablesId,
-    TablesState,
+    Backlog, Change, Rows, SharedTableStats, TableEntries, TableEntry, TableError, TableStats,
+    TableStore, Tables, TablesId, TablesState,
 };

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
+use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone};
 use crate::tables::{Backlog, TableError, TableStats};
 
@@ -307,8 +308,33 @@ pub trait StorageEngine: Send {
     /// The group has no store, or the engine failed.
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError>;
 
+    /// Reads the head of one key's value.
+    ///
+    /// # Errors
+    /// The group has no store, or the engine failed.
+    fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<ValueHead>, EngineError> {
+        Ok(self.get(group, key)?.map(|value| ValueHead::of(&value)))
+    }
+
+    /// Like [`StorageEngine::scan`] for heads, and with a limited amount of work: it may end before the
+    /// range does, even without a visit. See [`Scanned`]. If the range was not fetched, it reads up to
+    /// `rows_max` keys from the disk.
+    ///
+    /// # Errors
+    /// The group has no store, or the engine failed.
+    fn scan_heads(
+        &self,
+        group: GroupId,
+        range: Range<'_>,
+        _rows_max: usize,
+        visitor: &mut dyn FnMut(&[u8], ValueHead) -> ScanControl,
+    ) -> Result<Scanned, EngineError> {
+        self.scan(group, range, &mut |key, value| visitor(key, ValueHead::of(value)))?;
+        Ok(Scanned::default())
+    }
+
     /// Calls the visitor for each key of a range, in byte order, until the range ends or the
-    /// visitor stops.
+    /// visitor stops. Its work has no limit, and it may wait for the disk.
     ///
     /// # Errors
     /// The group has no store, or the engine failed.
@@ -431,9 +457,18 @@ pub trait StorageEngine: Send {
         true
     }
 
-    /// Like [`StorageEngine::fetch`] for a scan that visits about `rows_max` keys of a range. If it
-    /// returns true, the next scan of that range does not wait for the disk, except perhaps for data
-    /// that was replaced meanwhile.
+    /// Like [`StorageEngine::fetch`] for [`StorageEngine::head`]. It keeps no large value in memory.
+    fn fetch_head(&mut self, _group: GroupId, _key: &[u8]) -> bool {
+        true
+    }
+
+    /// Bytes of fetched values that can be expected to stay in memory together.
+    fn fetch_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Like [`StorageEngine::fetch`] for [`StorageEngine::scan_heads`]. It reads up to `rows_max` keys,
+    /// and fewer if values are large or many keys are deleted.
     fn fetch_range(&mut self, _group: GroupId, _range: Range<'_>, _rows_max: usize) -> bool {
         true
     }

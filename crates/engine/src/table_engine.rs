@@ -27,7 +27,10 @@ mod guard;
 mod loads;
 mod merge;
 mod opening;
+mod pieces;
 mod reading;
+mod scanning;
+mod skips;
 mod snapshot;
 mod staging;
 mod store;
@@ -37,24 +40,27 @@ mod work;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
-use self::buffer::{deleted_record, is_deleted, value_record};
+use self::buffer::{deleted_record, value_record};
 use self::cache::{ContentId, RecordCache};
 pub(crate) use self::ends::JobResult;
 use self::ends::write_buffers;
 use self::errors::{engine_error, file_name};
 pub use self::guard::TableGuard;
 use self::guard::TableGuards;
-use self::loads::{Load, Loads, Place};
-use self::snapshot::SnapshotReader;
+use self::loads::{LoadJob, Loads};
+use self::pieces::Pieces;
+use self::skips::Skips;
+use self::snapshot::{SnapshotReader, lock};
 use self::staging::Stagings;
 use self::store::{Files, Flushing, Store};
 use self::work::{WriteKind, Writes};
+use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone, JobId, JobLane};
 use crate::records::KeyHasher;
 use crate::store::{
@@ -78,7 +84,7 @@ pub struct TableOptions {
     pub buffer_bytes: usize,
     /// Memory for the rows of one snapshot that is being received. Then they are written.
     pub part_bytes: usize,
-    /// Memory for records that were read or written recently.
+    /// Memory for records that were read or written recently. An eighth is for pieces of ranges.
     pub cache_bytes: usize,
     /// Stores whose damage the operator has accepted. They fail when a caller reads it, but not when
     /// a compaction does.
@@ -95,6 +101,8 @@ pub struct TableEngine {
     stores: BTreeMap<GroupId, Store>,
     files: BTreeMap<GroupId, Files>,
     cache: RecordCache,
+    pieces: Pieces,
+    skips: Skips,
     contents_made: u64,
     snapshots: BTreeMap<SnapshotId, Snapshot>,
     snapshots_made: u64,
@@ -135,7 +143,9 @@ impl TableEngine {
             files.entry(*group).or_default().add(*created);
         }
         Self {
-            cache: RecordCache::new(Arc::clone(&hasher), options.cache_bytes),
+            cache: RecordCache::new(Arc::clone(&hasher), options.cache_bytes / 8 * 7),
+            pieces: Pieces::new(options.cache_bytes / 8),
+            skips: Skips::default(),
             options,
             hasher,
             stores: BTreeMap::new(),
@@ -289,16 +299,21 @@ impl StorageEngine for TableEngine {
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {
-        let store = self.store(group)?;
-        let cached = || self.cache.find(store.content, key);
-        if let Some(record) = store.find(key).or_else(cached) {
-            return Ok((!is_deleted(record)).then(|| Value::Borrowed(record.value())));
-        }
-        self.check_readable(store)?;
-        let Some((id, tables)) = &store.tables else { return Ok(None) };
-        self.count_blocked(store, key);
-        let value = tables.get(key).map_err(|error| engine_error(*id, error))?;
-        Ok(value.map(Value::Shared))
+        self.read_value(group, key)
+    }
+
+    fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<ValueHead>, EngineError> {
+        self.read_head(group, key)
+    }
+
+    fn scan_heads(
+        &self,
+        group: GroupId,
+        range: Range<'_>,
+        rows_max: usize,
+        visitor: &mut dyn FnMut(&[u8], ValueHead) -> ScanControl,
+    ) -> Result<Scanned, EngineError> {
+        self.scan_piece(group, range, rows_max, visitor)
     }
 
     fn scan(
@@ -307,14 +322,7 @@ impl StorageEngine for TableEngine {
         range: Range<'_>,
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) -> Result<(), EngineError> {
-        let store = self.store(group)?;
-        self.check_readable(store)?;
-        let id =
-            store.tables.as_ref().map_or(TablesId { group, created: Generation(0) }, |(id, _)| *id);
-        if store.tables.is_some() {
-            self.count_blocked(store, range.start);
-        }
-        store.scan(range, visitor).map_err(|error| engine_error(id, error))
+        self.scan_values(group, range, visitor)
     }
 
     fn size(&self, group: GroupId) -> Result<StoreSize, EngineError> {
@@ -452,14 +460,19 @@ impl StorageEngine for TableEngine {
     }
 
     fn fetch(&mut self, group: GroupId, key: &[u8]) -> bool {
-        let Some(store) = self.stores.get(&group) else { return true };
-        let is_known = store.find(key).is_some() || self.cache.find(store.content, key).is_some();
-        is_known || self.load(group, Place::Key(key.into()))
+        self.load_value(group, key)
+    }
+
+    fn fetch_head(&mut self, group: GroupId, key: &[u8]) -> bool {
+        self.load_head(group, key)
+    }
+
+    fn fetch_bytes_max(&self) -> usize {
+        self.options.cache_bytes / 2
     }
 
     fn fetch_range(&mut self, group: GroupId, range: Range<'_>, rows_max: usize) -> bool {
-        let (start, end) = (range.start.into(), range.end.map(Into::into));
-        self.load(group, Place::Range { start, end, rows_max })
+        self.load_range(group, range, rows_max)
     }
 
     fn fetch_snapshot(&mut self, id: SnapshotId, bytes_max: usize) -> bool {
@@ -475,7 +488,7 @@ impl StorageEngine for TableEngine {
     }
 
     fn flush_wanted(&self) -> Vec<GroupId> {
-        self.largest_buffers()
+        [self.largest_buffers(), self.cluttered_buffers()].concat()
     }
 
     fn newest_generation(&self, group: GroupId) -> Generation {
@@ -517,8 +530,8 @@ impl StorageEngine for TableEngine {
             *jobs_made += 1;
             JobId(*jobs_made)
         };
-        if let Some(loads) = self.loads.next() {
-            let work = || JobResult::Loaded(loads.into_iter().map(Load::run).collect());
+        if let Some(loads) = self.loads.next(self.options.cache_bytes) {
+            let work = || JobResult::Loaded(LoadJob::run(loads));
             return Some(Job::new(new_id(), JobLane::Read, work));
         }
         while let Some((id, bytes_max)) = self.parts.pop_front() {
@@ -533,9 +546,7 @@ impl StorageEngine for TableEngine {
     fn handle_job(&mut self, done: JobDone) -> Result<(), DiskError> {
         let JobDone { id, result } = done;
         match result {
-            JobResult::Loaded(loaded) => {
-                loaded.into_iter().for_each(|loaded| self.handle_loaded(loaded));
-            }
+            JobResult::Loaded(job) => self.handle_loads(job),
             JobResult::Part(snapshot, result) => self.handle_part(snapshot, result),
             JobResult::Flushed(group, content, result) => {
                 let tables = self.writes.finish(id);
@@ -571,14 +582,10 @@ impl StorageEngine for TableEngine {
             snapshots: self.snapshots.len() as u64,
             blocked_reads: self.blocked.get(),
             buffer_bytes: self.stores.values().map(|s| s.buffered_bytes() as u64).sum(),
-            cache_bytes: self.cache.bytes(),
+            cache_bytes: self.cache.bytes() + self.pieces.bytes(),
             ..self.stats
         }
     }
-}
-
-fn lock(reader: &Mutex<SnapshotReader>) -> std::sync::MutexGuard<'_, SnapshotReader> {
-    reader.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 // Hosts use engines as trait objects and move them to worker threads.

@@ -43,6 +43,24 @@ pub struct Change<'a> {
 /// Rows in key order. Ends after the first error.
 pub type Rows = Box<dyn Iterator<Item = Result<(Bytes, Bytes), TableError>> + Send>;
 
+/// What a read of a range meets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TableEntry {
+    /// A key with its value.
+    Row(Bytes, Bytes),
+    /// The mark of a deleted key, or a replaced value, which follows the newer entry of its key. A
+    /// compaction removes both.
+    Obsolete {
+        /// The key.
+        key: Bytes,
+        /// Bytes of the value that was read in vain.
+        value_len: usize,
+    },
+}
+
+/// Entries in key order. Ends after the first error.
+pub type TableEntries = Box<dyn Iterator<Item = Result<TableEntry, TableError>> + Send>;
+
 /// Why tables could not be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
@@ -136,6 +154,12 @@ pub trait Tables: Send + Sync {
     /// The rows of a range as of this call. Later changes have no influence, and the rows can be
     /// read after the tables were removed. The call itself reads little or nothing.
     fn rows(&self, range: Range<'_>) -> Rows;
+
+    /// Like [`Tables::rows`], but also shows what has to be passed between them, so that the caller can
+    /// limit its work. The default is for tables that cannot tell.
+    fn entries(&self, range: Range<'_>) -> TableEntries {
+        Box::new(self.rows(range).map(|row| row.map(|(key, value)| TableEntry::Row(key, value))))
+    }
 
     /// Adds changes in key order, without duplicates, together with the state after them. All of it
     /// becomes visible and durable together, or nothing does. Returns the bytes written. One thread

@@ -9,7 +9,8 @@
 //! Shards are asked for keys only, for a little more than their even share at a time. A value is read when its key is added to the page.
 //! Keys may be added and removed between two pieces of work, as the semantics of a listing allow. Each item is current when it is added.
 //!
-//! With an engine on disk, a shard is asked only for records that were *read ahead*. The page waits for them, and the worker does not.
+//! With an engine on disk, a shard is asked only for records that were *read ahead*. The page waits for them, and the worker does not. The
+//! engine reads fewer records than it is asked for if they are large or deleted. A large value is read ahead when it is the next item.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -70,12 +71,18 @@ pub(crate) struct Listing {
     heads: BinaryHeap<Reverse<(Key, usize)>>,
     page: Page,
     bytes: usize,
+    /// The value of the next item is being read.
+    waits_for_value: bool,
+    /// Reads that were begun for that value.
+    value_reads: u8,
 }
 
 #[derive(Debug)]
 struct Source {
     shard: ShardId,
     items: VecDeque<Item>,
+    /// The keys of those items whose values are read ahead, in order.
+    large: Vec<Key>,
     rest: Rest,
     /// Records after the fetched items that are in memory.
     ahead: usize,
@@ -104,6 +111,7 @@ impl Listing {
         let source = |shard| Source {
             shard,
             items: VecDeque::new(),
+            large: Vec::new(),
             rest: Rest::Behind(list.after.clone()),
             ahead: 0,
             examined: 0,
@@ -120,6 +128,8 @@ impl Listing {
             heads: BinaryHeap::new(),
             page: Page::default(),
             bytes: 0,
+            waits_for_value: false,
+            value_reads: 0,
             list,
         }
     }
@@ -208,19 +218,23 @@ impl Listing {
 
     /// Whether the page cannot continue before records were read ahead.
     pub(crate) fn waits_for_disk(&self) -> bool {
-        self.unknown.last().is_some_and(|position| self.sources[*position].ahead == 0)
+        self.waits_for_value
+            || self.unknown.last().is_some_and(|position| self.sources[*position].ahead == 0)
     }
 
     /// Continues the page with about `units` records' worth of work, and subtracts the work done. `fetch` returns keys of a shard in order.
-    /// `complete` returns the present state of an item that is added, or nothing if its key is gone. Returns the page once it is complete.
+    /// `read_value` brings a large value into memory. `complete` returns the present state of an item that is added, or nothing if its key
+    /// is gone. Returns the page once it is complete.
     pub(crate) fn work<E>(
         &mut self,
         now: Monotonic,
         units: &mut usize,
         mut fetch: impl FnMut(ShardId, Fetch<'_>) -> Result<ListPage, E>,
+        mut read_value: impl FnMut(ShardId, &Key) -> Ahead,
         mut complete: impl FnMut(ShardId, Item) -> Result<Option<Item>, E>,
     ) -> Result<Option<Page>, E> {
         self.begun.get_or_insert(now);
+        self.waits_for_value = false;
         loop {
             let full =
                 self.page.items.len() >= self.list.limit || self.bytes >= self.list.bytes_max;
@@ -234,6 +248,8 @@ impl Listing {
             if let Some(position) = self.unknown.pop() {
                 let cost = self.fetch(position, *units, &mut fetch)?;
                 *units = units.saturating_sub(cost);
+            } else if !self.has_next_value(&mut read_value) {
+                self.waits_for_value = true;
             } else if let Some(Reverse((_, position))) = self.heads.pop() {
                 let cost = self.take(position, &mut complete)?;
                 *units = units.saturating_sub(cost);
@@ -241,6 +257,22 @@ impl Listing {
                 return Ok(Some(std::mem::take(&mut self.page)));
             }
         }
+    }
+
+    /// Whether the next item can be added without waiting for the disk. Otherwise its value is read.
+    fn has_next_value(&mut self, read: &mut impl FnMut(ShardId, &Key) -> Ahead) -> bool {
+        let Some(Reverse((key, position))) = self.heads.peek() else { return true };
+        let source = &self.sources[*position];
+        if self.list.keys_only || source.large.binary_search(key).is_err() {
+            return true;
+        }
+        let state = read(source.shard, key);
+        self.value_reads += u8::from(state == Ahead::Begun);
+        let is_ready = state == Ahead::Ready || self.value_reads >= AHEAD_READS_MAX;
+        if is_ready {
+            self.value_reads = 0;
+        }
+        is_ready
     }
 
     /// Keys are spread evenly, so a shard usually contributes a little more than an even share of the page at most.
@@ -266,10 +298,10 @@ impl Listing {
         let records = records.min(source.ahead);
         let listed =
             fetch(source.shard, Fetch { after: after.as_ref(), keys, records, key_bytes })?;
-        source.ahead = source.ahead.saturating_sub(listed.records);
+        source.ahead = if listed.is_cut { 0 } else { source.ahead.saturating_sub(listed.records) };
         source.examined += listed.records;
         let cost = FETCH_UNITS + listed.records;
-        source.items = listed.items.into();
+        (source.items, source.large) = (listed.items.into(), listed.large);
         source.rest = listed.behind.map_or(Rest::End, |key| Rest::Behind(Some(key)));
         self.note_head(position);
         Ok(cost)
@@ -373,7 +405,7 @@ mod tests {
         let keys_max = query.keys.min(query.records);
         let items: Vec<_> = behind.take(keys_max).map(|key| item(key)).collect();
         let behind = items.last().filter(|_| items.len() == keys_max).map(|item| item.key.clone());
-        ListPage { records: items.len(), items, first_due: None, behind }
+        ListPage { records: items.len(), items, behind, ..ListPage::default() }
     }
 
     #[test]
@@ -407,6 +439,7 @@ mod tests {
                             assert!(listed.items.len() <= units_max);
                             Ok::<_, ()>(listed)
                         },
+                        |_, _| Ahead::Ready,
                         |_, item| Ok(Some(Item { value: Bytes::from_static(b"v"), ..item })),
                     );
                     match page.unwrap() {
@@ -446,13 +479,37 @@ mod tests {
                 assert!(listed.items.iter().all(|item| in_memory.contains(item)));
                 Ok::<_, ()>(listed)
             };
-            let page = listing.work(NOW, &mut 100_000, checked, |_, item| Ok(Some(item)));
+            let page = listing.work(
+                NOW,
+                &mut 100_000,
+                checked,
+                |_, _| Ahead::Ready,
+                |_, item| Ok(Some(item)),
+            );
             if let Some(page) = page.unwrap() {
                 break page;
             }
         };
         assert_eq!(keys(&page), all[..100]);
         assert_eq!(reads, [10, 40, 200]);
+    }
+
+    #[test]
+    fn a_page_waits_behind_a_cut_and_for_a_large_value() {
+        let mut listing = Listing::new(list(1, 1000, None), [ShardId(0)], NOW);
+        let cut = ListPage { behind: Some(item("a").key), is_cut: true, ..ListPage::default() };
+        let (items, large) = (vec![item("b")], vec![item("b").key]);
+        let mut pages = [cut, ListPage { items, large, ..ListPage::default() }].into_iter();
+        let mut step = |value: Ahead| {
+            listing.read_ahead(1, |_, _, _| Ahead::Ready);
+            let fetch = |_, _: Fetch<'_>| pages.next().ok_or(());
+            let page = listing.work(NOW, &mut 1000, fetch, |_, _| value, |_, item| Ok(Some(item)));
+            (page.unwrap().as_ref().map(keys), listing.waits_for_disk())
+        };
+        assert_eq!(step(Ahead::Ready), (None, true), "only deleted keys so far");
+        assert_eq!(step(Ahead::Begun), (None, true));
+        assert_eq!(step(Ahead::UnderWay), (None, true));
+        assert_eq!(step(Ahead::Ready), (Some(vec!["b".to_owned()]), false));
     }
 
     #[test]
@@ -475,6 +532,7 @@ mod tests {
             NOW,
             &mut 1000,
             |_, query| Ok::<_, ()>(fetch(all.iter(), query)),
+            |_, _| Ahead::Ready,
             |_, item| Ok(Some(item).filter(|item| !gone(item))),
         );
         let page = page.unwrap().unwrap();

@@ -1,82 +1,155 @@
 //! Names what commands read before they are executed, so that an engine on disk can bring it into
 //! memory. A read that is missing here is correct, but makes the worker wait for the disk.
+//!
+//! Heads come first: puts, deletes and expiry need nothing else. They also tell the sizes of the values
+//! that gets read, which are then fetched within a budget in bytes.
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_types::request::Operation;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Command, CommandIdentity, PayloadReader, SessionWrite};
-use crate::layout;
+use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};
 use crate::read::ListQuery;
 use crate::session::Session;
+use crate::{batches, layout};
 
 /// Most forgotten answers that are fetched for one entry.
-const FORGET_MAX: usize = 256;
+pub(crate) const FORGET_MAX: usize = 256;
 
-/// Fetches one key. Returns whether it is in memory.
+/// Fetches one key with its value. Returns whether it is in memory.
 pub fn fetch_key(engine: &mut dyn StorageEngine, group: GroupId, key: &Key) -> bool {
     engine.fetch(group, &layout::data_key(NamespaceId::default(), key.as_bytes()))
-}
-
-/// Fetches what the leader reads to execute a command. Returns whether all of it is in memory.
-pub fn fetch_command<'a>(
-    engine: &mut dyn StorageEngine,
-    group: GroupId,
-    identity: &CommandIdentity,
-    operations: impl IntoIterator<Item = &'a Operation, IntoIter: Clone>,
-) -> bool {
-    let namespace = NamespaceId::default();
-    let keys =
-        operations.into_iter().map(|each| layout::data_key(namespace, each.key().as_bytes()));
-    let ready = fetch_all(engine, group, identity, keys.clone());
-    // An idempotency key may be known in its other spelling.
-    match identity.written_otherwise() {
-        Some(other) => fetch_all(engine, group, &other, keys) && ready,
-        None => ready,
-    }
 }
 
 /// Fetches the first keys of a listing. Returns whether they are in memory.
 pub fn fetch_list(engine: &mut dyn StorageEngine, group: GroupId, query: &ListQuery) -> bool {
     let (start, end) = crate::read::bounds(query);
     let range = Range { start: &start, end: Some(&end) };
-    engine.fetch_range(group, range, query.limit.min(query.records_max))
+    engine.fetch_range(group, range, query.rows_max())
 }
 
-fn fetch_all(
-    engine: &mut dyn StorageEngine,
-    group: GroupId,
-    identity: &CommandIdentity,
-    data_keys: impl Iterator<Item = Bytes>,
-) -> bool {
-    let mut ready = match identity {
-        CommandIdentity::Session(write) => fetch_session(engine, group, write),
-        CommandIdentity::None | CommandIdentity::Key { .. } => true,
-    };
-    for (offset, data_key) in (0..).zip(data_keys) {
-        ready &= engine.fetch(group, &data_key);
-        if let CommandIdentity::Key { principal, key, position } = identity {
-            let position = position.wrapping_add(offset);
-            let record = layout::idempotency_key(principal, key, position, &data_key);
-            ready &= engine.fetch(group, &record);
+/// Fetches what several commands read, under one budget.
+pub struct Fetcher<'a> {
+    engine: &'a mut dyn StorageEngine,
+    /// The first group for which something is not in memory.
+    missing: Option<GroupId>,
+    /// Keys whose values are needed, in the order of their use.
+    values: Vec<(GroupId, Bytes)>,
+}
+
+impl<'a> Fetcher<'a> {
+    /// Begins without commands.
+    pub fn new(engine: &'a mut dyn StorageEngine) -> Self {
+        Self { engine, missing: None, values: Vec::new() }
+    }
+
+    /// Adds what the leader reads to execute a command.
+    pub fn command(&mut self, group: GroupId, identity: &CommandIdentity, of: &[Operation]) {
+        let key = |each: &Operation| {
+            (layout::data_key(NamespaceId::default(), each.key().as_bytes()), !each.is_write())
+        };
+        self.operations(group, identity, of.iter().map(key));
+        // An idempotency key may be known in its other spelling.
+        if let Some(other) = identity.written_otherwise() {
+            self.operations(group, &other, of.iter().map(|each| (key(each).0, false)));
         }
     }
-    ready
-}
 
-/// Fetches the record of a session, and then the answers to this request if they have a record of their own.
-fn fetch_session(engine: &mut dyn StorageEngine, group: GroupId, write: &SessionWrite) -> bool {
-    let key = layout::session_key(write.session, &write.principal);
-    if !engine.fetch(group, &key) {
-        return false;
+    /// Fetches values, about `bytes_max` bytes at most, once all heads are in memory. Returns a group for
+    /// which something is missing.
+    #[must_use]
+    pub fn finish(mut self, bytes_max: usize) -> Option<GroupId> {
+        if self.missing.is_some() {
+            return self.missing;
+        }
+        // More would push each other out of the cache.
+        let mut left = bytes_max.min(self.engine.fetch_bytes_max());
+        for (group, key) in std::mem::take(&mut self.values) {
+            // An error is reported when the command is executed.
+            let Ok(Some(head)) = self.engine.head(group, &key) else { continue };
+            let is_ready = self.engine.fetch(group, &key);
+            self.note(group, is_ready);
+            let Some(rest) = left.checked_sub(head.value_len()) else { break };
+            left = rest;
+        }
+        self.missing
     }
-    // An error is reported when the entry is applied.
-    let has_own_record = engine.get(group, &key).ok().flatten().is_some_and(|stored| {
-        let request = Session::decode(&stored).and_then(|session| session.request(write.sequence));
-        request.is_some_and(|request| request.inline.is_none())
-    });
-    !has_own_record || engine.fetch(group, &layout::session_answers_key(&key, write.sequence))
+
+    fn note(&mut self, group: GroupId, is_ready: bool) -> bool {
+        self.missing = self.missing.or((!is_ready).then_some(group));
+        is_ready
+    }
+
+    fn key(&mut self, group: GroupId, key: Bytes, needs_value: bool) {
+        let is_ready = self.engine.fetch_head(group, &key);
+        if self.note(group, is_ready) && needs_value {
+            self.values.push((group, key));
+        }
+    }
+
+    /// Adds data keys, each with whether its value is read.
+    fn operations(
+        &mut self,
+        group: GroupId,
+        identity: &CommandIdentity,
+        data_keys: impl Iterator<Item = (Bytes, bool)>,
+    ) {
+        if let CommandIdentity::Session(write) = identity {
+            self.session(group, write);
+        }
+        for (offset, (data_key, needs_value)) in (0..).zip(data_keys) {
+            if let CommandIdentity::Key { principal, key, position } = identity {
+                let position = position.wrapping_add(offset);
+                self.key(group, layout::idempotency_key(principal, key, position, &data_key), true);
+            }
+            self.key(group, data_key, needs_value);
+        }
+    }
+
+    /// Adds the record of a session, and then the answers to this request if they have a record of their own.
+    fn session(&mut self, group: GroupId, write: &SessionWrite) {
+        let key = layout::session_key(write.session, &write.principal);
+        let is_ready = self.engine.fetch(group, &key);
+        if !self.note(group, is_ready) {
+            return;
+        }
+        // An error is reported when the entry is applied.
+        let has_own_record = self.engine.get(group, &key).ok().flatten().is_some_and(|stored| {
+            let request = Session::decode(&stored).and_then(|it| it.request(write.sequence));
+            request.is_some_and(|request| request.inline.is_none())
+        });
+        if has_own_record {
+            self.key(group, layout::session_answers_key(&key, write.sequence), true);
+        }
+    }
+
+    /// Adds the remembered answers and sessions that are to be deleted. None is due before `first`.
+    fn forgotten(&mut self, group: GroupId, first: ShardTime, now: ShardTime) {
+        let mut start = layout::forget_key(first, &[]);
+        let (mut due, mut is_complete) = (Vec::new(), false);
+        while !is_complete {
+            let range = Range { start: &start, end: Some(layout::FORGET_ALL.1) };
+            let is_ready = self.engine.fetch_range(group, range, FORGET_MAX);
+            if !self.note(group, is_ready) {
+                break;
+            }
+            let scanned = self.engine.scan_heads(group, range, FORGET_MAX, &mut |key, _| {
+                let record = layout::parse_forget_key(key).filter(|(time, _)| *time <= now);
+                due.extend(record.map(|(_, record)| Bytes::copy_from_slice(record)));
+                is_complete = record.is_none() || due.len() == FORGET_MAX;
+                if is_complete { ScanControl::Stop } else { ScanControl::Continue }
+            });
+            // An error is reported when the entry is applied.
+            let Some(last) = scanned.ok().and_then(|scanned| scanned.cut_after) else { break };
+            is_complete |= layout::parse_forget_key(&last).is_none_or(|(time, _)| time > now);
+            start = layout::after(&last);
+        }
+        for record in due {
+            let is_session = layout::is_session_key(&record);
+            self.key(group, record, is_session);
+        }
+    }
 }
 
 /// Fetches what committed entries read. Returns whether all of it is in memory. Malformed entries
@@ -88,67 +161,28 @@ pub(crate) fn fetch_entries(
     known: FeatureLevel,
     next_forget: Option<ShardTime>,
 ) -> bool {
-    let mut ready = true;
+    let (mut fetcher, mut newest) = (Fetcher::new(engine), None);
     for entry in entries {
         if entry.payload.is_empty() {
             continue;
         }
         let Ok(mut reader) = PayloadReader::new(entry.payload.clone(), known) else { continue };
-        if next_forget.is_some_and(|due| due <= reader.stamp) {
-            ready &= fetch_forgotten(engine, group, reader.stamp);
-        }
+        newest = newest.max(Some(reader.stamp));
         while let Ok(Some(command)) = reader.command() {
-            ready &= match command {
-                Command::Operations(operations) => {
-                    let keys = operations.operations.iter().map(|each| each.data_key.clone());
-                    fetch_all(engine, group, &operations.identity, keys)
+            match command {
+                Command::Operations(command) => {
+                    let operations = command.operations.into_iter();
+                    let keys = operations.map(|each| (each.data_key, each.action == Action::Get));
+                    fetcher.operations(group, &command.identity, keys);
                 }
-                Command::Expire(due) => fetch_keys(engine, group, due.iter().map(|(key, _)| key)),
-            };
+                Command::Expire(due) => {
+                    due.into_iter().for_each(|(key, _)| fetcher.key(group, key, false));
+                }
+            }
         }
     }
-    ready
-}
-
-/// Fetches the next deadlines of keys, from the first one or after a record. Returns whether they are in
-/// memory.
-pub(crate) fn fetch_due(
-    engine: &mut dyn StorageEngine,
-    group: GroupId,
-    after: Option<&[u8]>,
-    count_max: usize,
-) -> bool {
-    let (first, end) = layout::EXPIRY_ALL;
-    let start = after.map_or(first.to_vec(), |after| [after, &[0]].concat());
-    engine.fetch_range(group, Range { start: &start, end: Some(end) }, count_max)
-}
-
-/// Fetches the remembered answers and sessions that are to be deleted.
-fn fetch_forgotten(engine: &mut dyn StorageEngine, group: GroupId, now: ShardTime) -> bool {
-    let range = Range { start: layout::FORGET_ALL.0, end: Some(layout::FORGET_ALL.1) };
-    if !engine.fetch_range(group, range, FORGET_MAX) {
-        return false;
+    if let Some((first, now)) = next_forget.zip(newest).filter(|(first, now)| first <= now) {
+        fetcher.forgotten(group, first, now);
     }
-    let mut due = Vec::new();
-    // An error is reported when the entry is applied.
-    let _ = engine.scan(group, range, &mut |key, _| match layout::parse_forget_key(key) {
-        Some((time, record)) if time <= now && due.len() < FORGET_MAX => {
-            due.push(Bytes::copy_from_slice(record));
-            ScanControl::Continue
-        }
-        _ => ScanControl::Stop,
-    });
-    fetch_keys(engine, group, &due)
-}
-
-fn fetch_keys<'a>(
-    engine: &mut dyn StorageEngine,
-    group: GroupId,
-    keys: impl IntoIterator<Item = &'a Bytes>,
-) -> bool {
-    let mut ready = true;
-    for key in keys {
-        ready &= engine.fetch(group, key);
-    }
-    ready
+    fetcher.finish(batches::READ_BYTES).is_none()
 }

@@ -16,6 +16,7 @@
 //! are little endian.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ringfort_engine::ValueHead;
 use ringfort_types::{NamespaceId, SessionId, ShardTime, Version};
 
 /// The key of the meta record.
@@ -34,6 +35,15 @@ const FORGET: u8 = 6;
 pub(crate) const DATA_PREFIX_BYTES: usize = 5;
 
 const FLAG_TTL: u8 = 1;
+
+/// Length of the longest [`Head`].
+const HEAD_BYTES_MAX: usize = 17;
+const _: () = assert!(HEAD_BYTES_MAX <= ringfort_engine::HEAD_BYTES);
+
+/// The smallest key after this one.
+pub(crate) fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
 
 /// The data key for a client's key.
 pub(crate) fn data_key(namespace: NamespaceId, key: &[u8]) -> Bytes {
@@ -73,7 +83,7 @@ pub(crate) struct Head {
 
 impl Head {
     pub(crate) fn encode(self) -> Bytes {
-        let mut out = [0; 17];
+        let mut out = [0; HEAD_BYTES_MAX];
         out[1..9].copy_from_slice(&self.version.0.to_le_bytes());
         let Some(due) = self.due else {
             return Bytes::copy_from_slice(&out[..9]);
@@ -93,10 +103,15 @@ impl Head {
             FLAG_TTL => {
                 let (due, _) = rest.split_first_chunk()?;
                 let due = Some(ShardTime(u64::from_le_bytes(*due)));
-                Some((Self { version, due }, 17))
+                Some((Self { version, due }, HEAD_BYTES_MAX))
             }
             _ => None,
         }
+    }
+
+    /// The header of a stored value, and the length of the client's value. `None` if it is malformed.
+    pub(crate) fn of_stored(stored: ValueHead) -> Option<(Self, usize)> {
+        Self::decode(stored.bytes()).map(|(head, len)| (head, stored.value_len() - len))
     }
 }
 

@@ -59,11 +59,13 @@ mod retry;
 mod session;
 mod staged;
 
-pub use fetch::{fetch_command, fetch_key, fetch_list};
+pub use fetch::{Fetcher, fetch_key, fetch_list};
 pub use interface::{ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 pub use machine::{
     Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Removed, Reply,
     stored_configuration,
 };
 pub use read::{ListPage, ListQuery, ReadResult};
-pub use replica::{ClockMark, CommandMemory, EvictionPlace, LargestPuts, ProbeOutcome, Replica};
+pub use replica::{
+    ClockMark, CommandMemory, Evictable, EvictionPlace, LargestPuts, ProbeOutcome, Replica,
+};

@@ -84,8 +84,8 @@ pub(crate) fn due(
     now: ShardTime,
 ) -> Result<Option<(Bytes, Version)>, MachineError> {
     let data_key = short_data_key(namespace, key.as_bytes());
-    let Some(stored) = engine.get(group, data_key.as_slice())? else { return Ok(None) };
-    let (head, _) = Head::decode(&stored).ok_or(MachineError::Malformed("value"))?;
+    let Some(stored) = engine.head(group, data_key.as_slice())? else { return Ok(None) };
+    let (head, _) = Head::of_stored(stored).ok_or(MachineError::Malformed("value"))?;
     let is_due = head.due.is_some_and(|due| due <= now);
     Ok(is_due.then(|| (layout::data_key(namespace, key.as_bytes()), head.version)))
 }
@@ -148,17 +148,31 @@ pub struct ListQuery {
     pub key_bytes_max: usize,
 }
 
+impl ListQuery {
+    /// The most rows that a page needs if no key has expired.
+    pub(crate) fn rows_max(&self) -> usize {
+        self.limit.min(self.records_max)
+    }
+}
+
+/// A larger value is worth a fetch of its own. Smaller ones are in the blocks that were read for their keys.
+const LARGE_VALUE_BYTES: usize = 64 << 10;
+
 /// A page of a list from one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListPage {
     /// Items in order of their keys, without values.
     pub items: Vec<Item>,
-    /// Number of records examined.
+    /// The keys of the items whose values should be fetched before they are read, in order.
+    pub large: Vec<Key>,
+    /// Number of records examined, including deleted ones.
     pub records: usize,
     /// The earliest deadline of an item.
     pub first_due: Option<ShardTime>,
     /// If there may be more items, the key to continue after.
     pub behind: Option<Key>,
+    /// What follows has to be fetched first. The page may then be short of its limits, or empty.
+    pub is_cut: bool,
 }
 
 /// Lists keys in byte order, without values: a list that merges several shards reads only the
@@ -177,16 +191,17 @@ pub(crate) fn list(
     let mut listed = ListPage::default();
     let mut key_bytes = 0;
     let mut malformed = false;
-    engine.scan(group, Range { start: &start, end: Some(&end) }, &mut |data_key, stored| {
+    let key_of = |data_key: &[u8]| Key::new(Bytes::copy_from_slice(&data_key[DATA_PREFIX_BYTES..]));
+    let range = Range { start: &start, end: Some(&end) };
+    let scanned = engine.scan_heads(group, range, query.rows_max(), &mut |data_key, stored| {
         listed.records += 1;
         let is_last = listed.records >= query.records_max;
-        let head = Head::decode(stored).map(|(head, _)| head);
+        let head = Head::of_stored(stored).map(|(head, _)| head);
         let is_gone = head.is_some_and(|head| times.is_expired(head.due));
         if is_gone && !is_last {
             return ScanControl::Continue;
         }
-        let key = Key::new(Bytes::copy_from_slice(&data_key[DATA_PREFIX_BYTES..])).ok();
-        let Some((key, head)) = key.zip(head) else {
+        let Some((key, head)) = key_of(data_key).ok().zip(head) else {
             malformed = true;
             return ScanControl::Stop;
         };
@@ -199,12 +214,18 @@ pub(crate) fn list(
         listed.first_due = listed.first_due.into_iter().chain(head.due).min();
         let item = Item { key: key.clone(), version: head.version, value: Bytes::new(), ttl_ms };
         listed.items.push(item);
+        listed.large.extend((stored.value_len() > LARGE_VALUE_BYTES).then(|| key.clone()));
         if listed.items.len() < query.limit && key_bytes < query.key_bytes_max && !is_last {
             return ScanControl::Continue;
         }
         listed.behind = Some(key);
         ScanControl::Stop
     })?;
+    listed.records += scanned.skipped;
+    if let Some(last) = scanned.cut_after {
+        (listed.behind, listed.is_cut) = (key_of(&last).ok(), true);
+        malformed |= listed.behind.is_none();
+    }
     if malformed { Err(MachineError::Malformed("record")) } else { Ok(listed) }
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
 
 use bytes::Bytes;
-use ringfort_engine::{EngineError, StorageEngine, Value, WriteOperation};
+use ringfort_engine::{EngineError, StorageEngine, Value, ValueHead, WriteOperation};
 use ringfort_types::GroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -38,14 +38,6 @@ impl StoredValue<'_> {
         match self {
             Self::Staged(head, _) => head,
             Self::Engine(value) => value,
-        }
-    }
-
-    /// Length of the value without its first `head_len` bytes.
-    pub(crate) fn body_len(&self, head_len: usize) -> usize {
-        match self {
-            Self::Staged(_, body) => body.len(),
-            Self::Engine(value) => value.len() - head_len,
         }
     }
 
@@ -124,6 +116,22 @@ impl StagedWrites {
             });
         }
         Ok(engine.get(group, key)?.map(StoredValue::Engine))
+    }
+
+    /// Like [`StagedWrites::get`] without the value: the head of its first part, and its whole length.
+    pub(crate) fn head(
+        &self,
+        engine: &dyn StorageEngine,
+        group: GroupId,
+        key: &[u8],
+    ) -> Result<Option<(ValueHead, usize)>, EngineError> {
+        Ok(match self.positions.get(key).map(|position| &self.operations[*position]) {
+            Some(WriteOperation::Put { head, body, .. }) => {
+                Some((ValueHead::of(head), head.len() + body.len()))
+            }
+            Some(WriteOperation::Delete { .. }) => None,
+            None => engine.head(group, key)?.map(|head| (head, head.value_len())),
+        })
     }
 
     /// Creates a savepoint. There must be none.

@@ -138,9 +138,12 @@ impl Run {
     fn read(&mut self, id: GroupId, random: &mut Random) {
         let model = &self.groups[&id].model;
         let (start, end) = (random_key(random), random_key(random));
-        if random.percent(50) {
-            self.engine.fetch(id, &start);
-        }
+        match random.below(4) {
+            0 => self.engine.fetch(id, &start),
+            1 => self.engine.fetch_head(id, &start),
+            2 => self.engine.fetch_range(id, Range { start: &start, end: None }, 20),
+            _ => true,
+        };
         model.check_key(&*self.engine, id, &start);
         let end = random.percent(50).then_some(&end[..]);
         let range = Range { start: &start, end };

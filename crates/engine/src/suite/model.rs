@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringfort_types::{Applied, GroupId, Index, Term};
 
 use super::random::Random;
+use crate::heads::ValueHead;
 use crate::store::{Range, ScanControl, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 
 /// A store as an ordered map.
@@ -86,6 +87,7 @@ impl Model {
         let value = engine.get(group, key).unwrap();
         let expected = self.records.get(key).map(Vec::as_slice);
         assert!(value.as_deref() == expected, "value of {}", key.escape_ascii());
+        assert_eq!(engine.head(group, key).unwrap(), expected.map(ValueHead::of));
     }
 
     /// Checks a scan of a range with a limited number of items.
@@ -109,6 +111,19 @@ impl Model {
         let within = from.take_while(|(key, _)| range.end.is_none_or(|end| &key[..] < end));
         let expected = within.take(limit.max(1)).map(|(key, value)| (key.clone(), value.clone()));
         assert!(found.iter().cloned().eq(expected), "range {range:?}, limit {limit}");
+
+        let (mut heads, mut start) = (Vec::new(), range.start.to_vec());
+        while heads.len() < limit.max(1) {
+            let rest = Range { start: &start, ..range };
+            let scanned = engine.scan_heads(group, rest, 1 + limit / 3, &mut |key, head| {
+                heads.push((key.to_vec(), head));
+                if heads.len() < limit { ScanControl::Continue } else { ScanControl::Stop }
+            });
+            let Some(last) = scanned.unwrap().cut_after else { break };
+            start = [&last[..], &[0]].concat();
+        }
+        let expected = found.into_iter().map(|(key, value)| (key, ValueHead::of(&value)));
+        assert!(heads.into_iter().eq(expected), "heads of range {range:?}, limit {limit}");
     }
 }
 

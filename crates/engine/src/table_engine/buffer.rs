@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::records::{KeyHasher, Keys, OrderedIndex, PointTable, Record, Sequence};
 
 /// Approximate memory of a record beside its key and value.
-const RECORD_OVERHEAD: usize = 48;
+pub(super) const RECORD_OVERHEAD: usize = 48;
 
 /// Changes of one store.
 pub(super) struct Buffer {

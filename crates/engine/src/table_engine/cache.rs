@@ -1,7 +1,8 @@
 //! The newest values of recently used keys, so that they can be read without waiting for the disk.
 //!
 //! The cache is always up to date: each write replaces the cached record. Records are shared with the
-//! buffers, so a written record needs no memory of its own here until its buffer was flushed.
+//! buffers, so a written record needs no memory of its own here until its buffer was flushed. Of a large
+//! value that was read only for its head, it keeps only that.
 
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::sync::Arc;
@@ -9,8 +10,9 @@ use std::sync::Arc;
 use quick_cache::unsync::Cache;
 use quick_cache::{Equivalent, Weighter};
 
-use super::buffer::memory_of;
-use crate::records::{KeyHasher, Record};
+use super::buffer::{RECORD_OVERHEAD, is_deleted, memory_of};
+use crate::heads::ValueHead;
+use crate::records::{KeyHasher, Record, Sequence};
 
 /// Memory of an entry beside its record, in bytes.
 const ENTRY_OVERHEAD: usize = 64;
@@ -22,6 +24,34 @@ const RECORD_BYTES_EXPECTED: u64 = 512;
 /// so that records of the old one are never found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ContentId(pub(super) u64);
+
+/// What is in memory of a key.
+#[derive(Clone, Copy)]
+pub(super) enum Cached<'a> {
+    /// Its value, or that it does not exist.
+    Whole(&'a Record),
+    Head(ValueHead),
+}
+
+impl Cached<'_> {
+    /// The head of the value. `None`: the key does not exist.
+    pub(super) fn head(self) -> Option<ValueHead> {
+        match self {
+            Self::Whole(record) => (!is_deleted(record)).then(|| ValueHead::of(record.value())),
+            Self::Head(head) => Some(head),
+        }
+    }
+}
+
+/// Tells records of heads apart from values and deleted keys.
+fn only_head() -> Sequence {
+    Sequence::default().next().next()
+}
+
+/// A record with the length of a value and its first bytes. It is only for the cache.
+pub(super) fn head_record(key: &[u8], head: ValueHead, scratch: &mut Vec<u8>) -> Record {
+    Record::new(only_head(), key, [&head.value_len().to_ne_bytes(), head.bytes()], scratch)
+}
 
 /// The key of an entry. Its hash was calculated with the secret of the engine.
 struct CachedKey {
@@ -119,14 +149,24 @@ impl RecordCache {
     }
 
     /// The newest record of a key.
-    pub(super) fn find(&self, content: ContentId, key: &[u8]) -> Option<&Record> {
-        self.records.get(&self.lookup(content, key))
+    pub(super) fn find(&self, content: ContentId, key: &[u8]) -> Option<Cached<'_>> {
+        let record = self.records.get(&self.lookup(content, key))?;
+        if record.sequence() != only_head() {
+            return Some(Cached::Whole(record));
+        }
+        let (len, start) = record.value().split_first_chunk()?;
+        Some(Cached::Head(ValueHead::new(start, usize::from_ne_bytes(*len))))
+    }
+
+    /// Whether a record with so many bytes of key and value can be cached.
+    pub(super) fn takes(&self, bytes: usize) -> bool {
+        bytes + RECORD_OVERHEAD <= self.record_bytes_max
     }
 
     /// Sets the newest record of a key. Returns false if it is too large for the cache.
     pub(super) fn put(&mut self, content: ContentId, record: Record) -> bool {
         let lookup = self.lookup(content, record.key());
-        if memory_of(&record) > self.record_bytes_max {
+        if !self.takes(record.joined().len()) {
             self.records.remove(&lookup);
             return false;
         }

@@ -1,4 +1,4 @@
-//! The results of jobs: what was read from the tables, and what was written to them.
+//! The results of jobs: parts of snapshots, and what was written to the tables.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -7,11 +7,10 @@ use ringfort_env::{DiskError, DiskErrorKind};
 use ringfort_types::GroupId;
 
 use super::TableEngine;
-use super::buffer::{Buffer, deleted_record, is_deleted, value_record};
+use super::buffer::{Buffer, is_deleted};
 use super::cache::ContentId;
 use super::errors::{disk_error, engine_error};
-use super::guard::TableGuard;
-use super::loads::{Loaded, Place};
+use super::loads::LoadJob;
 use super::merge::{Merge, Row};
 use super::store::Flushing;
 use crate::store::{CompletedFlush, SnapshotId};
@@ -19,7 +18,7 @@ use crate::tables::{Change, TableError, TableStore, Tables, TablesId, TablesStat
 
 /// The result of a job.
 pub(crate) enum JobResult {
-    Loaded(Vec<Loaded>),
+    Loaded(LoadJob),
     Part(SnapshotId, Result<(), TableError>),
     Flushed(GroupId, ContentId, Result<Flushed, TableError>),
     /// Rows of a snapshot that is being received, with its number.
@@ -48,33 +47,6 @@ impl std::fmt::Debug for JobResult {
 }
 
 impl TableEngine {
-    pub(super) fn handle_loaded(&mut self, loaded: Loaded) {
-        self.loads.finish(&loaded);
-        let Loaded { group, content, flushes, place, value } = loaded;
-        let Some(store) = self.stores.get_mut(&group) else { return };
-        if store.content != content {
-            return;
-        }
-        match (value, &place) {
-            (Err(error), _) => self.fail(group, error),
-            // A newer record may have gone through the buffers since. The key is then fetched again.
-            (Ok(value), Place::Key(key))
-                if store.flushes == flushes || !self.guards.has(TableGuard::ReadsAreCurrent) =>
-            {
-                if store.find(key).is_none() {
-                    let record = match value {
-                        Some(value) => value_record(key, [&value, &[]], &mut self.scratch),
-                        None => deleted_record(key),
-                    };
-                    if !self.cache.put(content, record) {
-                        self.loads.remember_key(content, key);
-                    }
-                }
-            }
-            (Ok(_), _) => {}
-        }
-    }
-
     /// Handles the next part of a snapshot.
     pub(super) fn handle_part(&mut self, id: SnapshotId, result: Result<(), TableError>) {
         let Some(snapshot) = self.snapshots.get_mut(&id) else { return };

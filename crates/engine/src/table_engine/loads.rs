@@ -1,35 +1,48 @@
 //! Reads under way: keys and ranges that requests wait for. Several are read in one job, and several
 //! jobs at the same time.
+//!
+//! A job ends at a budget in bytes and hands back the reads that it has not begun. The number of jobs is
+//! limited too. So the values on their way to the worker take little memory, however many are asked for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringfort_types::GroupId;
 
 use super::cache::ContentId;
+use super::pieces::Piece;
+use crate::heads::ValueHead;
 use crate::store::Range;
 use crate::tables::{TableError, Tables};
 
 /// Jobs into which the keys of one turn are divided, so that the disk is asked for several at once.
 const JOBS_PER_TURN: usize = 8;
+/// Jobs at the same time: the most for small values, the least for those that are large beside the cache.
+const JOBS: [usize; 2] = [2, 16];
+/// A job begins no further read when it has read this many bytes.
+const JOB_BYTES: usize = 1 << 20;
+/// A read for a head keeps a value of up to this many bytes as a whole, which saves the next get a read.
+const SMALL_VALUE_BYTES: usize = 1 << 10;
 
-/// A range counts as cached until this many other reads have ended: only reads replace what the tables
-/// have cached.
-const RANGE_READS: u64 = 256;
-
-/// The most ranges that are remembered.
-const RANGES_MAX: usize = 1024;
-
-/// A key to read, or the beginning of a range.
+/// What to read: a value, its head, or the beginning of a range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    Key(Box<[u8]>),
+    Value(Box<[u8]>),
+    Head(Box<[u8]>),
     Range { start: Box<[u8]>, end: Option<Box<[u8]>>, rows_max: usize },
 }
 
+impl Place {
+    /// The key, or the start of the range.
+    pub(super) fn start(&self) -> &[u8] {
+        let (Self::Value(start) | Self::Head(start) | Self::Range { start, .. }) = self;
+        start
+    }
+}
+
 /// A read of a store's tables.
-pub(super) struct Load {
+pub(crate) struct Load {
     pub(super) group: GroupId,
     pub(super) content: ContentId,
     /// Number of flushes of the content that had ended when the read began. If another one ended
@@ -39,54 +52,93 @@ pub(super) struct Load {
     pub(super) tables: Arc<dyn Tables>,
 }
 
+/// What a read has found.
+pub(crate) enum Found {
+    Absent,
+    Value(Bytes),
+    Head(ValueHead),
+    Piece(Piece),
+}
+
+impl Found {
+    fn read_bytes(&self) -> usize {
+        match self {
+            Self::Absent => 0,
+            Self::Value(value) => value.len(),
+            Self::Head(head) => head.value_len(),
+            Self::Piece(piece) => piece.read_bytes,
+        }
+    }
+}
+
 /// The result of a read.
 pub(crate) struct Loaded {
     pub(super) group: GroupId,
     pub(super) content: ContentId,
     pub(super) flushes: u64,
     pub(super) place: Place,
-    /// The value of a key. Of a range, the last key that was read, or `None` if that was all of it: its
-    /// rows are only brought into the cache of the tables.
-    pub(super) value: Result<Option<Bytes>, TableError>,
+    pub(super) found: Result<Found, TableError>,
 }
 
-impl Load {
-    pub(super) fn run(self) -> Loaded {
-        let Self { group, content, flushes, place, tables } = self;
-        let value = match &place {
-            Place::Key(key) => tables.get(key),
-            Place::Range { start, end, rows_max } => {
-                let range = Range { start, end: end.as_deref() };
-                let mut rows = tables.rows(range).take(*rows_max);
-                let last =
-                    rows.try_fold((0, None), |(count, _), row| Ok((count + 1, Some(row?.0))));
-                last.map(|(count, last)| last.filter(|_| count == *rows_max))
-            }
-        };
-        Loaded { group, content, flushes, place, value }
+/// The result of a job.
+pub(crate) struct LoadJob {
+    loaded: Vec<Loaded>,
+    not_begun: Vec<Load>,
+    /// Bytes of its largest read.
+    largest: usize,
+}
+
+impl LoadJob {
+    /// Reads until the budget is spent.
+    pub(super) fn run(loads: Vec<Load>) -> Self {
+        let (mut loads, mut loaded) = (loads.into_iter(), Vec::new());
+        let (mut bytes, mut largest) = (0, 0);
+        while bytes < JOB_BYTES
+            && let Some(load) = loads.next()
+        {
+            let next = load.run();
+            let read = next.found.as_ref().map_or(0, Found::read_bytes);
+            (bytes, largest) = (bytes + read, largest.max(read));
+            loaded.push(next);
+        }
+        Self { loaded, not_begun: loads.collect(), largest }
     }
 }
 
-/// The beginning of a range that the tables have cached.
-struct CachedRange {
-    end: Option<Box<[u8]>>,
-    rows_max: usize,
-    /// The last key that was read. `None`: all keys were.
-    last: Option<Bytes>,
-    /// Number of reads that had ended when it was read.
-    read_at: u64,
+impl Load {
+    fn run(self) -> Loaded {
+        let Self { group, content, flushes, place, tables } = self;
+        let found = match &place {
+            Place::Value(key) | Place::Head(key) => tables.get(key).map(|value| match value {
+                None => Found::Absent,
+                Some(value)
+                    if matches!(place, Place::Head(_)) && value.len() > SMALL_VALUE_BYTES =>
+                {
+                    Found::Head(ValueHead::of(&value))
+                }
+                Some(value) => Found::Value(value),
+            }),
+            Place::Range { start, end, rows_max } => {
+                let range = Range { start, end: end.as_deref() };
+                Piece::read(&*tables, range, *rows_max).map(Found::Piece)
+            }
+        };
+        Loaded { group, content, flushes, place, found }
+    }
 }
 
 /// All reads of an engine.
 #[derive(Default)]
 pub(super) struct Loads {
-    wanted: Vec<Load>,
+    wanted: VecDeque<Load>,
     begun: u64,
     /// Reads for each of the next jobs.
     per_job: usize,
+    /// Jobs that have not ended.
+    jobs: usize,
+    /// Bytes of the largest read of the last job.
+    largest: usize,
     under_way: BTreeSet<(ContentId, Place)>,
-    /// Ranges that were read, by their start.
-    ranges: BTreeMap<(ContentId, Box<[u8]>), CachedRange>,
     /// Number of reads that have ended.
     ended: u64,
     /// Groups with finished reads that were not reported yet.
@@ -97,7 +149,7 @@ impl Loads {
     /// Starts a read, unless it is under way.
     pub(super) fn begin(&mut self, load: Load) {
         if self.under_way.insert((load.content, load.place.clone())) {
-            self.wanted.push(load);
+            self.wanted.push_back(load);
             self.begun += 1;
         }
     }
@@ -107,73 +159,39 @@ impl Loads {
         self.begun
     }
 
-    /// Remembers a key whose value is too large for the record cache. Otherwise it would be read again and
-    /// again.
-    pub(super) fn remember_key(&mut self, content: ContentId, key: &[u8]) {
-        let end = Some([key, &[0]].concat().into());
-        let cached = CachedRange { end, rows_max: 1, last: None, read_at: self.ended };
-        self.remember(content, key.into(), cached);
+    /// Number of reads that have ended.
+    pub(super) fn ended(&self) -> u64 {
+        self.ended
     }
 
-    fn remember(&mut self, content: ContentId, start: Box<[u8]>, range: CachedRange) {
-        if self.ranges.len() >= RANGES_MAX {
-            self.ranges.clear();
-        }
-        self.ranges.insert((content, start), range);
-    }
-
-    /// The next reads for one job.
-    pub(super) fn next(&mut self) -> Option<Vec<Load>> {
-        if self.wanted.is_empty() {
+    /// The next reads for one job. The jobs together should hold at most `bytes_max` bytes.
+    pub(super) fn next(&mut self, bytes_max: usize) -> Option<Vec<Load>> {
+        let jobs_max = (bytes_max / self.largest.max(1)).clamp(JOBS[0], JOBS[1]);
+        if self.wanted.is_empty() || self.jobs >= jobs_max {
             self.per_job = 0;
             return None;
         }
         if self.per_job == 0 {
             self.per_job = self.wanted.len().div_ceil(JOBS_PER_TURN);
         }
-        let rest = self.wanted.len().saturating_sub(self.per_job);
-        Some(self.wanted.split_off(rest))
+        self.jobs += 1;
+        Some(self.wanted.drain(..self.per_job.min(self.wanted.len())).collect())
+    }
+
+    /// Handles the end of a job, and returns its reads. The others queue again behind those of other
+    /// requests, which therefore do not wait for a whole batch of large values.
+    pub(super) fn finish_job(&mut self, job: LoadJob) -> Vec<Loaded> {
+        self.jobs -= 1;
+        self.largest = job.largest;
+        self.wanted.extend(job.not_begun);
+        job.loaded
     }
 
     /// Handles the end of a read.
     pub(super) fn finish(&mut self, loaded: &Loaded) {
-        let read = (loaded.content, loaded.place.clone());
-        self.under_way.remove(&read);
+        self.under_way.remove(&(loaded.content, loaded.place.clone()));
         self.ended += 1;
-        let read_at = self.ended;
-        if let ((content, Place::Range { start, end, rows_max }), Ok(last)) = (read, &loaded.value)
-        {
-            let last = last.clone();
-            self.remember(content, start, CachedRange { end, rows_max, last, read_at });
-        }
         self.finished.insert(loaded.group);
-    }
-
-    /// Whether the tables have cached a range.
-    pub(super) fn is_cached(&self, content: ContentId, place: &Place) -> bool {
-        let (start, end, rows_max) = match place {
-            Place::Key(key) => return self.is_in_cached_range(content, key),
-            Place::Range { start, end, rows_max } => (start, end, rows_max),
-        };
-        let cached = self.ranges.get(&(content, start.clone()));
-        cached.filter(|cached| self.is_recent(cached)).is_some_and(|cached| {
-            cached.end == *end && (cached.last.is_none() || cached.rows_max >= *rows_max)
-        })
-    }
-
-    /// Whether the tables have cached the place of a key together with a range around it.
-    pub(super) fn is_in_cached_range(&self, content: ContentId, key: &[u8]) -> bool {
-        let mut before = self.ranges.range(..=(content, key.into()));
-        before.next_back().is_some_and(|((of, _), cached)| {
-            *of == content
-                && self.is_recent(cached)
-                && cached.end.as_deref().is_none_or(|end| key < end)
-                && cached.last.as_deref().is_none_or(|last| key <= last)
-        })
-    }
-
-    fn is_recent(&self, cached: &CachedRange) -> bool {
-        self.ended - cached.read_at < RANGE_READS
     }
 
     /// Reports a group although none of its keys was read.

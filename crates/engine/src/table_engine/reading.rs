@@ -1,14 +1,23 @@
-//! Reads of the tables: when they are needed, and which of them wait for the disk.
+//! Reads of single keys, and fetches: what is in memory, and what has to be read from the tables.
 
 use std::sync::Arc;
 
 use ringfort_types::GroupId;
 
 use super::TableEngine;
+use super::buffer::{deleted_record, is_deleted, value_record};
+use super::cache::{Cached, head_record};
 use super::errors::engine_error;
-use super::loads::{Load, Place};
+use super::guard::TableGuard;
+use super::loads::{Found, Load, LoadJob, Loaded, Place};
+use super::pieces::Piece;
 use super::store::Store;
-use crate::store::EngineError;
+use crate::heads::ValueHead;
+use crate::store::{EngineError, Range, Value};
+
+/// The blocks of a piece count as cached by the tables until this many other reads have ended: only reads
+/// replace what the tables have cached.
+const RECENT_READS: u64 = 256;
 
 impl TableEngine {
     /// Fails if the tables of a store could not be read before.
@@ -19,22 +28,138 @@ impl TableEngine {
         }
     }
 
-    /// Counts a read of the tables that may have to wait for the disk.
-    pub(super) fn count_blocked(&self, store: &Store, key: &[u8]) {
-        let is_cached = self.loads.is_in_cached_range(store.content, key);
-        self.blocked.set(self.blocked.get() + u64::from(!is_cached));
+    pub(super) fn read_value(
+        &self,
+        group: GroupId,
+        key: &[u8],
+    ) -> Result<Option<Value<'_>>, EngineError> {
+        let store = self.store(group)?;
+        if let Some(Cached::Whole(record)) = self.find(store, key) {
+            return Ok((!is_deleted(record)).then(|| Value::Borrowed(record.value())));
+        }
+        self.check_readable(store)?;
+        let Some((id, tables)) = &store.tables else { return Ok(None) };
+        match self.in_pieces(store, key) {
+            Some((None, _)) => return Ok(None),
+            Some((Some(_), true)) => {}
+            _ => self.count_blocked(),
+        }
+        let value = tables.get(key).map_err(|error| engine_error(*id, error))?;
+        Ok(value.map(Value::Shared))
     }
 
-    /// Starts to read from the tables of a store, unless that is not necessary. Returns whether it is
-    /// not.
-    pub(super) fn load(&mut self, group: GroupId, place: Place) -> bool {
+    pub(super) fn read_head(
+        &self,
+        group: GroupId,
+        key: &[u8],
+    ) -> Result<Option<ValueHead>, EngineError> {
+        let store = self.store(group)?;
+        if let Some(cached) = self.find(store, key) {
+            return Ok(cached.head());
+        }
+        self.check_readable(store)?;
+        match self.in_pieces(store, key) {
+            Some((head, _)) => Ok(head),
+            None => Ok(self.read_value(group, key)?.map(|value| ValueHead::of(&value))),
+        }
+    }
+
+    /// Counts a read of the tables that may have to wait for the disk.
+    pub(super) fn count_blocked(&self) {
+        self.blocked.set(self.blocked.get() + 1);
+    }
+
+    /// See [`StorageEngine::fetch`](crate::StorageEngine::fetch).
+    pub(super) fn load_value(&mut self, group: GroupId, key: &[u8]) -> bool {
         let Some(store) = self.stores.get(&group) else { return true };
-        let Some((_, tables)) = &store.tables else { return true };
-        let content = store.content;
-        if store.failed.is_some() || self.loads.is_cached(content, &place) {
+        if matches!(self.find(store, key), Some(Cached::Whole(_))) {
             return true;
         }
-        let (flushes, tables) = (store.flushes, Arc::clone(tables));
+        // A value that is too large for the cache would be read again and again.
+        let is_ready = self.in_pieces(store, key).is_some_and(|(head, is_recent)| {
+            head.is_none_or(|head| is_recent && !self.cache.takes(key.len() + head.value_len()))
+        });
+        is_ready || self.load(group, Place::Value(key.into()))
+    }
+
+    /// See [`StorageEngine::fetch_head`](crate::StorageEngine::fetch_head).
+    pub(super) fn load_head(&mut self, group: GroupId, key: &[u8]) -> bool {
+        let Some(store) = self.stores.get(&group) else { return true };
+        let is_ready = self.find(store, key).is_some() || self.in_pieces(store, key).is_some();
+        is_ready || self.load(group, Place::Head(key.into()))
+    }
+
+    /// See [`StorageEngine::fetch_range`](crate::StorageEngine::fetch_range).
+    pub(super) fn load_range(&mut self, group: GroupId, range: Range<'_>, rows_max: usize) -> bool {
+        let Some(store) = self.stores.get(&group) else { return true };
+        let is_ready = self.pieces.before(store.version(), range.start).any(|(piece, read_at)| {
+            let is_long = piece.last.is_none() || piece.rows_max >= rows_max;
+            piece.serves(range) && is_long && self.is_recent(read_at)
+        });
+        let (start, end) = (range.start.into(), range.end.map(Into::into));
+        is_ready || self.load(group, Place::Range { start, end, rows_max })
+    }
+
+    /// Handles the end of a job that has read.
+    pub(super) fn handle_loads(&mut self, job: LoadJob) {
+        for loaded in self.loads.finish_job(job) {
+            self.handle_loaded(loaded);
+        }
+    }
+
+    fn handle_loaded(&mut self, loaded: Loaded) {
+        self.loads.finish(&loaded);
+        let Loaded { group, content, flushes, place, found } = loaded;
+        let store = self.stores.get(&group).filter(|store| store.content == content);
+        let Some(store) = store else { return };
+        let key = place.start();
+        // A newer record may have gone through the buffers since. The key is then fetched again.
+        let is_outdated = store.flushes != flushes && self.guards.has(TableGuard::ReadsAreCurrent);
+        let (record, head) = match found {
+            Err(error) => return self.fail(group, error),
+            Ok(Found::Piece(piece)) => {
+                self.count_stored_skips(group, piece.skip_cost);
+                return self.pieces.insert((content, flushes), key, self.loads.ended(), piece);
+            }
+            Ok(_) if is_outdated || matches!(self.find(store, key), Some(Cached::Whole(_))) => {
+                return;
+            }
+            Ok(Found::Absent) => (deleted_record(key), None),
+            Ok(Found::Head(head)) => (head_record(key, head, &mut self.scratch), Some(head)),
+            Ok(Found::Value(value)) => {
+                (value_record(key, [&value, &[]], &mut self.scratch), Some(ValueHead::of(&value)))
+            }
+        };
+        if !self.cache.put(content, record) {
+            let piece = Piece::of_key(key, head);
+            self.pieces.insert((content, flushes), key, self.loads.ended(), piece);
+        }
+    }
+
+    /// What the buffers or the cache have of a key.
+    fn find<'a>(&'a self, store: &'a Store, key: &[u8]) -> Option<Cached<'a>> {
+        store.find(key).map(Cached::Whole).or_else(|| self.cache.find(store.content, key))
+    }
+
+    /// If a piece covers a key: its head in the tables, and whether they have cached its block.
+    fn in_pieces(&self, store: &Store, key: &[u8]) -> Option<(Option<ValueHead>, bool)> {
+        let pieces = self.pieces.before(store.version(), key);
+        let covering = pieces.filter(|(piece, _)| piece.covers(key));
+        let (piece, read_at) = covering.max_by_key(|(_, read_at)| *read_at)?;
+        Some((piece.head(key), self.is_recent(read_at)))
+    }
+
+    fn is_recent(&self, read_at: u64) -> bool {
+        self.loads.ended() - read_at < RECENT_READS
+    }
+
+    /// Starts to read from the tables of a store, unless there are none to read. Returns whether that is
+    /// so.
+    fn load(&mut self, group: GroupId, place: Place) -> bool {
+        let store = self.stores.get(&group).filter(|store| store.failed.is_none());
+        let Some(store) = store else { return true };
+        let Some((_, tables)) = &store.tables else { return true };
+        let (content, flushes, tables) = (store.content, store.flushes, Arc::clone(tables));
         self.loads.begin(Load { group, content, flushes, place, tables });
         false
     }

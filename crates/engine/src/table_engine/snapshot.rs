@@ -3,7 +3,7 @@
 
 use std::iter::Peekable;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use ringfort_types::{Applied, GroupId};
@@ -185,4 +185,9 @@ impl SnapshotReader {
         self.next = left;
         Ok(self.next.is_none())
     }
+}
+
+/// Locks a reader that the worker shares with its jobs.
+pub(super) fn lock(reader: &Mutex<SnapshotReader>) -> MutexGuard<'_, SnapshotReader> {
+    reader.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,6 +10,7 @@ use super::buffer::Buffer;
 use super::cache::ContentId;
 use super::compactions::Compactions;
 use super::merge::Merge;
+use super::pieces::TablesVersion;
 use crate::records::{KeyHasher, Record};
 use crate::store::{Generation, Range, ScanControl};
 use crate::tables::{TableError, Tables, TablesId};
@@ -104,7 +105,13 @@ impl Store {
         self.frozen.len()
     }
 
-    fn buffers(&self) -> impl Iterator<Item = &Buffer> {
+    /// Identifies the rows of the tables.
+    pub(super) fn version(&self) -> TablesVersion {
+        (self.content, self.flushes)
+    }
+
+    /// The buffers, newest first.
+    pub(super) fn buffers(&self) -> impl Iterator<Item = &Buffer> {
         std::iter::once(&self.active).chain(self.frozen.iter().rev().map(Arc::as_ref))
     }
 

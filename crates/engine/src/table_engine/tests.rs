@@ -1,5 +1,7 @@
 //! Runs the engine test suite on tables in memory, and tests of fetches, failures and memory.
 
+mod budgets;
+
 use ringfort_types::Index;
 
 use super::*;
@@ -108,7 +110,7 @@ fn reads_that_were_fetched_do_not_wait_for_the_disk() {
     assert_eq!(engine.poll_fetched(), Some(GROUP));
     assert!(engine.fetch(GROUP, b"a") && engine.fetch_range(GROUP, range, 2));
     assert!(!engine.fetch_range(GROUP, range, 3), "more rows than were read");
-    engine.scan(GROUP, range, &mut |_, _| ScanControl::Stop).unwrap();
+    engine.scan_heads(GROUP, range, 2, &mut |_, _| ScanControl::Stop).unwrap();
     assert!(get(&engine, "a").is_some() && get(&engine, "c").is_some());
     assert_eq!(engine.stats().blocked_reads, 0);
     assert!(get(&engine, "d").is_some());

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringfort_engine::{
     CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range,
-    Retention, ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
-    WriteBatch,
+    Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError,
+    Value, ValueHead, WriteBatch,
 };
 use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
@@ -119,6 +119,20 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.get(group, key)
     }
 
+    fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<ValueHead>, EngineError> {
+        self.engine.head(group, key)
+    }
+
+    fn scan_heads(
+        &self,
+        group: GroupId,
+        range: Range<'_>,
+        rows_max: usize,
+        visitor: &mut dyn FnMut(&[u8], ValueHead) -> ScanControl,
+    ) -> Result<Scanned, EngineError> {
+        self.engine.scan_heads(group, range, rows_max, visitor)
+    }
+
     fn scan(
         &self,
         group: GroupId,
@@ -197,6 +211,14 @@ impl StorageEngine for ExclusiveEngine {
 
     fn fetch(&mut self, group: GroupId, key: &[u8]) -> bool {
         self.engine.fetch(group, key)
+    }
+
+    fn fetch_head(&mut self, group: GroupId, key: &[u8]) -> bool {
+        self.engine.fetch_head(group, key)
+    }
+
+    fn fetch_bytes_max(&self) -> usize {
+        self.engine.fetch_bytes_max()
     }
 
     fn fetch_range(&mut self, group: GroupId, range: Range<'_>, rows_max: usize) -> bool {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use ringfort_replica::{EvictionPlace, MachineError};
+use ringfort_replica::{Evictable, EvictionPlace, MachineError};
 use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
@@ -18,6 +18,9 @@ const PAGE_KEYS: usize = 8;
 const SAMPLES: usize = 16;
 /// After so many searches in a row without a result, the next one waits for the disk. The cache may be too small for what it reads.
 const FETCHES_MAX: u32 = 4;
+
+/// Scans of a shard in a row that find only deleted records. The next search continues behind them.
+const EMPTY_SCANS_MAX: usize = 16;
 
 /// A failure of a shard's store.
 type Failure = (GroupId, MachineError);
@@ -111,17 +114,21 @@ impl Merge<'_> {
     fn read_page(&mut self, group: GroupId, after: Option<&EvictionPlace>) -> Result<(), Failure> {
         let Ok((open, engine)) = self.replicas.with_engine(group) else { return Ok(()) };
         let may_block = self.may_block && after.is_none();
-        if !may_block && !open.replica.fetch_evictable(engine, after, self.page_keys) {
-            self.is_fetching = true;
-            return Ok(());
+        let mut after = after.cloned();
+        for _ in 0..EMPTY_SCANS_MAX {
+            if !may_block && !open.replica.fetch_evictable(engine, after.as_ref(), self.page_keys) {
+                break;
+            }
+            let page = open.replica.evictable(engine, after.as_ref(), self.page_keys);
+            let Evictable { places, behind } = page.map_err(|error| (group, error))?;
+            if !places.is_empty() || behind.is_none() {
+                self.pages.insert(group, (places.into(), behind.is_some()));
+                self.note_first(group);
+                return Ok(());
+            }
+            after = behind;
         }
-        let page = open
-            .replica
-            .evictable(engine, after, self.page_keys)
-            .map_err(|error| (group, error))?;
-        let has_more = page.len() == self.page_keys;
-        self.pages.insert(group, (page.into(), has_more));
-        self.note_first(group);
+        self.is_fetching = true;
         Ok(())
     }
 

@@ -64,7 +64,7 @@ impl<W> Worker<W> {
         above: Version,
     ) -> Result<Vec<RawRecord>, MachineError> {
         let Ok(open) = self.replicas.get(GroupId::CATALOG) else { return Ok(Vec::new()) };
-        let query = ListQuery {
+        let mut query = ListQuery {
             namespace: NamespaceId::default(),
             prefix: Bytes::new(),
             start: Bytes::new(),
@@ -74,9 +74,17 @@ impl<W> Worker<W> {
             records_max: usize::MAX,
             key_bytes_max: usize::MAX,
         };
-        let listed = open.replica.list(self.replicas.engine.as_ref(), now, &query)?;
+        let mut items = Vec::new();
+        loop {
+            let listed = open.replica.list(self.replicas.engine.as_ref(), now, &query)?;
+            items.extend(listed.items);
+            if !listed.is_cut {
+                break;
+            }
+            query.after = listed.behind;
+        }
         let mut records = Vec::new();
-        for item in listed.items.into_iter().filter(|item| item.version > above) {
+        for item in items.into_iter().filter(|item| item.version > above) {
             let reading = open.replica.get(self.replicas.engine.as_ref(), now, &item.key)?;
             if let ReadResult::Found(Some(found)) = reading {
                 let (key, version) = (item.key.to_bytes(), found.version);

@@ -9,10 +9,11 @@
 //! deadline passes, it has certainly not been executed.
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_replica::{fetch_command, fetch_key};
+use ringfort_replica::{Fetcher, fetch_key};
 use ringfort_types::request::{Consistency, Context, Operation, Request};
 use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, ShardId};
 
@@ -84,40 +85,37 @@ impl<W> Worker<W> {
     /// Fetches everything that a request reads on this worker. Returns a group for which something is missing.
     fn missing(&mut self, context: &Context, request: &Request) -> Option<GroupId> {
         let principal = context.principal.as_str();
-        let mut missing = None;
-        let mut check =
-            |group: GroupId, ready: bool| missing = missing.or((!ready).then_some(group));
-        match request {
+        let group_of = |key: &Key| self.group_to_read(key, Consistency::default());
+        let commands: Vec<(GroupId, CommandIdentity, &[Operation])> = match request {
             Request::Get(get) => {
                 let group = self.group_to_read(&get.key, get.consistency)?;
-                check(group, fetch_key(self.replicas.engine.as_mut(), group, &get.key));
+                let is_ready = fetch_key(self.replicas.engine.as_mut(), group, &get.key);
+                return (!is_ready).then_some(group);
             }
             Request::Write(write) => {
                 let identity = CommandIdentity::of(&write.identity, principal, POSITION_SINGLE);
-                let group = self.group_to_read(write.operation.key(), Consistency::default())?;
-                let engine = self.replicas.engine.as_mut();
-                check(group, fetch_command(engine, group, &identity, [&write.operation]));
+                vec![(group_of(write.operation.key())?, identity, from_ref(&write.operation))]
             }
             Request::Atomic(batch) => {
                 let identity = CommandIdentity::of(&batch.identity, principal, 0);
-                let first = batch.operations.first()?.key();
-                let group = self.group_to_read(first, Consistency::default())?;
-                let engine = self.replicas.engine.as_mut();
-                check(group, fetch_command(engine, group, &identity, &batch.operations));
+                vec![(group_of(batch.operations.first()?.key())?, identity, &batch.operations[..])]
             }
-            Request::Operations { identity, operations } => {
-                for (position, operation) in operations {
+            Request::Operations { identity, operations } => operations
+                .iter()
+                .filter_map(|(position, operation)| {
                     let identity = CommandIdentity::of(identity, principal, *position);
-                    let group = self.group_to_read(operation.key(), Consistency::default());
-                    let Some(group) = group else { continue };
-                    let engine = self.replicas.engine.as_mut();
-                    check(group, fetch_command(engine, group, &identity, [operation]));
-                }
-            }
+                    Some((group_of(operation.key())?, identity, from_ref(operation)))
+                })
+                .collect(),
             // A listing reads ahead while it proceeds.
-            Request::List { .. } => {}
+            Request::List { .. } => return None,
+        };
+        let mut fetcher = Fetcher::new(self.replicas.engine.as_mut());
+        for (group, identity, operations) in commands {
+            fetcher.command(group, &identity, operations);
         }
-        missing
+        // Gets beyond this limit are refused.
+        fetcher.finish(self.config.answer_bytes_max)
     }
 
     /// The group of a key, if this node reads it here.

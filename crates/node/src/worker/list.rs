@@ -1,10 +1,14 @@
 //! Owns the listings that a worker answers. Each turn does a limited part of a page, so that other requests are not delayed.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ringfort_engine::StorageEngine;
 use ringfort_proto::RequestId;
-use ringfort_replica::{ListPage, ListQuery, MachineError, ProbeOutcome, Ticket, fetch_list};
+use ringfort_replica::{
+    ListPage, ListQuery, MachineError, ProbeOutcome, Ticket, fetch_key, fetch_list,
+};
 use ringfort_types::request::{
     Consistency, Context, Found, Item, List, Page, Principal, Request, Trace,
 };
@@ -14,6 +18,7 @@ use ringfort_types::{
 };
 
 use super::answers::Gathered;
+use super::replicas::Replicas;
 use super::requests::Place;
 use super::stale::milliseconds;
 use super::{Waiter, Worker};
@@ -190,16 +195,8 @@ impl<W> Worker<W> {
             return 0;
         }
         listing.read_ahead(shards_max, |list, shard, part| {
-            let begun = engine.reads_begun();
-            if fetch_list(engine, GroupId::of_shard(shard), &query_of(list, part)) {
-                return Ahead::Ready;
-            }
-            if engine.reads_begun() == begun {
-                return Ahead::UnderWay;
-            }
-            // The next turn passes the read on to the host.
-            self.fetches.due = true;
-            Ahead::Begun
+            let (group, query) = (GroupId::of_shard(shard), query_of(list, part));
+            ahead(engine, &mut self.fetches.due, |engine| fetch_list(engine, group, &query))
         })
     }
 
@@ -287,7 +284,7 @@ impl<W> Worker<W> {
     }
 
     fn work_on(
-        &self,
+        &mut self,
         now: Monotonic,
         listing: &mut Listing,
         units: &mut usize,
@@ -299,12 +296,13 @@ impl<W> Worker<W> {
         let (list, asked) = (listing.list().clone(), listing.asked());
         let stale = list.consistency == Consistency::Stale;
         let broken = |shard| move |error| ListError::Broken(shard, error);
+        let replicas = RefCell::new(&mut self.replicas);
         let fetch = |shard, part: Fetch<'_>| -> Result<ListPage, ListError> {
             let query = query_of(&list, part);
-            let open = self.replicas.of_shard(shard).map_err(ListError::Refused)?;
-            let replica = &open.replica;
+            let replicas = replicas.borrow();
+            let replica = &replicas.of_shard(shard).map_err(ListError::Refused)?.replica;
             let listed =
-                replica.list(self.replicas.engine.as_ref(), now, &query).map_err(broken(shard))?;
+                replica.list(replicas.engine.as_ref(), now, &query).map_err(broken(shard))?;
             let was_expired = |due| !stale && replica.was_expired(now, asked, due);
             if listed.first_due.is_some_and(was_expired) { Err(ListError::Due) } else { Ok(listed) }
         };
@@ -312,23 +310,14 @@ impl<W> Worker<W> {
             if list.keys_only {
                 return Ok(Some(item));
             }
-            self.item(shard, now, item.key)
+            present_item(&replicas.borrow(), shard, now, item.key)
         };
-        listing.work(now, units, fetch, complete)
-    }
-
-    /// The present state of a listed key; `None` if it is gone.
-    fn item(&self, shard: ShardId, now: Monotonic, key: Key) -> Result<Option<Item>, ListError> {
-        let open = self.replicas.of_shard(shard).map_err(ListError::Refused)?;
-        match open.replica.get_applied(self.replicas.engine.as_ref(), now, &key) {
-            Ok(found) => Ok(found.map(|Found { version, value, ttl_ms }| Item {
-                key,
-                version,
-                value,
-                ttl_ms,
-            })),
-            Err(error) => Err(ListError::Broken(shard, error)),
-        }
+        let read_value = |shard, key: &Key| {
+            let (mut replicas, group) = (replicas.borrow_mut(), GroupId::of_shard(shard));
+            let engine = replicas.engine.as_mut();
+            ahead(engine, &mut self.fetches.due, |engine| fetch_key(engine, group, key))
+        };
+        listing.work(now, units, fetch, read_value, complete)
     }
 
     /// Whether every shard of a listing can be read now. A page that leaves out a shard would be wrong.
@@ -422,6 +411,36 @@ impl<W> Worker<W> {
             }
         }
     }
+}
+
+/// Makes a fetch, and sets `due` if it has begun a read: the next turn passes that on to the host.
+fn ahead(
+    engine: &mut dyn StorageEngine,
+    due: &mut bool,
+    fetch: impl FnOnce(&mut dyn StorageEngine) -> bool,
+) -> Ahead {
+    let begun = engine.reads_begun();
+    if fetch(engine) {
+        return Ahead::Ready;
+    }
+    if engine.reads_begun() == begun {
+        return Ahead::UnderWay;
+    }
+    *due = true;
+    Ahead::Begun
+}
+
+/// The present state of a listed key; `None` if it is gone.
+fn present_item(
+    replicas: &Replicas,
+    shard: ShardId,
+    now: Monotonic,
+    key: Key,
+) -> Result<Option<Item>, ListError> {
+    let open = replicas.of_shard(shard).map_err(ListError::Refused)?;
+    let found = open.replica.get_applied(replicas.engine.as_ref(), now, &key);
+    let found = found.map_err(|error| ListError::Broken(shard, error))?;
+    Ok(found.map(|Found { version, value, ttl_ms }| Item { key, version, value, ttl_ms }))
 }
 
 fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {

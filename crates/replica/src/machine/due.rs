@@ -44,14 +44,10 @@ impl Machine {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<ExpiredKeys, MachineError> {
-        let (first, _) = layout::EXPIRY_ALL;
-        // The smallest key after this one has a zero byte appended.
-        let start = after.map_or(first.to_vec(), |after| [after, &[0]].concat());
         let mut due = ExpiredKeys::default();
         let mut malformed = false;
         let mut bytes = 0;
-        let range = Range { start: &start, end: Some(end) };
-        engine.scan(self.group, range, &mut |key, value| {
+        let cut = self.scan_deadlines(engine, after, end, count_max, &mut |key, value| {
             match (layout::parse_expiry_key(key), value.try_into()) {
                 (Some((_, data_key)), Ok(version)) => {
                     bytes += data_key.len();
@@ -70,29 +66,67 @@ impl Machine {
         if malformed {
             return Err(MachineError::Malformed("expiry record"));
         }
+        due.behind = due.behind.or(cut);
         self.find_next_due(engine)?;
         Ok(due)
     }
 
     /// Updates [`Machine::next_due`] to the first existing deadline: the key that had the previous
-    /// one may have been deleted or replaced. Applying entries does not depend on it.
+    /// one may have been deleted or replaced. Applying entries does not depend on it. Returns false if
+    /// there were too many deleted records to get that far. The next call then continues.
     ///
     /// # Errors
     /// The engine failed.
-    pub fn find_next_due(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
-        self.next_due = self.first_due(engine)?;
-        Ok(())
+    pub fn find_next_due(&mut self, engine: &dyn StorageEngine) -> Result<bool, MachineError> {
+        let due_of =
+            |key: &[u8]| layout::expiry_due(key).ok_or(MachineError::Malformed("expiry record"));
+        let mut first = None;
+        let cut = self.scan_deadlines(engine, None, layout::EXPIRY_ALL.1, 1, &mut |key, _| {
+            first = Some(due_of(key));
+            ScanControl::Stop
+        })?;
+        let is_exact = first.is_some() || cut.is_none();
+        self.next_due = first.or_else(|| cut.as_deref().map(due_of)).transpose()?;
+        Ok(is_exact)
     }
 
-    pub(super) fn first_due(
+    /// Fetches the first expiry records, or those after one. Returns whether they are in memory.
+    pub(crate) fn fetch_deadlines(
         &self,
+        engine: &mut dyn StorageEngine,
+        after: Option<&[u8]>,
+        count_max: usize,
+    ) -> bool {
+        let range = Range { start: &self.deadlines_start(after), end: Some(layout::EXPIRY_ALL.1) };
+        engine.fetch_range(self.group, range, count_max)
+    }
+
+    /// Visits the first expiry records before `end`, or those after one, with a limited amount of work.
+    /// Returns the record at which that was used up. No change may be staged.
+    pub(crate) fn scan_deadlines(
+        &mut self,
         engine: &dyn StorageEngine,
-    ) -> Result<Option<ShardTime>, MachineError> {
-        let Some(key) = first_key(engine, self.group, layout::EXPIRY_ALL)? else {
-            return Ok(None);
-        };
-        let parsed = layout::parse_expiry_key(&key).map(|(due, _)| due);
-        parsed.map(Some).ok_or(MachineError::Malformed("expiry record"))
+        after: Option<&[u8]>,
+        end: &[u8],
+        count_max: usize,
+        visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
+    ) -> Result<Option<Bytes>, MachineError> {
+        let start = self.deadlines_start(after);
+        let range = Range { start: &start, end: Some(end) };
+        let mut first = None;
+        let scanned = engine.scan_heads(self.group, range, count_max, &mut |key, value| {
+            first.get_or_insert_with(|| Bytes::copy_from_slice(key));
+            visitor(key, value.bytes())
+        })?;
+        if start == self.due_floor {
+            let passed = first.or_else(|| scanned.cut_after.as_deref().map(layout::after));
+            self.due_floor = passed.unwrap_or_else(|| start.max(Bytes::copy_from_slice(end)));
+        }
+        Ok(scanned.cut_after)
+    }
+
+    fn deadlines_start(&self, after: Option<&[u8]>) -> Bytes {
+        after.map(layout::after).unwrap_or_default().max(self.due_floor.clone())
     }
 
     pub(super) fn first_forget(

@@ -7,6 +7,7 @@ use ringfort_types::ShardTime;
 use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
 use crate::command::{CommandIdentity, CommandOperation, Operations};
+use crate::fetch::FORGET_MAX;
 use crate::{layout, retry};
 
 /// Limits how many remembered answers one entry deletes: this number, plus one for each
@@ -51,7 +52,7 @@ impl Machine {
             return replay(remembered, fingerprint);
         }
         for scope in &others {
-            if self.staged.get(engine, self.group, scope)?.is_some() {
+            if self.staged.head(engine, self.group, scope)?.is_some() {
                 return Ok(fresh(Reply::Mismatch));
             }
         }
@@ -78,8 +79,7 @@ impl Machine {
         engine: &dyn StorageEngine,
         key: Bytes,
     ) -> Result<(), MachineError> {
-        let len = self.staged.get(engine, self.group, &key)?.map(|stored| stored.head().len());
-        if let Some(len) = len {
+        if let Some((_, len)) = self.staged.head(engine, self.group, &key)? {
             self.meta.retry_bytes = self.meta.retry_bytes.saturating_sub(record_bytes(&key, len));
             self.staged.delete(key);
         }
@@ -94,20 +94,25 @@ impl Machine {
         payload_bytes: usize,
     ) -> Result<(), MachineError> {
         let count_max = FORGET_PER_ENTRY + payload_bytes / FORGET_PER_BYTES;
-        let mut due = Vec::new();
-        let mut next = None;
-        let range = Range { start: layout::FORGET_ALL.0, end: Some(layout::FORGET_ALL.1) };
-        engine.scan(self.group, range, &mut |key, _| match layout::parse_forget_key(key) {
-            Some((time, _)) if time <= now && due.len() < count_max => {
+        let (mut due, mut next) = (Vec::new(), None);
+        // The keys before the first deadline are deleted ones, of which there may be very many.
+        let mut start = layout::forget_key(self.next_forget.unwrap_or_default(), &[]);
+        // What is deleted must not depend on where the engine cuts a scan.
+        while next.is_none() {
+            let range = Range { start: &start, end: Some(layout::FORGET_ALL.1) };
+            let scanned = engine.scan_heads(self.group, range, FORGET_MAX, &mut |key, _| {
+                next = layout::parse_forget_key(key).map(|(time, _)| time);
+                if next.take_if(|time| *time <= now && due.len() < count_max).is_none() {
+                    return ScanControl::Stop;
+                }
                 due.push(Bytes::copy_from_slice(key));
                 ScanControl::Continue
-            }
-            Some((time, _)) => {
-                next = Some(time);
-                ScanControl::Stop
-            }
-            None => ScanControl::Stop,
-        })?;
+            })?;
+            let Some(last) = scanned.cut_after else { break };
+            let reached = layout::parse_forget_key(&last).map(|(time, _)| time);
+            next = next.or(reached.filter(|time| *time > now));
+            start = layout::after(&last);
+        }
         self.next_forget = next;
         for forget_key in due {
             let (_, record_key) = layout::parse_forget_key(&forget_key)

@@ -135,6 +135,8 @@ pub struct Machine {
     next_forget: Option<ShardTime>,
     /// No key expires before this time. `None`: no key has a deadline.
     next_due: Option<ShardTime>,
+    /// No expiry record is before this key. Scans start here, behind the records that were deleted.
+    due_floor: Bytes,
     removed: Removed,
 }
 
@@ -192,9 +194,10 @@ impl Machine {
             read_bytes: 0,
             next_forget: None,
             next_due: None,
+            due_floor: Bytes::from_static(layout::EXPIRY_ALL.0),
             removed: Removed::default(),
         };
-        machine.next_due = machine.first_due(engine)?;
+        while !machine.find_next_due(engine)? {}
         machine.next_forget = machine.first_forget(engine)?;
         Ok(machine)
     }

@@ -71,17 +71,24 @@ impl Machine {
         }))
     }
 
-    /// The current value of a key. Its bytes are copied only if `wants_value`.
+    /// The current value of a key. Its bytes are read only if `wants_value`.
     fn before(
         &self,
         engine: &dyn StorageEngine,
         data_key: &Bytes,
         wants_value: bool,
     ) -> Result<Option<OldValue>, MachineError> {
+        let decode = |stored: &[u8]| Head::decode(stored).ok_or(MachineError::Malformed("value"));
+        if !wants_value {
+            let stored = self.staged.head(engine, self.group, data_key)?;
+            let Some((stored, stored_len)) = stored else { return Ok(None) };
+            let (head, len) = decode(stored.bytes())?;
+            return Ok(Some(OldValue { head, value_len: stored_len - len, value: Bytes::new() }));
+        }
         let Some(stored) = self.staged.get(engine, self.group, data_key)? else { return Ok(None) };
-        let (head, len) = Head::decode(stored.head()).ok_or(MachineError::Malformed("value"))?;
-        let value = if wants_value { stored.body(len) } else { Bytes::new() };
-        Ok(Some(OldValue { head, value_len: stored.body_len(len), value }))
+        let (head, len) = decode(stored.head())?;
+        let value = stored.body(len);
+        Ok(Some(OldValue { head, value_len: value.len(), value }))
     }
 
     fn put(
@@ -99,7 +106,11 @@ impl Machine {
         self.meta.bytes += key_and_value_bytes(&data_key, value.len());
         if let Some(due) = due {
             let version = Bytes::copy_from_slice(&version.0.to_le_bytes());
-            self.staged.put(layout::expiry_key(due, &data_key), version, Bytes::new());
+            let record = layout::expiry_key(due, &data_key);
+            if record < self.due_floor {
+                self.due_floor = record.clone();
+            }
+            self.staged.put(record, version, Bytes::new());
             self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
         }
         self.staged.put(data_key, Head { version, due }.encode(), value);

@@ -5,7 +5,7 @@
 //! evicted.
 
 use bytes::Bytes;
-use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_engine::{ScanControl, StorageEngine};
 use ringfort_types::{Monotonic, ShardTime};
 
 use super::Replica;
@@ -38,6 +38,15 @@ impl EvictionPlace {
     }
 }
 
+/// Keys with a deadline, in the order in which they are evicted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Evictable {
+    /// The keys. There may be none although more follow, if many were deleted.
+    pub places: Vec<EvictionPlace>,
+    /// If there may be more, the place to continue after.
+    pub behind: Option<EvictionPlace>,
+}
+
 impl Replica {
     /// Whether some key may have a deadline.
     #[must_use]
@@ -52,7 +61,7 @@ impl Replica {
         after: Option<&EvictionPlace>,
         count_max: usize,
     ) -> bool {
-        crate::fetch::fetch_due(engine, self.group, after.map(|after| &*after.record), count_max)
+        self.machine.fetch_deadlines(engine, after.map(|after| &*after.record), count_max)
     }
 
     /// The first keys with a deadline in the applied state, or those after a place: at most `count_max`, which is not zero.
@@ -60,19 +69,27 @@ impl Replica {
     /// # Errors
     /// The engine failed. The replica must stop.
     pub fn evictable(
-        &self,
+        &mut self,
         engine: &dyn StorageEngine,
         after: Option<&EvictionPlace>,
         count_max: usize,
-    ) -> Result<Vec<EvictionPlace>, MachineError> {
-        let (first, end) = layout::EXPIRY_ALL;
-        let start = after.map_or(first.to_vec(), |after| [&*after.record, &[0]].concat());
+    ) -> Result<Evictable, MachineError> {
+        let parse = |record: &[u8]| {
+            EvictionPlace::parse(record).ok_or(MachineError::Malformed("expiry record"))
+        };
+        let (after, end) = (after.map(|after| &*after.record), layout::EXPIRY_ALL.1);
         let mut places = Vec::new();
-        engine.scan(self.group, Range { start: &start, end: Some(end) }, &mut |record, _| {
-            places.push(EvictionPlace::parse(record));
-            if places.len() < count_max { ScanControl::Continue } else { ScanControl::Stop }
-        })?;
-        places.into_iter().collect::<Option<_>>().ok_or(MachineError::Malformed("expiry record"))
+        let cut =
+            self.machine.scan_deadlines(engine, after, end, count_max, &mut |record, _| {
+                places.push(parse(record));
+                if places.len() < count_max { ScanControl::Continue } else { ScanControl::Stop }
+            })?;
+        let places = places.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let behind = match places.len() == count_max {
+            true => places.last().cloned(),
+            false => cut.as_deref().map(parse).transpose()?,
+        };
+        Ok(Evictable { places, behind })
     }
 
     /// Milliseconds until a key expires; negative if it has. Unlike deadlines, they can be compared between shards.
@@ -87,7 +104,7 @@ impl Replica {
         engine: &mut dyn StorageEngine,
         of: &EvictionPlace,
     ) -> bool {
-        engine.fetch(self.group, &of.data_key())
+        engine.fetch_head(self.group, &of.data_key())
     }
 
     /// Bytes of a key and its value.
@@ -100,8 +117,8 @@ impl Replica {
         of: &EvictionPlace,
     ) -> Result<u64, MachineError> {
         let data_key = of.data_key();
-        let stored = engine.get(self.group, &data_key)?;
-        let value = stored.and_then(|stored| Some(stored.len() - Head::decode(&stored)?.1));
+        let value =
+            engine.head(self.group, &data_key)?.and_then(Head::of_stored).map(|(_, len)| len);
         Ok((data_key.len().saturating_sub(DATA_PREFIX_BYTES) + value.unwrap_or(0)) as u64)
     }
 

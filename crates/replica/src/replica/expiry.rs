@@ -36,7 +36,6 @@ use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::pending_deadlines::PendingDeadlines;
 use super::{EvictionPlace, Replica};
-use crate::fetch;
 use crate::machine::{ExpiredKeys, MachineError};
 use crate::read;
 
@@ -241,7 +240,7 @@ impl Replica {
         after: Option<&[u8]>,
         count_max: usize,
     ) -> bool {
-        if fetch::fetch_due(engine, self.group, after, count_max) {
+        if self.machine.fetch_deadlines(engine, after, count_max) {
             self.expiry.fetches = 0;
             return true;
         }

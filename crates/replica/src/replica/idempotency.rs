@@ -119,11 +119,12 @@ impl Replica {
                 return self.machine.has_answer(engine, write) == Some(true);
             }
         };
-        scope.is_some_and(|scope| engine.get(self.group, &scope).is_ok_and(|found| found.is_some()))
+        scope
+            .is_some_and(|scope| engine.head(self.group, &scope).is_ok_and(|found| found.is_some()))
     }
 
     fn knows(&self, engine: &dyn StorageEngine, scope: &Bytes) -> Result<bool, MachineError> {
-        Ok(self.keyed.0.contains_key(scope) || engine.get(self.group, scope)?.is_some())
+        Ok(self.keyed.0.contains_key(scope) || engine.head(self.group, scope)?.is_some())
     }
 
     /// Registers a queued command.

@@ -35,7 +35,7 @@ pub use clock::ClockMark;
 use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
 use deferred::DeferredCommands;
-pub use eviction::EvictionPlace;
+pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 use idempotency::PendingIdempotencyKeys;
 use log_size::LogSize;

@@ -1,7 +1,7 @@
 //! Reads of a replica's applied state.
 
 use bytes::Bytes;
-use ringfort_engine::{StorageEngine, Value};
+use ringfort_engine::StorageEngine;
 use ringfort_types::request::Found;
 use ringfort_types::{Applied, Key, Monotonic, NamespaceId};
 
@@ -43,9 +43,8 @@ impl Replica {
     #[must_use]
     pub fn value_bytes(&self, engine: &dyn StorageEngine, key: &Key) -> usize {
         let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
-        let stored = engine.get(self.group, &data_key).ok().flatten();
-        let value = |stored: Value<'_>| Some(stored.len() - Head::decode(&stored)?.1);
-        stored.and_then(value).unwrap_or(0).max(self.pending_put_bytes(key))
+        let stored = engine.head(self.group, &data_key).ok().flatten().and_then(Head::of_stored);
+        stored.map_or(0, |(_, len)| len).max(self.pending_put_bytes(key))
     }
 
     /// Lists keys from the applied state.

@@ -1,4 +1,4 @@
-//! Tests of the state machine and the replica over the memory engine.
+//! Tests of the state machine and the replica.
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says where")]
 #![expect(clippy::disallowed_methods, reason = "tests take their size from the environment")]
@@ -9,6 +9,7 @@ mod counting;
 mod determinism;
 mod idempotency;
 mod machine;
+mod on_disk;
 mod recovery;
 mod replica;
 mod sessions;

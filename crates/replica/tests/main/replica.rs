@@ -565,9 +565,12 @@ fn eviction_removes_the_earliest_deadlines_and_spares_a_key_that_is_written_agai
         host.write(ticket, put_ttl(name, hours(count)));
     }
     host.settle();
-    let order = host.replica.evictable(&host.engine, None, 10).unwrap();
+    let order = host.replica.evictable(&host.engine, None, 10).unwrap().places;
     assert_eq!(order.len(), 4);
-    assert_eq!(host.replica.evictable(&host.engine, Some(&order[0]), 2).unwrap(), order[1..3]);
+    assert_eq!(
+        host.replica.evictable(&host.engine, Some(&order[0]), 2).unwrap().places,
+        order[1..3]
+    );
     // The put is in front of the Expire command, which was made from the applied state.
     host.write(5, put("c", "2"));
     for _ in 0..2 {

@@ -122,3 +122,29 @@ fn versions_times_to_live_and_remembered_answers_survive_a_change() -> Result<()
     ensure!(expires.elapsed() >= TTL, "it has expired after {:?}", expires.elapsed());
     Ok(())
 }
+
+#[test]
+fn a_listing_finds_the_keys_between_many_deleted_ones() -> Result<()> {
+    let options = ServerOptions::new().set("storage.engine", crate::disk_engine());
+    let server = options.set("cluster.shards", "1").start()?;
+    let mut client = server.client().with_header("Ringfort-Timeout-Ms", "60000");
+    for round in 0..3 {
+        for op in [r#""put","value":"v""#, r#""delete""#] {
+            let ops = (0..1000).map(|number| format!(r#"{{"op":{op},"key":"{round}/{number}"}}"#));
+            let body = format!(r#"{{"ops":[{}]}}"#, ops.collect::<Vec<_>>().join(","));
+            let headers = &[("Content-Type", "application/json")];
+            let (method, target, body) = ("POST", "/v1/batch", body.as_bytes());
+            let request = ringfort_testkit::http::Request { method, target, headers, body };
+            ensure!(client.send(&request)?.status == 200);
+        }
+    }
+    for key in ["1/kept", "2/kept"] {
+        ensure!(client.put(key, b"v")?.status == 200);
+    }
+    for (limit, has_more) in [(1, true), (2, false)] {
+        let page = client.get(&format!("/v1/kv?limit={limit}"))?.json();
+        ensure!(page["items"][limit - 1]["key"] == format!("{limit}/kept"), "{page}");
+        ensure!(page["next_cursor"].is_string() == has_more, "{page}");
+    }
+    Ok(())
+}

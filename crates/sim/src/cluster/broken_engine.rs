@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringfort_engine::{
     CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range, Retention,
-    ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
-    WriteOperation,
+    ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
+    ValueHead, WriteBatch, WriteOperation,
 };
 use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
@@ -149,6 +149,20 @@ impl StorageEngine for BrokenEngine {
         self.inner.get(group, key)
     }
 
+    fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<ValueHead>, EngineError> {
+        self.inner.head(group, key)
+    }
+
+    fn scan_heads(
+        &self,
+        group: GroupId,
+        range: Range<'_>,
+        rows_max: usize,
+        visitor: &mut dyn FnMut(&[u8], ValueHead) -> ScanControl,
+    ) -> Result<Scanned, EngineError> {
+        self.inner.scan_heads(group, range, rows_max, visitor)
+    }
+
     fn scan(
         &self,
         group: GroupId,
@@ -243,6 +257,14 @@ impl StorageEngine for BrokenEngine {
 
     fn fetch(&mut self, group: GroupId, key: &[u8]) -> bool {
         self.inner.fetch(group, key)
+    }
+
+    fn fetch_head(&mut self, group: GroupId, key: &[u8]) -> bool {
+        self.inner.fetch_head(group, key)
+    }
+
+    fn fetch_bytes_max(&self) -> usize {
+        self.inner.fetch_bytes_max()
     }
 
     fn fetch_range(&mut self, group: GroupId, range: Range<'_>, rows_max: usize) -> bool {

@@ -22,6 +22,7 @@
 
 mod compaction;
 mod directory;
+mod entries;
 mod guard;
 mod shared;
 mod tree;

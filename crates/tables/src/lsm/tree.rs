@@ -7,13 +7,17 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
-use ringfort_engine::{Backlog, Change, Range, Rows, TableError, TableStats, Tables, TablesState};
+use ringfort_engine::{
+    Backlog, Change, Range, Rows, TableEntries, TableEntry, TableError, TableStats, Tables,
+    TablesState,
+};
 
 use super::compaction::Due;
 use super::directory;
+use super::entries::Entries;
 use super::guard::{guarded, io_error, reading};
 use super::shared::OpenDirectory;
-use super::view::{Entries, View};
+use super::view::View;
 use crate::row::{STATE_KEY, encode_state, stored_key, stored_range};
 
 /// Values of less than this size are copied.
@@ -201,6 +205,14 @@ impl Tables for LsmStore {
     }
 
     fn rows(&self, range: Range<'_>) -> Rows {
+        Box::new(self.entries(range).filter_map(|entry| match entry {
+            Ok(TableEntry::Row(key, value)) => Some(Ok((key, value))),
+            Ok(TableEntry::Obsolete { .. }) => None,
+            Err(error) => Some(Err(error)),
+        }))
+    }
+
+    fn entries(&self, range: Range<'_>) -> TableEntries {
         let Some((start, end)) = stored_range(range) else { return Box::new(std::iter::empty()) };
         let view = self.0.view();
         match view.scan(start, end) {
@@ -264,15 +276,15 @@ struct ViewRows {
 }
 
 impl Iterator for ViewRows {
-    type Item = Result<(Bytes, Bytes), TableError>;
+    type Item = Result<TableEntry, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let entries = self.entries.as_mut()?;
-        let row = reading(|| entries.next().transpose()).transpose()?;
+        let row = reading(|| entries.next()).transpose()?;
         if row.is_err() {
             self.entries = None;
         }
-        Some(row.map(|row| (Bytes::from(row.key.user_key).slice(1..), Bytes::from(row.value))))
+        Some(row)
     }
 }
 

@@ -1,18 +1,17 @@
 //! The rows of one store after one change. Reads use a view, and so never wait for a write, which
 //! holds the locks of `lsm-tree` while it syncs.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Tree};
+use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
 use ringfort_engine::{TableError, TableStats, TablesState};
 
 use super::compaction::Due;
+use super::entries::Entries;
 use super::guard::reading;
 use crate::row::{STATE_KEY, decode_state};
 
-pub(super) type Entries = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>> + Send>;
 type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<Slice>> + Send + Sync;
 type Scan = dyn Fn(Vec<u8>, Vec<u8>) -> Entries + Send + Sync;
 
@@ -53,14 +52,8 @@ impl View {
 
 /// Both show the same version of the tree.
 fn readers(tree: &AnyTree) -> (Box<Get>, Box<Scan>, TableStats) {
-    let (version, newest) = loop {
-        let before = tree.current_version();
-        let newest = tree.get_version_history_lock().latest_version();
-        // Versions are numbered, and the type of `newest` does not show its number.
-        if tree.current_version().id() == before.id() {
-            break (before, newest);
-        }
-    };
+    let version = tree.current_version();
+    let scanned = version.clone();
     let mut stats = TableStats::default();
     for (level, files) in version.iter_levels().zip(&mut stats.levels) {
         *files = u32::try_from(level.table_count()).unwrap_or(u32::MAX);
@@ -81,8 +74,12 @@ fn readers(tree: &AnyTree) -> (Box<Get>, Box<Scan>, TableStats) {
         Ok(None)
     };
     let scan = move |start: Vec<u8>, end: Vec<u8>| -> Entries {
-        let range = (Bound::Included(start), Bound::Excluded(end));
-        Box::new(Tree::create_internal_range(newest.clone(), &range, SeqNo::MAX, None))
+        let range = Slice::from(start)..Slice::from(end);
+        let runs = scanned.iter_levels().flat_map(|level| level.iter()).filter_map(|run| {
+            let (first, last) = run.range_overlap_indexes(&range)?;
+            Some(run.get(first..=last)?.to_vec())
+        });
+        Entries::new(runs, &range)
     };
     (Box::new(get), Box::new(scan), stats)
 }

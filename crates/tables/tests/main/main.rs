@@ -9,6 +9,7 @@ mod engine;
 mod fixture;
 mod full_disk;
 mod scale;
+mod skips;
 mod support;
 
 /// Runs the tests for one implementation.

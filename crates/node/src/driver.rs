@@ -328,6 +328,7 @@ impl<W> Driver<W> {
         self.member_ticked = now;
         member.handle_reports(now, self.worker.take_reports());
         member.handle_vitals(now, self.meter.take(self.worker.is_full()));
+        member.set_rooms(self.worker.rooms());
         member.handle_tick(now);
         let others =
             (1..self.workers).map(|worker| Output::ToWorker(worker, WorkerMessage::ReportRequest));

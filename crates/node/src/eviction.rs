@@ -52,6 +52,8 @@ pub enum EvictionState {
 pub struct EvictionSurvey {
     /// Bytes of keys and values, with an overhead for each key. Unlike the size of stores, it falls as soon as a key is removed.
     pub data: u64,
+    /// The part of that in shards that have keys with a deadline. No more than this can be evicted.
+    pub evictable: u64,
     /// The growth that a put needs which has lately waited for room, here or on another node. 0: none has.
     pub wanted: u64,
     /// Stores are being flushed or compacted.
@@ -64,6 +66,7 @@ impl EvictionSurvey {
     /// Adds the survey of another worker.
     pub fn add(&mut self, other: Self) {
         self.data += other.data;
+        self.evictable += other.evictable;
         self.wanted = self.wanted.max(other.wanted);
         self.is_writing |= other.is_writing;
         self.awaits_upgrade |= other.awaits_upgrade;

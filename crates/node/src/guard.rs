@@ -21,6 +21,8 @@ pub enum NodeGuard {
     PendingPutsExpire,
     /// A process is refused if its data directory lacks a mark that its node has announced.
     CopiesAreRefused,
+    /// A replica moves only to a node that has room for it.
+    MovesNeedRoom,
 }
 
 /// Which guards are in place.

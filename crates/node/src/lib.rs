@@ -100,6 +100,8 @@
 //! - **Turns.** A turn applies a limited part of the committed entries. Groups that it did not reach come first in the next turn.
 //! - **Disk space.** A write may grow a shard only if the leader's disk and those of a quorum have space, and only while the log gets new
 //!   segments. Without them puts are refused, and before the last space is used, every request that would wait for it.
+//! - **Room.** A replica moves only to a node that has the memory and the disk space for it. A node with a full disk hands its
+//!   leaderships to nodes with space. The limits for clients never refuse a proposal to the catalog.
 //! - **Snapshots** are sent at a limited rate, one after the other, and only to nodes that respond. For a node that is down, a leader keeps
 //!   neither a snapshot nor the log that would follow it.
 //! - **Elections.** A request for a shard without a leader waits as long as an election may take. After that, such requests are refused at
@@ -134,6 +136,7 @@ mod readiness;
 mod reclaim;
 pub mod recovery;
 mod resend;
+mod room;
 mod snapshot_rate;
 mod space;
 mod stages;
@@ -160,6 +163,7 @@ pub use open::{
 pub use outbox::Untaken;
 pub use readiness::{Contact, Routes};
 pub use ringfort_route::NO_LEADER;
+pub use room::NodeRoom;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use stages::Stages;
 pub use worker::{

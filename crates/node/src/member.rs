@@ -29,6 +29,7 @@ use crate::control::{
 use crate::gossip::{GossipStats, Gossiper};
 use crate::health::{Health, SlowNodes, Vitals};
 use crate::readiness::Contact;
+use crate::room::NodeRoom;
 use crate::worker::Worker;
 use crate::worker::catalog::record_key;
 
@@ -185,6 +186,11 @@ impl Member {
     /// Sets the free space of this node's disk. All nodes show it.
     pub fn set_disk_free(&mut self, bytes: u64) {
         self.gossiper.monitor.set_disk_free(bytes);
+    }
+
+    /// Sets the room of the nodes for which it is known.
+    pub fn set_rooms(&mut self, rooms: BTreeMap<NodeNumber, NodeRoom>) {
+        self.control.set_rooms(rooms);
     }
 
     /// Handles what a worker has measured.

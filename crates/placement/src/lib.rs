@@ -16,6 +16,8 @@
 //! taken in any order, concurrently, and can be resumed after a crash, a change of the members or a
 //! change of the catalog's leader.
 //!
+//! [`next_step_with_room`] also respects the memory and the disks of the nodes that receive replicas.
+//!
 //! [`drain_problem`] and [`removal_report`] show beforehand what the loss of a node would mean.
 //!
 //! All functions are pure: no clock, no randomness, no floating point. The same input gives the same
@@ -51,6 +53,8 @@
 //! - **Quorum.** A step is proposed only if a majority of the voters is alive before it and after it.
 //! - **Node states.** A draining node is emptied as far as other nodes can take its replicas. A node
 //!   that is down keeps its replicas and receives none.
+//! - **Room.** A node receives no replica for which it lacks room. Another node holds it meanwhile, even
+//!   beyond its balance bound, or in a zone that has a replica already.
 //! - **Repair in place.** A damaged replica is replaced on its own node, under a new replica id.
 //!
 //! # Not included
@@ -70,6 +74,7 @@ mod placement;
 mod plan;
 mod rebalance;
 mod ring;
+mod room;
 mod share;
 mod step;
 
@@ -85,5 +90,6 @@ pub use placement::{
 pub use plan::{Priority, plan};
 pub use rebalance::{desired_placement, target_catalog, target_placement};
 pub use ring::{Ring, point};
+pub use room::{Fit, next_step_with_room};
 pub use share::{Share, fair_shares};
 pub use step::{Blocker, NextStep, Step, next_step};

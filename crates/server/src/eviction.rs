@@ -79,6 +79,7 @@ impl Task {
             let execute = move |worker: &mut NodeWorker| {
                 let put_max = memory.put_max.min(disk.put_max);
                 worker.set_eviction(state, memory.is_short() || disk.is_short(), put_max);
+                worker.set_evictable(survey.evictable);
                 own.into_iter().for_each(|(group, last)| worker.evict(group, last));
                 if disk.is_short() {
                     worker.reclaim(survey.wanted > 0);

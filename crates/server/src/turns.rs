@@ -289,6 +289,7 @@ impl Turns {
         let growth = space.growth_max();
         let (refused, is_full) = host.with_worker(|worker| {
             worker.handle_free(free);
+            worker.set_room(ringfort_node::NodeRoom::of(&space, memory.memory));
             (worker.set_growth_max(growth), worker.is_full())
         });
         let failed = &info.failed_compactions;

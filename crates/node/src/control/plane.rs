@@ -419,6 +419,7 @@ impl ControlPlane {
             progress: &|group| self.reconciler.progress(now, group),
             life: &|number| peers.life(now, me, informed, number),
             sync: &sync,
+            shortage: &|group| self.reconciler.shortage(group),
         })
     }
 }

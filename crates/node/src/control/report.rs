@@ -57,6 +57,8 @@ pub struct LeaderState {
 pub struct GroupProgress {
     /// The size of the group's data.
     pub bytes: u64,
+    /// About how much room another replica needs.
+    pub room_bytes: u64,
     /// The learners.
     pub learners: Vec<LearnerProgress>,
 }
@@ -101,6 +103,7 @@ impl From<&GroupReport> for pb::GroupReport {
             replica: report.held.replica.0,
             quarantined: report.held.quarantined,
             bytes: leading.map_or(0, |leading| leading.progress.bytes),
+            room_bytes: leading.map_or(0, |leading| leading.progress.room_bytes),
             learners: leading
                 .into_iter()
                 .flat_map(|leading| &leading.progress.learners)
@@ -126,7 +129,8 @@ impl TryFrom<pb::GroupReport> for GroupReport {
                 bytes_sent: learner.bytes_sent,
                 follows: learner.follows,
             });
-            let progress = GroupProgress { bytes: report.bytes, learners: learners.collect() };
+            let (bytes, room_bytes) = (report.bytes, report.room_bytes.max(report.bytes));
+            let progress = GroupProgress { bytes, room_bytes, learners: learners.collect() };
             Ok(LeaderState { term: Term(report.term), configuration, progress })
         });
         let held =

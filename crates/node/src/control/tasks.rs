@@ -14,6 +14,7 @@ use ringfort_types::{GroupId, Monotonic, NodeId, NodeNumber, join_names};
 
 use super::cluster_map::ClusterMap;
 use super::commands::{Liveness, NodeLife};
+use super::reconciler::Shortage;
 use super::report::GroupProgress;
 
 /// A task waits if nothing has moved for this long.
@@ -122,6 +123,8 @@ pub(super) struct Observed<'a> {
     pub(super) life: &'a dyn Fn(NodeNumber) -> NodeLife,
     /// The slowest recent sync of a node's log.
     pub(super) sync: &'a dyn Fn(NodeNumber) -> Duration,
+    /// The desired node of a group that lacks room for it.
+    pub(super) shortage: &'a dyn Fn(GroupId) -> Option<Shortage>,
 }
 
 type Key = (TaskKind, Option<NodeNumber>);
@@ -360,6 +363,16 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
             format!(
                 "start it again; if it is lost for good, run `ringfort cluster remove {first}`"
             ),
+        );
+    }
+    if let Some(shortage) = left.groups.keys().find_map(|group| (observed.shortage)(*group)) {
+        let (node, resource) = (id(shortage.node), shortage.lack.resource);
+        // Only these copies go to another node if the desired one lacks room.
+        let is_urgent = !matches!(key.0, TaskKind::Join | TaskKind::Balance);
+        let other = if is_urgent { "add a larger node, " } else { "" };
+        return (
+            shortage.describe(map),
+            format!("give node {node} more {resource}, {other}or delete keys"),
         );
     }
     involved.retain(|number| life(*number).liveness != Liveness::Silent);

@@ -1,7 +1,6 @@
 //! Disk admission: decides whether a shard may grow, from the free space of this node's disk and log and of the other replicas' disks. Owns
 //! what the worker knows of all these. Also asks for memory, about which `memory` decides, and announces both to other nodes.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use ringfort_types::{Code, GroupId, Monotonic, NodeNumber};
 use super::Worker;
 use super::eviction::Eviction;
 use super::memory::{FullMemory, MemoryAdmission};
+use super::room::Rooms;
 use crate::peer_space::PeerDiskSpace;
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
@@ -43,6 +43,7 @@ pub(super) struct DiskAdmission {
     pub(super) peers: PeerDiskSpace,
     pub(super) memory: MemoryAdmission,
     pub(super) eviction: Eviction,
+    pub(super) rooms: Rooms,
     /// When the free space is announced next.
     announce_due: Monotonic,
     /// The node is stopping.
@@ -59,6 +60,7 @@ impl Default for DiskAdmission {
             peers: PeerDiskSpace::default(),
             memory: MemoryAdmission::default(),
             eviction: Eviction::default(),
+            rooms: Rooms::default(),
             announce_due: Monotonic::default(),
             stops: false,
         }
@@ -93,7 +95,7 @@ impl DiskAdmission {
 
     /// Applies a change. If space or memory ran out or came back by it, the next tick announces that.
     fn change(&mut self, change: impl FnOnce(&mut Self)) {
-        let is_full = |of: &Self| (of.own() == 0, of.memory.announced() == 0);
+        let is_full = |of: &Self| (of.own() == 0, of.memory.announced() == 0, of.is_exhausted());
         let before = is_full(self);
         change(self);
         // A node that evicts has little room at any time, which leaders soon use up.
@@ -128,19 +130,6 @@ impl DiskAdmission {
         match full {
             Full::OwnDisk | Full::QuorumOfDisks => Code::StorageFull,
             Full::Memory(full) => self.memory.code(full),
-        }
-    }
-
-    /// The explanation in the refusal.
-    pub(super) fn detail(&self, full: Full) -> Cow<'static, str> {
-        match full {
-            Full::OwnDisk => {
-                "the disk is full up to its reserve, or gives the log no more room; deletes and reads go on".into()
-            }
-            Full::QuorumOfDisks => {
-                "too few of the shard's nodes have a disk that is not full up to its reserve; deletes and reads go on".into()
-            }
-            Full::Memory(full) => self.memory.detail(full),
         }
     }
 
@@ -205,6 +194,7 @@ impl DiskAdmission {
         self.announce_due = now + ANNOUNCE_EVERY;
         self.peers.handle_tick(now, nodes);
         self.memory.handle_tick(now, nodes);
+        self.rooms.retain(nodes);
         let memory = self.memory.announced();
         // Earlier versions know only this figure.
         let bytes = self.own().min(memory);
@@ -212,6 +202,7 @@ impl DiskAdmission {
         let mut space = peer::DiskSpace {
             bytes,
             stops: self.stops,
+            log_is_full: self.is_exhausted(),
             memory_bytes,
             memory_limit_bytes: self.memory.limit(),
             ..peer::DiskSpace::default()
@@ -254,9 +245,10 @@ impl<W> Worker<W> {
         let nodes = self.placement.nodes();
         let Some(announced) = self.disk.announcement(now, nodes) else { return };
         let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
+        let room = (worker == 0).then(|| self.own_room().map(Into::into).unwrap_or_default());
         for node in nodes {
             let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
-            let space = peer::DiskSpace { worker, workers, wanted_bytes, ..announced };
+            let space = peer::DiskSpace { worker, workers, wanted_bytes, room, ..announced };
             self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
         }
     }
@@ -278,6 +270,7 @@ impl<W> Worker<W> {
         }
         self.disk.memory.handle_limit(from, space.memory_limit_bytes);
         self.disk.eviction.handle_announced(now, from, space);
+        self.disk.rooms.handle_announced(from, space);
         self.disk.peers.handle_stop(from, space.stops);
     }
 

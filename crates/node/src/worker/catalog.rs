@@ -17,6 +17,7 @@ use crate::control::{
 };
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
+use crate::room::room_for;
 
 /// Time limit of a proposal to the catalog.
 const PROPOSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -101,7 +102,8 @@ impl<W> Worker<W> {
         drop(self.close_for(GroupId::CATALOG, &reason));
     }
 
-    /// Proposes one atomic command to the catalog. Its answer comes with [`Worker::poll_catalog`].
+    /// Proposes one atomic command to the catalog. Its answer comes with [`Worker::poll_catalog`]. The limits for clients do not apply:
+    /// the proposal may be what relieves the node, and the reconciler has a limit of its own.
     pub(crate) fn propose_catalog(&mut self, now: Monotonic, id: u64, operations: &[Operation]) {
         let deadline = now + PROPOSAL_TIMEOUT;
         let (principal, trace) = (Principal::default(), Trace::default());
@@ -114,7 +116,7 @@ impl<W> Worker<W> {
             operations,
             kind: Kind::Write,
         };
-        if let Err(refusal) = self.enqueue(now, &command, || Waiter::Catalog(id)) {
+        if let Err(refusal) = self.enqueue_now(now, now, &command, || Waiter::Catalog(id)) {
             self.requests.to_catalog.push_back((id, Err(refusal)));
         }
     }
@@ -202,8 +204,9 @@ impl<W> Worker<W> {
 /// How far the learners of a group are that this replica leads.
 fn progress_of(replica: &Replica) -> GroupProgress {
     let bytes = replica.size().bytes;
+    let room_bytes = room_for(replica.size(), replica.retry_bytes());
     if replica.configuration().learners().is_empty() {
-        return GroupProgress { bytes, learners: Vec::new() };
+        return GroupProgress { bytes, room_bytes, learners: Vec::new() };
     }
     let raft = replica.status().raft;
     let learners = raft.configuration.learners().iter().map(|learner| {
@@ -215,7 +218,7 @@ fn progress_of(replica: &Replica) -> GroupProgress {
         let follows = state == Some(&ReplicationState::Replicate);
         LearnerProgress { id: learner.id, bytes_sent, follows }
     });
-    GroupProgress { bytes, learners: learners.collect() }
+    GroupProgress { bytes, room_bytes, learners: learners.collect() }
 }
 
 /// The key of a catalog record.

@@ -4,7 +4,6 @@
 //! The node that is short of room chooses the keys from its own replicas, whether they lead or not. A request names the last key to evict,
 //! so it can be lost, repeated, or made by several nodes, without evicting more.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -101,6 +100,16 @@ impl Eviction {
         self.own.state != EvictionState::Off || !self.peers.is_empty()
     }
 
+    /// Whether this node makes room.
+    pub(super) fn is_on(&self) -> bool {
+        self.own.state == EvictionState::On
+    }
+
+    /// Notes that a move waits for this much room here, like a put on another node.
+    pub(super) fn want(&mut self, now: Monotonic, bytes: u64) {
+        self.wanted_elsewhere.note(now, bytes);
+    }
+
     /// Whether a put has lately waited for room on this worker.
     pub(super) fn has_waiting(&self, now: Monotonic) -> bool {
         self.wanted_here.get(now) > 0
@@ -165,10 +174,14 @@ impl<W> Worker<W> {
     #[must_use]
     pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {
         let open = self.replicas.groups().iter().filter_map(|group| self.replicas.get(*group).ok());
-        let sizes = open.map(|open| open.replica.size());
+        let data = |open: &OpenReplica| {
+            let size = open.replica.size();
+            size.bytes + size.keys * KEY_OVERHEAD_BYTES
+        };
         let eviction = &self.disk.eviction;
         EvictionSurvey {
-            data: sizes.map(|size| size.bytes + size.keys * KEY_OVERHEAD_BYTES).sum(),
+            data: open.clone().map(data).sum(),
+            evictable: open.filter(|open| open.replica.has_deadlines()).map(data).sum(),
             wanted: eviction.wanted_here.get(now).max(eviction.wanted_elsewhere.get(now)),
             is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
             awaits_upgrade: self.replicas.settings.levels.active < FeatureLevel::EVICTION,
@@ -255,12 +268,12 @@ impl<W> Worker<W> {
     }
 
     /// The explanation in the refusal of a put, with the reason why nothing is evicted.
-    pub(super) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> Cow<'static, str> {
-        let detail = self.disk.detail(full);
+    pub(super) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> String {
+        let detail = self.explain_full(full, group, growth);
         let open = self.replicas.get(group).ok();
         let prospect = open.and_then(|open| self.eviction_for(full, group, open, growth));
         let Some(Prospect::NoRoom(reason)) = prospect else { return detail };
-        format!("{detail}; storage.when_full is \"evict\", but {reason}").into()
+        format!("{detail}; storage.when_full is \"evict\", but {reason}")
     }
 
     /// What the nodes that lack room do for a put. Of several, one that makes room counts.

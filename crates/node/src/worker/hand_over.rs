@@ -15,8 +15,8 @@ impl<W> Worker<W> {
     }
 
     /// Transfers every group that this node leads to a voter on a reachable node: to the one with most of the log, and among equals to a
-    /// node that received few. A slow node is the last choice among those that have all that is committed. The host calls this in each turn
-    /// until nothing is left, because a transfer may fail and this node may win a group meanwhile.
+    /// node that received few. A slow or full node is the last choice among those that have all that is committed. The host calls this in
+    /// each turn until nothing is left, because a transfer may fail and this node may win a group meanwhile.
     ///
     /// Returns how many groups this node still leads that another node could lead.
     pub fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
@@ -93,8 +93,9 @@ impl<W> Worker<W> {
         let got = |node| transferred.get(&node).copied().unwrap_or_default();
         let rank = |peer: &&PeerStatus| {
             let node = peer.id.node();
-            let is_fast = !self.leaders.shedding.nodes.slow.contains(&node);
-            (is_fast && peer.matched >= status.commit, peer.matched, Reverse(got(node)))
+            let is_well = !self.leaders.shedding.nodes.slow.contains(&node)
+                && self.has_disk_space(node, group);
+            (is_well && peer.matched >= status.commit, peer.matched, Reverse(got(node)))
         };
         voters.max_by_key(rank).map(|peer| peer.id)
     }

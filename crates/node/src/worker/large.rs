@@ -304,7 +304,8 @@ impl<W> Worker<W> {
         let keys: BTreeSet<Key> = operations.iter().map(|each| each.key().clone()).collect();
         let behind = self.large.take(|waiting| waiting.touches(group, &keys));
         self.answer_all(waiter.map(|waiter| (waiter, Err(refusal.clone()))));
-        self.refuse_waiting(behind, refusal.code, "an earlier write of the same key was refused");
+        let detail = format!("an earlier write of the same key was refused: {}", refusal.detail);
+        self.refuse_waiting(behind, refusal.code, &detail);
     }
 
     /// Refuses the waiting operations of a batch, because a replica has refused another one after it was enqueued.
@@ -315,9 +316,9 @@ impl<W> Worker<W> {
         self.refuse_waiting(rest, code, "another operation of the batch was refused");
     }
 
-    fn refuse_waiting(&mut self, commands: Vec<Waiting<W>>, code: Code, detail: &'static str) {
+    fn refuse_waiting(&mut self, commands: Vec<Waiting<W>>, code: Code, detail: &str) {
         for Waiting { waiter, kind, .. } in commands {
-            self.answer(waiter, Err(refused(kind, code, detail)));
+            self.answer(waiter, Err(refused(kind, code, detail.to_owned())));
         }
     }
 

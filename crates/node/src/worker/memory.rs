@@ -2,9 +2,8 @@
 //!
 //! A put needs memory on every node that has a replica of the shard, not only on a quorum as for disks. A replica that lags behind for lack
 //! of memory could not catch up by itself: the deletes that would free its memory come after the puts that it cannot take. Silent nodes are
-//! not asked.
+//! not asked. Nor are those of learners: a move that runs out of room is stopped.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_raft::{Body, Configuration, Message};
@@ -124,7 +123,9 @@ impl MemoryAdmission {
         if self.peers.all_have(growth) {
             return own;
         }
-        let others = configuration()?.members().into_iter().map(ReplicaId::node);
+        let configuration = configuration()?;
+        let voters = configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
+        let others = voters.map(ReplicaId::node);
         let asked = others.filter(|other| *other != node && !self.peers.is_silent(*other));
         let full = asked.filter(|other| growth > self.peers.of(*other, group));
         let full = full.map(|other| match growth > self.peers.lately(other, group) {
@@ -145,8 +146,8 @@ impl MemoryAdmission {
         }
     }
 
-    /// The explanation in a refusal, with the figures and the remedy.
-    pub(super) fn detail(&self, full: FullMemory) -> Cow<'static, str> {
+    /// The explanation in a refusal, with the figures and the remedy. `name` is that of the node whose memory is full.
+    pub(super) fn detail(&self, full: FullMemory, name: &str) -> String {
         let Memory { limit, used, holds_data, .. } = self.share.memory;
         let reserve = self.share.memory.reserve();
         let [limit, used, reserve] = [limit, used, reserve].map(|bytes| bytes >> 20);
@@ -155,20 +156,18 @@ impl MemoryAdmission {
                 "values arrive faster than the memory that they need is measured; repeat the request a little later".into()
             }
             FullMemory::Own => format!(
-                "the memory of this node is full: {used} of {limit} MiB are in use, and {reserve} MiB are kept free for deletes and \
+                "the memory of node {name} is full: {used} of {limit} MiB are in use, and {reserve} MiB are kept free for deletes and \
                  restarts; {}; reads and deletes continue",
                 memory_remedy(holds_data)
-            )
-            .into(),
+            ),
             FullMemory::Other(node) => {
                 let limit = self.limits.get(&node).filter(|limit| **limit > 0);
                 let limit = limit
                     .map_or_else(String::new, |limit| format!(" (it may use {} MiB)", limit >> 20));
                 format!(
-                    "the memory of another node with a copy of this shard is full{limit}; GET /v1/cluster names the node; delete keys, \
-                     or give that node more memory; reads and deletes continue"
+                    "the memory of node {name} is full{limit}, and it has a copy of this shard; delete keys, or give that node more \
+                     memory; reads and deletes continue"
                 )
-                .into()
             }
         }
     }
@@ -236,6 +235,11 @@ impl<W> Worker<W> {
     /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
     /// the message. The catalog is exempt.
     pub(super) fn fit_into_memory(&mut self, group: GroupId, message: &mut Message) -> bool {
+        if let Body::Snapshot { data, .. } = &message.body
+            && !self.has_room_for_snapshot(group, data.len() as u64)
+        {
+            return false;
+        }
         group == GroupId::CATALOG || self.disk.memory.accept(message)
     }
 

@@ -250,11 +250,12 @@ impl<W> Worker<W> {
             let detail = "the request's time passed before it was begun";
             return Err(refused(kind, Code::Timeout, detail));
         }
-        if self.replicas.load().bytes > self.config.unapplied_bytes_max {
+        if self.replicas.load().bytes > self.config.unapplied_bytes_max && group != GroupId::CATALOG
+        {
             return Err(self.overloaded(kind == Kind::Write));
         }
         if self.disk.headroom() == Headroom::Exhausted {
-            return Err(exhausted(kind));
+            return Err(self.exhausted(kind));
         }
         let open = self
             .replicas
@@ -329,16 +330,6 @@ pub(super) fn growth_of(operations: &[Operation]) -> u64 {
         Operation::Get { .. } | Operation::Delete { .. } => 0,
     };
     operations.iter().map(of).sum()
-}
-
-/// The refusal of a command for which the log has no space until it gets another segment.
-fn exhausted(kind: Kind) -> Refusal {
-    let detail = "the log is full, and the disk gives it no further segment";
-    match kind {
-        // Only reads that first have to write to the log are refused here.
-        Kind::Read => Refusal::new(Code::Unavailable, detail),
-        Kind::Write => Refusal::not_applied(Code::StorageFull, detail),
-    }
 }
 
 /// A refusal of a command that was not enqueued.

@@ -40,7 +40,7 @@ struct Known {
     classes: u32,
     /// The leader of each shard that belongs to this worker by number, in order.
     leaders: Vec<(ShardId, ReplicaId)>,
-    /// Nodes that neither give nor receive: slow ones, and those that are given up.
+    /// Nodes that neither give nor receive: slow ones, those whose disk is almost full, and those that are given up.
     excluded: BTreeSet<NodeNumber>,
 }
 
@@ -93,6 +93,8 @@ impl<W> Worker<W> {
         }
         workers.push(self.config.workers.into());
         excluded.extend(&self.leaders.shedding.nodes.slow);
+        let short = self.rooms().into_iter().filter(|(_, room)| room.is_short_of_disk());
+        excluded.extend(short.map(|(node, _)| node));
         let classes = classes(self.config.shards, &workers);
         let leaders =
             self.leaders(now).into_iter().map(|lead| Some((lead.shard, lead.hint.leader?)));

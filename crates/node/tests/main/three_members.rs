@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_env::Lane;
 use ringfort_node::control::{ControlPlane, CreatedGroups, GroupReport, HeldReplica};
-use ringfort_node::host::{Reads, Settings};
-use ringfort_node::{Member, MemberEffect};
+use ringfort_node::host::{Headroom, Reads, Settings};
+use ringfort_node::{Member, MemberEffect, MemoryShare};
 use ringfort_proto::peer::Frame;
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
 use ringfort_types::request::{Condition, Consistency, Get, Identity, Operation, Write};
 use ringfort_types::{
-    BootId, Epoch, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token,
+    BootId, Code, Epoch, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token,
 };
 
 use crate::control::{SHARDS, formation};
@@ -323,4 +323,65 @@ fn a_node_with_a_hanging_disk_receives_no_leaderships() {
     }
     members.nodes[0].0.disk().stall(Lane::Log, false);
     members.until("it leads again", |all| all.led(0) > 0);
+}
+
+/// A cluster in which the catalog's leader also leads a shard. Returns that node and a key of the shard.
+fn with_a_busy_catalog_leader() -> (Members, usize, Key) {
+    let mut members = Members::new(3, Settings::default());
+    let find = |members: &Members| {
+        let node = members.nodes.iter().position(|(_, member)| member.leads_catalog())?;
+        let led = members.nodes[node].0.look().shards().into_iter().find(|shard| shard.leads)?;
+        Some((node, key_of(led.shard)))
+    };
+    members.until("the catalog's leader leads a shard", |members| find(members).is_some());
+    (0..100).for_each(|_| members.pass());
+    let (node, key) = find(&members).unwrap();
+    (members, node, key)
+}
+
+fn put(key: &Key, bytes: usize) -> Write {
+    let (key, value, condition) = (key.clone(), vec![0; bytes].into(), Condition::Always);
+    Write {
+        operation: Operation::Put { key, value, ttl: None, condition },
+        identity: Identity::None,
+    }
+}
+
+/// Empty values reach the limit of requests, and the others that of bytes.
+#[test]
+fn the_catalog_changes_while_clients_are_refused_as_overloaded() {
+    for bytes in [0, 4_000] {
+        let (mut members, leader, key) = with_a_busy_catalog_leader();
+        members.report_damage();
+        let (now, (from, _, mut report)) = (members.now, members.frames.pop().unwrap());
+        members.frames.retain(|(.., frame)| frame.reports.is_empty());
+        let (node, member) = &mut members.nodes[leader];
+        let write = put(&key, bytes);
+        let refusal =
+            (0..).find_map(|id| node.worker().write(now, &context(now), &write, || id).err());
+        assert_eq!(refusal.unwrap().code, Code::Overloaded);
+        member.handle_frame(now, from, &mut report);
+        member.poll(now, node.worker());
+        // A refused proposal would be repeated only after some time.
+        (0..20).for_each(|_| members.exchange());
+        assert!(is_quarantined(&members.nodes[leader]), "values of {bytes} bytes");
+    }
+}
+
+#[test]
+fn a_refusal_for_lack_of_room_names_the_node() {
+    let (mut members, leader, key) = with_a_busy_catalog_leader();
+    let (now, (node, member)) = (members.now, &mut members.nodes[leader]);
+    let id = member.map().members().nth(leader).unwrap().info.name.id.clone();
+    let check = |node: &mut SimNode, start: String| {
+        let refusal = node.worker().write(now, &context(now), &put(&key, 1), || 1).unwrap_err();
+        assert_eq!(refusal.code, Code::StorageFull);
+        assert!(refusal.detail.starts_with(&start), "{}", refusal.detail);
+    };
+    node.worker().set_memory(MemoryShare { growth_max: 0, ..MemoryShare::default() });
+    check(node, format!("the memory of node {id} is full"));
+    node.worker().set_growth_max(0);
+    check(node, format!("the disk is full on node {id}"));
+    node.worker().handle_headroom(Headroom::Exhausted);
+    check(node, format!("the log of node {id} is full"));
 }

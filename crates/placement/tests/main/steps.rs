@@ -1,7 +1,8 @@
 //! The next step of a shard in every kind of state.
 
 use ringfort_placement::{
-    Blocker, DesiredNodes, NextStep, Priority, Replica, Role, ShardPlacement, Step, next_step, plan,
+    Blocker, DesiredNodes, Fit, NextStep, Priority, Replica, Role, ShardPlacement, Step, next_step,
+    next_step_with_room, plan,
 };
 use ringfort_types::{ReplicaId, ShardId};
 
@@ -191,4 +192,37 @@ fn a_plan_puts_repair_first_and_keeps_to_its_bound() {
     assert_eq!(planned(9), all);
     assert_eq!(planned(2), all[..2], "one has begun, so one may begin");
     assert_eq!(planned(0), all[..1], "what has begun goes on");
+}
+
+/// Node `x` lacks room, `u` has not announced any, and later letters have more than earlier ones. A node that is down is marked in `living`.
+#[test]
+fn decisions_when_a_node_lacks_room() {
+    let (gone, spare) = ("a b c- x", "a b c- d e x");
+    let zones = "a/1 b/2 c/3- d/3 e/1 x/3";
+    for (title, replicas, desired, stored, living, expected) in [
+        ("an active node keeps its replica", "a1 b2 c3", "a b x", "a b c d x", "", "settled"),
+        ("also while it restarts", "a1 b2 c3", "a b x", "a b c d x", "a b c! d x", "settled"),
+        ("no other node", "a1 b2 c3", "a b x", gone, "", "waits for x"),
+        ("or none whose room is known", "a1 b2 c3", "a b x", "a b c- u x", "", "waits for x"),
+        ("a move stops", "a1 b2 c3 x4>3", "a b x", gone, "", "remove 4"),
+        ("before another one begins", "a1 b2 c3 x4>3", "a b x", spare, "", "remove 4"),
+        ("the node with most room stands in", "a1 b2 c3", "a b x", spare, "", "add e for 3"),
+        ("unless it is down", "a1 b2 c3", "a b x", spare, "a b c- d e! x", "add d for 3"),
+        ("or in a zone with a replica", "a1 b2 c3", "a b x", zones, "", "add d for 3"),
+        ("one that has begun goes on", "a1 b2 c3 d4>3", "a b x", spare, "", "promote 4"),
+        ("and keeps the replica", "a1 b2 d4", "a b x", spare, "", "settled"),
+        ("other moves do not wait", "a1 b2 c3", "a x y", "a b- c- x y", "", "add y for 2"),
+        ("a repair in place needs no room", "a1 b2 x3x", "a b x", spare, "", "add x for 3"),
+    ] {
+        let shard = shard(replicas, desired);
+        let fit = |node: &ringfort_types::NodeId| match node.as_str() {
+            "x" => Fit::Lacks,
+            "u" => Fit::Unknown,
+            _ if shard.learners().any(|learner| learner.node == *node) => Fit::Begun,
+            name => Fit::Room(name.as_bytes()[0].into()),
+        };
+        let living = members(if living.is_empty() { stored } else { living });
+        let step = next_step_with_room(&shard, &members(stored), &living, fit);
+        assert_eq!(describe(step), expected, "{title}");
+    }
 }

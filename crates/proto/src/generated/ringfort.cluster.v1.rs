@@ -266,6 +266,9 @@ pub struct GroupReport {
     pub bytes: u64,
     #[prost(message, repeated, tag = "9")]
     pub learners: ::prost::alloc::vec::Vec<LearnerProgress>,
+    /// If the replica leads: about how much room another replica needs. 0: `bytes`.
+    #[prost(uint64, tag = "30")]
+    pub room_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LearnerProgress {

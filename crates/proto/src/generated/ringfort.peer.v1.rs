@@ -998,6 +998,27 @@ pub struct DiskSpace {
     /// The largest growth of one put for which the sender makes room. Absent: any.
     #[prost(uint64, optional, tag = "12")]
     pub put_max_bytes: ::core::option::Option<u64>,
+    /// The room of the whole node. Only its first worker sends it. Absent there: the node has an earlier version, and every replica fits.
+    #[prost(message, optional, tag = "30")]
+    pub room: ::core::option::Option<Room>,
+    /// The sender's log takes no more entries, so it refuses deletes too.
+    #[prost(bool, tag = "31")]
+    pub log_is_full: bool,
+}
+/// By how much the data of a node may grow, including what it would evict, and the spare part of that which moves leave free.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Room {
+    /// False: the node has just started, and the figures mean nothing.
+    #[prost(bool, tag = "1")]
+    pub measured: bool,
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub memory_spare_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub disk_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub disk_spare_bytes: u64,
 }
 /// A node with a replica asks the leader to evict keys, in the order of their deadlines.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -386,6 +386,18 @@ fn the_encoding_of_added_fields_never_changes() {
     assert_eq!(evicts.encode_to_vec(), bytes);
     let space = DiskSpace { put_max_bytes: Some(300), ..DiskSpace::default() };
     assert_eq!(space.encode_to_vec(), [0x60, 0xac, 2]);
+    let room = ringfort_proto::peer::Room {
+        measured: true,
+        memory_bytes: 2,
+        memory_spare_bytes: 3,
+        disk_bytes: 4,
+        disk_spare_bytes: 5,
+    };
+    let space = DiskSpace { room: Some(room), log_is_full: true, ..DiskSpace::default() };
+    let bytes = [0xf2, 1, 10, 0x08, 1, 0x10, 2, 0x18, 3, 0x20, 4, 0x28, 5, 0xf8, 1, 1];
+    assert_eq!(space.encode_to_vec(), bytes);
+    let report = ringfort_proto::cluster::GroupReport { room_bytes: 7, ..Default::default() };
+    assert_eq!(report.encode_to_vec(), [0xf0, 1, 7]);
     let led = LedGroup { group: 1, from: 4096, term: 3, ..LedGroup::default() };
     let leads = Frame { led_groups: vec![led], ..Frame::default() };
     assert_eq!(leads.encode_to_vec(), [0x52, 7, 0x08, 1, 0x10, 0x80, 0x20, 0x18, 3]);

@@ -104,6 +104,7 @@ impl Run {
         self.count_leaderless(&led);
         self.count_map_changes();
         self.check_copies()?;
+        self.check_room()?;
         self.check_catalogs(hashed.is_some())
     }
 

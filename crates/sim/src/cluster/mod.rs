@@ -30,6 +30,7 @@
 //!   one for background work. Their operations take time.
 //! - In one seed of three, some or all nodes keep their data in tables on disk ([`disk_engines`]).
 //! - In one seed of three, copies of disks start in the place of their nodes, and have to be refused ([`clones`]).
+//! - In one seed of four, some nodes have little memory or a small disk ([`sizes`]).
 //! - Synced bytes are lost or damaged only on a minority of a group's replicas, and only where later log batches prove
 //!   that they were written. A damaged node counts as repaired once a start has found everything.
 //! - Rare but legal behaviour is frequent here: limits are low, and a turn may take only a part of its inputs
@@ -74,11 +75,14 @@ mod outages;
 mod probes;
 mod queue;
 mod report;
+#[cfg(test)]
+mod room_scenarios;
 mod scale;
 #[cfg(test)]
 mod scenarios;
 mod script;
 mod session;
+mod sizes;
 mod threads;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -104,6 +108,7 @@ use network::Network;
 use operator::Operator;
 use outages::Outages;
 use queue::{Event, Queue};
+use sizes::Sizes;
 
 pub use figures::{Figures, POINTS, REQUIRED};
 pub use mutants::{Mutant, Trial, mutants, try_mutant};
@@ -146,6 +151,7 @@ struct Run {
     operator: Operator,
     outages: Outages,
     clones: Clones,
+    sizes: Sizes,
     disk_engines: DiskEngines,
     /// The processor time of each turn is measured, and the checks that look at all replicas are left out.
     is_measured: bool,
@@ -181,7 +187,13 @@ impl Run {
         let operator = Operator::choose(options.seed, mix.nodes);
         let disk_engines = DiskEngines::choose(&options);
         let clones = Clones::choose(&options);
-        Self { outages, clones, ..Self::of(options, random, mix, buggify, operator, disk_engines) }
+        let sizes = Sizes::choose(&options);
+        Self {
+            outages,
+            clones,
+            sizes,
+            ..Self::of(options, random, mix, buggify, operator, disk_engines)
+        }
     }
 
     fn of(
@@ -228,6 +240,7 @@ impl Run {
             operator,
             outages: Outages::none(),
             clones: Clones::none(options.seed),
+            sizes: Sizes::default(),
             disk_engines,
             is_measured: false,
             leaderless: 0,

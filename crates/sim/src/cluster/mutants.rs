@@ -102,6 +102,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("an outdated change is made", Mutant::WithoutNode(NodeGuard::ChangeIsConditional)),
         ("a replica is deleted without proof", Mutant::WithoutNode(NodeGuard::RemovalNeedsProof)),
         ("an outdated copy is admitted", Mutant::WithoutNode(NodeGuard::CopiesAreRefused)),
+        ("moves ignore the room of nodes", Mutant::WithoutNode(NodeGuard::MovesNeedRoom)),
     ]
 }
 

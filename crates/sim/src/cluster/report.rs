@@ -225,6 +225,8 @@ counts! {
     Stalls = "disk_stalls",
     /// Disks that were temporarily full.
     FullDisks = "full_disks",
+    /// Runs with nodes of unequal size.
+    UnequalRuns = "runs_with_unequal_nodes",
     /// Damaged ranges of synced data. They divide into the next four counts.
     Damages = "damaged_places",
     /// Bits flipped.

@@ -225,12 +225,13 @@ impl Run {
         let house = self.random.one_in(HOUSEKEEPING_TICKS);
         self.hand_over(node);
         self.store_ledger(node);
+        let size = self.size_of(node);
         let machine = &mut self.machines[node];
         if let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) {
             process.handle_tick();
             if house {
                 let free = machine.disk.free().unwrap_or(FREE);
-                process.handle_space(free, machine.disk.used() + free);
+                process.handle_space(free, machine.disk.used() + free, size);
             }
             self.plan_turns(node);
         }

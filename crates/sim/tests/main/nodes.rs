@@ -149,7 +149,7 @@ fn fresh_seeds() {
 /// Mutants that need more or longer runs are left to `--mutants`.
 const MUTANT_SEEDS_MAX: u64 = 60;
 const MUTANT_SECONDS: u64 = 30;
-const QUICK: [&str; 11] = [
+const QUICK: [&str; 12] = [
     "a sync is skipped",
     "a pending put cannot expire",
     "tables are opened without their last flush",

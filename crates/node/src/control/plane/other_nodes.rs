@@ -1,5 +1,6 @@
 //! What the control plane learns about other nodes: signs of life, statuses, epochs and addresses.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_types::{BootId, Epoch, Monotonic, NodeNumber};
@@ -11,6 +12,7 @@ use super::super::introduction;
 use super::super::liveness::Verdict;
 use super::super::peers::{Gossip, PeerStatus, Synchronize};
 use super::ControlPlane;
+use crate::room::NodeRoom;
 
 /// A node that has sent nothing for this long may have moved to another address.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -38,6 +40,11 @@ impl ControlPlane {
     #[must_use]
     pub fn time_to_repair(&self, node: NodeNumber) -> Option<Duration> {
         self.absences.time_left(&self.map, node)
+    }
+
+    /// Sets the room of the nodes for which it is known. From the first call on, no replica moves to other nodes than these.
+    pub fn set_rooms(&mut self, rooms: BTreeMap<NodeNumber, NodeRoom>) {
+        self.reconciler.set_rooms(rooms);
     }
 
     /// Notes that a frame of another node has arrived. Without a failure detector only its status counts: a node that has restarted with an

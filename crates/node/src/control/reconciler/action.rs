@@ -12,9 +12,9 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_placement::{Members, NextStep, ShardPlacement, Step, next_step};
+use ringfort_placement::{Fit, Members, NextStep, ShardPlacement, Step, next_step_with_room};
 use ringfort_raft::{Change, Learner};
-use ringfort_types::{NodeNumber, ReplicaId};
+use ringfort_types::{NodeId, NodeNumber, ReplicaId};
 
 use super::super::catalog::{GroupRecord, PendingLearner, ReplicaRecord};
 use super::super::cluster_map::ClusterMap;
@@ -43,7 +43,11 @@ pub(super) struct GroupView<'a> {
     pub(super) record: &'a GroupRecord,
     /// The replicas of the record, and the nodes that should hold the group.
     pub(super) placement: &'a ShardPlacement,
+    /// The nodes in their present states, and in those that the desired nodes follow from.
     pub(super) members: &'a Members,
+    pub(super) stored_members: &'a Members,
+    /// Whether the group fits on a node.
+    pub(super) fit: &'a dyn Fn(NodeNumber) -> Fit,
     pub(super) map: &'a ClusterMap,
     /// What the leader reported.
     pub(super) leader: Option<&'a LeaderState>,
@@ -62,10 +66,13 @@ pub(super) fn next_action(view: &GroupView<'_>) -> Action {
     if observed != *view.record {
         return Action::UpdateRecord(observed);
     }
-    let step = match next_step(view.placement, view.members) {
+    let fit = |id: &NodeId| {
+        view.map.member_by_id(id).map_or(Fit::Unknown, |node| (view.fit)(node.number))
+    };
+    let step = match next_step_with_room(view.placement, view.stored_members, view.members, fit) {
         NextStep::Take(step) => Some(step),
         NextStep::Settled => None,
-        // What has begun continues when the node or the quorum is back.
+        // What has begun continues when the node, its room or the quorum is back.
         NextStep::Blocked(_) => return Action::None,
     };
     let new_learner = match &step {

@@ -10,6 +10,7 @@
 //!
 //! It also writes the first records of the catalog, the records of nodes that have moved or failed, the feature level, the desired
 //! nodes of all groups ([`targets`]), and what operators and joining nodes ask for ([`commands`](super::commands)).
+//! It begins a move only if the receiver has room, and stops it before the receiver is full ([`receivers`]).
 //!
 //! The reconciler stores nothing that the catalog and the reports do not contain. A new leader of the catalog
 //! therefore continues where the previous one stopped. Every action can be repeated safely: proposals to the
@@ -22,13 +23,14 @@
 mod action;
 mod observations;
 mod proposals;
+mod receivers;
 mod records;
 mod targets;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use ringfort_placement::{DesiredNodes, Members, ReplicationFactor};
+use ringfort_placement::{DesiredNodes, Fit, Members, ReplicationFactor};
 use ringfort_raft::Change;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
@@ -41,9 +43,12 @@ use super::effect::{ControlEffect, ProposalId, ProposalOutcome, RecordUpdate};
 use super::formation_record::FormationRecord;
 use super::membership_change::MembershipChange;
 use super::report::{GroupProgress, GroupReport};
+use crate::room::NodeRoom;
 use action::{Action, GroupView, next_action};
 use observations::Observations;
 use proposals::Proposals;
+use receivers::Receivers;
+pub(super) use receivers::Shortage;
 use records::{first_records, group_update};
 use targets::{arrivals, next_level, placement_updates};
 
@@ -102,6 +107,7 @@ pub(super) struct Reconciler {
     is_initialized: bool,
     observations: Observations,
     proposals: Proposals,
+    receivers: Receivers,
     /// Commands of operators and joining nodes.
     commands: OpenCommands,
     /// Nodes, a replication factor, and desired nodes of all groups that are right for them. A proposal that was made for other nodes can
@@ -184,6 +190,15 @@ impl Reconciler {
         self.observations.leader(group).filter(|_| is_led).map(|(_, state)| &state.progress)
     }
 
+    pub(super) fn set_rooms(&mut self, rooms: BTreeMap<NodeNumber, NodeRoom>) {
+        self.receivers.set_rooms(rooms);
+    }
+
+    /// The desired node of a group that lacks room for it.
+    pub(super) fn shortage(&self, group: GroupId) -> Option<Shortage> {
+        self.receivers.shortage(group)
+    }
+
     /// Proposes and requests everything that can be done now. Returns answers to commands.
     pub(super) fn reconcile(
         &mut self,
@@ -218,6 +233,7 @@ impl Reconciler {
         });
         self.place(now, catalog, map, effects);
         let members = map.living_members(|number| life(number).liveness == Liveness::Silent);
+        self.observe_room(now, catalog, map, effects);
         self.move_groups(now, catalog, map, &members, effects);
         answered
     }
@@ -249,6 +265,23 @@ impl Reconciler {
         }
     }
 
+    /// Finds the nodes that lack room for their moves, and reports new ones.
+    fn observe_room(
+        &mut self,
+        now: Monotonic,
+        catalog: &CatalogCopy,
+        map: &ClusterMap,
+        effects: &mut VecDeque<ControlEffect>,
+    ) {
+        let shard = |group| {
+            let (_, record) = catalog.group(group)?;
+            Some((group, record, self.observations.shard_progress(group)?))
+        };
+        let shards: Vec<_> = self.observations.groups().into_iter().filter_map(shard).collect();
+        let new = self.receivers.observe(now, &shards).into_iter();
+        effects.extend(new.map(|shortage| ControlEffect::Message(shortage.describe(map))));
+    }
+
     /// Moves each group one step towards its desired nodes.
     fn move_groups(
         &mut self,
@@ -264,13 +297,19 @@ impl Reconciler {
         let moves_max = moves_max.unwrap_or(MOVES_MAX);
         let mut pass = Pass { now, catalog, moves, moves_max, effects };
         let mut moving = Vec::new();
+        let stored_members = &map.placement_members();
         for group in self.observations.groups() {
             let Some((_, record)) = catalog.group(group) else { continue };
             let Some(placement) = map.group(group) else { continue };
+            let progress = self.observations.shard_progress(group);
+            let fit =
+                |node| progress.map_or(Fit::Unknown, |of| self.receivers.fit(node, record, of));
             let view = GroupView {
                 record,
                 placement,
                 members,
+                stored_members,
+                fit: &fit,
                 map,
                 leader: self.observations.leader(group).map(|(_, state)| state),
                 replicas: self.observations.replicas(group),
@@ -341,11 +380,18 @@ impl Reconciler {
                     .catalog
                     .group(group)
                     .is_some_and(|(_, record)| record.new_replica_node().is_some());
+                let Some(progress) = self.observations.shard_progress(group).cloned() else {
+                    return;
+                };
+                // A damaged replica leaves its room to the one that replaces it.
+                let is_in_place = replaces.is_some_and(|damaged| damaged.node() == node);
                 if self.reported_within(pass.now, group, LED_WITHIN)
+                    && (is_in_place || self.receivers.admits(node, &progress))
                     && (moves < pass.moves_max || has_begun)
                     && self.reserve_learner(pass, group, node, replaces)
                 {
                     pass.moves.insert(node, moves + 1);
+                    self.receivers.promise(pass.now, node, group, &progress);
                 }
             }
             Action::ChangeMembers(changes) => self.request_change(pass, group, changes),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
-use super::super::report::{HeldReplica, LeaderState};
+use super::super::report::{GroupProgress, HeldReplica, LeaderState};
 
 /// The latest reports of each group.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +60,11 @@ impl Observations {
     /// The node that leads a group, and the state that it reported.
     pub(super) fn leader(&self, group: GroupId) -> Option<(NodeNumber, &LeaderState)> {
         self.leaders.get(&group).map(|leader| (leader.node, &leader.state))
+    }
+
+    /// The size and the learners of a shard, as its leader reported them. `None` for the catalog, which is small and fits on every node.
+    pub(super) fn shard_progress(&self, group: GroupId) -> Option<&GroupProgress> {
+        group.shard().and(self.leader(group)).map(|(_, state)| &state.progress)
     }
 
     pub(super) fn leader_reported_at(&self, group: GroupId) -> Option<Monotonic> {

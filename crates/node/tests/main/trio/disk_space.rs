@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_log::LogOptions;
+use ringfort_log::{Headroom, LogOptions};
 use ringfort_node::control::CreatedGroups;
 use ringfort_node::host::Settings;
+use ringfort_node::{EvictionState, Memory, MemoryShare, NodeRoom, Space};
+use ringfort_proto::peer::{Consensus, consensus::Body};
 use ringfort_sim::{SimNode, SimNodeOptions};
 use ringfort_types::request::{Condition, Identity, Operation, Write};
 use ringfort_types::{Code, Key, NodeNumber, Outcome, Refusal};
@@ -70,7 +72,7 @@ fn a_shard_grows_while_a_quorum_of_disks_has_space() {
     put(&mut trio, leader, 100).unwrap();
     set_space(&mut trio, other, 0);
     let detail = refused(put(&mut trio, leader, 100));
-    assert!(detail.contains("shard's nodes"), "{detail}");
+    assert!(detail.contains(&format!("node {one} is full and node {other} is full")), "{detail}");
     assert!(!trio.node(leader).worker().set_growth_max(u64::MAX), "this disk has space");
     write(&mut trio, leader, Operation::Delete { key: a_key(), condition: Condition::Always })
         .unwrap();
@@ -130,9 +132,98 @@ fn the_space_of_a_node_that_is_down_does_not_count() {
     assert_eq!(trio.elect(SHARDS[0]), leader);
     put(&mut trio, leader, 100).unwrap();
     set_space(&mut trio, other, 0);
-    refused(put(&mut trio, leader, 100));
+    let detail = refused(put(&mut trio, leader, 100));
+    assert!(detail.contains(&format!("node {one} does not answer")), "{detail}");
     set_space(&mut trio, other, 1 << 20);
     put(&mut trio, leader, 100).unwrap();
+}
+
+#[test]
+fn a_full_leader_hands_over_to_a_replica_with_space() {
+    let (mut trio, leader, [one, other]) = begin(75);
+    set_space(&mut trio, one, 0);
+    set_space(&mut trio, leader, 0);
+    trio.run(Duration::from_millis(500));
+    assert_eq!(trio.leader(SHARDS[0]), Some(leader), "a flush may return the space");
+    trio.run(Duration::from_millis(700));
+    assert_eq!(SHARDS.map(|shard| trio.leader(shard)), [Some(other); 2]);
+    set_space(&mut trio, one, 1 << 30);
+    put(&mut trio, other, 100).unwrap();
+}
+
+#[test]
+fn a_full_leader_does_not_hand_over_to_a_replica_that_lags() {
+    let (mut trio, leader, [one, other]) = begin(76);
+    set_space(&mut trio, other, 0);
+    trio.tamper = Some(Box::new(move |_, to, frame| {
+        let is_append = |message: &Consensus| matches!(message.body, Some(Body::Append(_)));
+        frame.consensus.retain(|message| to.0 != one || !is_append(message));
+        true
+    }));
+    put(&mut trio, leader, 100).unwrap();
+    set_space(&mut trio, leader, 0);
+    for _ in 0..15 {
+        trio.run(Duration::from_millis(200));
+        delete(&mut trio, leader).unwrap();
+    }
+    trio.tamper = None;
+    trio.until("it has caught up, and leads", |trio| trio.leader(SHARDS[0]) == Some(one));
+}
+
+#[test]
+fn if_all_disks_are_full_leaders_stay_while_their_logs_take_deletes() {
+    let (mut trio, leader, [one, other]) = begin(77);
+    (0..3).for_each(|node| set_space(&mut trio, node, 0));
+    trio.run(Duration::from_secs(8));
+    assert_eq!(trio.leader(SHARDS[0]), Some(leader));
+    delete(&mut trio, leader).unwrap();
+    for node in [one, leader] {
+        trio.node(node).worker().handle_headroom(Headroom::Exhausted);
+        trio.run(Duration::from_millis(60));
+    }
+    assert_eq!(trio.leader(SHARDS[0]), Some(other));
+    trio.node(one).worker().handle_headroom(Headroom::Short);
+    delete(&mut trio, other).unwrap();
+}
+
+#[test]
+fn a_node_that_evicts_keeps_its_leaderships_until_no_key_is_left() {
+    let (mut trio, leader, _) = begin(78);
+    trio.node(leader).worker().set_eviction(EvictionState::On, true, u64::MAX);
+    set_space(&mut trio, leader, 0);
+    trio.run(Duration::from_secs(3));
+    assert_eq!(trio.leader(SHARDS[0]), Some(leader));
+    trio.node(leader).worker().set_eviction(EvictionState::NoKeys, true, u64::MAX);
+    trio.run(Duration::from_secs(2));
+    assert_ne!(trio.elect(SHARDS[0]), leader);
+}
+
+#[test]
+fn other_nodes_learn_the_room_of_a_node_with_what_it_would_evict() {
+    let (mut trio, leader, [one, _]) = begin(79);
+    let room = |free| {
+        let space = Space { free, total: 1 << 30, segment: 1 << 10, for_flushes: 0, workers: 1 };
+        NodeRoom::of(&space, Memory { holds_data: false, ..MemoryShare::default().memory })
+    };
+    let known = |trio: &mut Trio| {
+        trio.run(Duration::from_millis(1_100));
+        trio.node(leader).worker().rooms().get(&NodeNumber(one)).copied()
+    };
+    assert_eq!(known(&mut trio), None, "it has measured nothing");
+    trio.node(one).worker().set_room(room(10_000));
+    trio.node(one).worker().set_evictable(5_000);
+    assert_eq!(known(&mut trio), Some(room(10_000)));
+    trio.node(one).worker().set_eviction(EvictionState::On, false, u64::MAX);
+    assert_eq!(known(&mut trio), Some(room(15_000)));
+    trio.tamper = Some(Box::new(|_, _, frame| {
+        frame.disk_space.iter_mut().for_each(|space| space.room = None);
+        true
+    }));
+    assert_eq!(known(&mut trio), Some(NodeRoom::UNLIMITED), "it has an earlier version");
+}
+
+fn delete(trio: &mut Trio, leader: u16) -> Result<(), Refusal> {
+    write(trio, leader, Operation::Delete { key: a_key(), condition: Condition::Always })
 }
 
 /// A full log accepts no further entries from other nodes' leaders: the rest of its space is kept for the records that make it shorter, and

@@ -35,7 +35,10 @@ fn the_smallest_memory_decides() {
     put(&mut trio, leader, 100).unwrap();
     set_memory(&mut trio, one, 230);
     let detail = refused(put(&mut trio, leader, 100));
-    assert!(detail.contains("another node") && detail.contains("256 MiB"), "{detail}");
+    assert!(
+        detail.contains(&format!("node {one} is full")) && detail.contains("256 MiB"),
+        "{detail}"
+    );
     assert_eq!(trio.node(leader).worker().nodes_without_memory(), [NodeNumber(one)]);
     assert!(trio.node(one).worker().set_memory(share(230)).is_full);
     assert!(trio.node(leader).worker().full_nodes().is_empty(), "the disks have space");

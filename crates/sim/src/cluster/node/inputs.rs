@@ -6,7 +6,9 @@ use ringfort_engine::JobDone;
 use ringfort_env::DiskCompletion;
 use ringfort_log::LogStore;
 use ringfort_node::control::CommandRequest;
-use ringfort_node::{Connection, Holdings, Input, Space, Untaken, log_target};
+use ringfort_node::{
+    Connection, Holdings, Input, Memory, MemoryShare, NodeRoom, Space, Untaken, log_target,
+};
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_types::request::{Batch, Context, List, Operation, Principal, Request, Trace};
 use ringfort_types::{GroupId, Monotonic, NamespaceId, NodeNumber, shard_of_token};
@@ -16,6 +18,7 @@ use super::{
     Waiter, WorkerInput,
 };
 use crate::Stopped;
+use crate::cluster::sizes::Size;
 
 impl ClusterNode {
     /// Takes a frame from another node.
@@ -157,13 +160,19 @@ impl ClusterNode {
         }
     }
 
-    /// Takes the free space of the disk, as the server's housekeeping does.
-    pub(in crate::cluster) fn handle_space(&mut self, free: u64, total: u64) {
+    /// Takes the free space of the disk and the size of the machine, as the server's housekeeping does.
+    pub(in crate::cluster) fn handle_space(&mut self, free: u64, total: u64, size: Size) {
         let holdings: Vec<_> = self.drivers.iter().map(|driver| driver.look().holdings()).collect();
         let data = holdings.iter().map(|of| of.stored).sum();
         let for_flushes = holdings.iter().map(Holdings::for_flushes).sum();
         let (segment, workers) = (self.options.log.segment_bytes, self.drivers.len() as u64);
-        let growth = Space { free, total, segment, for_flushes, workers }.growth_max();
+        let space = size.limit(Space { free, total, segment, for_flushes, workers });
+        let memory = size.memory(data, workers).map_or_else(MemoryShare::default, Memory::share);
+        for driver in &mut self.drivers {
+            driver.worker().set_memory(memory);
+            driver.worker().set_room(NodeRoom::of(&space, memory.memory));
+        }
+        let growth = space.growth_max();
         for inbox in &mut self.inboxes {
             inbox.push(WorkerInput::GrowthLimit(growth));
         }

@@ -1,0 +1,64 @@
+//! The explanations of writes that are refused for lack of room. Each names the node that is full. It owns no state.
+
+use ringfort_types::{Code, GroupId, NodeNumber, Refusal, ReplicaId, join_names};
+
+use super::Worker;
+use super::admission::Full;
+use super::memory::FullMemory;
+use crate::pending::Kind;
+
+const REMEDY: &str = "free space there, or delete keys; deletes and reads go on";
+
+impl<W> Worker<W> {
+    /// Why a group may not grow by `growth` bytes, and what helps.
+    pub(super) fn explain_full(&self, full: Full, group: GroupId, growth: u64) -> String {
+        let own = self.node_name(self.config.node);
+        match full {
+            Full::OwnDisk => format!(
+                "the disk is full on node {own}: only its reserve is left, or the log gets no more room; {REMEDY}"
+            ),
+            Full::QuorumOfDisks => {
+                let nodes = self.explain_disks(group, growth);
+                format!("too few of the shard's nodes have disk space: {nodes}; {REMEDY}")
+            }
+            Full::Memory(full @ FullMemory::Other(node)) => {
+                self.disk.memory.detail(full, &self.node_name(node))
+            }
+            Full::Memory(full) => self.disk.memory.detail(full, &own),
+        }
+    }
+
+    /// The refusal of a command for which the log has no space until it gets another segment.
+    pub(super) fn exhausted(&self, kind: Kind) -> Refusal {
+        let node = self.node_name(self.config.node);
+        let detail = format!(
+            "the log of node {node} is full, and the disk gives it no further segment; free space there"
+        );
+        match kind {
+            // Only reads that first have to write to the log are refused here.
+            Kind::Read => Refusal::new(Code::Unavailable, detail),
+            Kind::Write => Refusal::not_applied(Code::StorageFull, detail),
+        }
+    }
+
+    /// What is wrong with each voter that cannot take a growth.
+    fn explain_disks(&self, group: GroupId, growth: u64) -> String {
+        let peers = &self.disk.peers;
+        let voters = self.configuration(group).into_iter().flat_map(|configuration| {
+            configuration.members().into_iter().filter(|id| configuration.is_voter(*id))
+        });
+        let nodes = voters.map(ReplicaId::node).filter(|node| peers.of(*node, group) < growth);
+        let explain = |node| match peers.is_silent(node) {
+            true => format!("node {} does not answer", self.node_name(node)),
+            false => format!("node {} is full", self.node_name(node)),
+        };
+        let reasons: Vec<_> = nodes.map(explain).collect();
+        join_names(&reasons.iter().map(String::as_str).collect::<Vec<_>>(), "and")
+    }
+
+    /// The id of a node, or its number while no map is known.
+    fn node_name(&self, node: NodeNumber) -> String {
+        let id = self.placement.map().and_then(|map| map.name_of(node));
+        id.map_or_else(|| node.to_string(), |id| id.to_string())
+    }
+}

@@ -1,0 +1,162 @@
+//! Scripted moves to small nodes, and full disks, under load.
+
+use ringfort_node::NodeGuard;
+use ringfort_node::control::{Command, Task, TaskKind, TaskState};
+use ringfort_placement::{Replica, ShardPlacement};
+
+use super::formed::Formed;
+use super::mix::SECOND;
+use super::node::ClusterNode;
+use super::script::{PATIENCE, id, usual_cluster};
+use super::sizes::{MEMORY_SPARE, Size};
+use super::{Mutant, Run, number};
+
+const SHARDS: usize = 6;
+
+/// Three founders with data, that repair after a second.
+fn three(seed: u64) -> Run {
+    let form = |formed: Formed| formed.with_repair_after(1_000);
+    let mut run = usual_cluster(seed, 3, u32::try_from(SHARDS).unwrap(), form);
+    run.mix.value_bytes = 4_000;
+    run.until(Run::has_detectors);
+    run.pass(10 * SECOND);
+    run
+}
+
+fn join(run: &mut Run, size: Size) -> usize {
+    let node = run.machines.len();
+    run.sizes.set(node, size);
+    run.join_as(node, None).unwrap()
+}
+
+/// The number of voters and learners of shards on a node.
+fn replicas_on(run: &Run, node: usize) -> (usize, usize) {
+    let replicas = run.newest.map().unwrap().shards().iter().flat_map(ShardPlacement::replicas);
+    let here = replicas.filter(|replica| replica.id.node() == number(node));
+    let (voters, learners): (Vec<&Replica>, _) = here.partition(|replica| replica.is_voter());
+    (voters.len(), learners.len())
+}
+
+fn led_by(run: &Run, node: usize) -> usize {
+    let shards = run.machines[node].process.iter().flat_map(ClusterNode::shards);
+    shards.filter(|shard| shard.leads).count()
+}
+
+/// A task as the first node shows it.
+fn task(run: &Run, kind: TaskKind) -> Option<Task> {
+    let machine = &run.machines[0];
+    let tasks = machine.process.as_ref()?.tasks(machine.clock.at(run.now));
+    tasks.iter().find(|task| task.kind == kind).cloned()
+}
+
+fn until(run: &mut Run, what: &str, condition: impl Fn(&Run) -> bool) {
+    run.until(|run| condition(run).then_some(()).ok_or_else(|| format!("not yet: {what}")));
+}
+
+fn until_waiting(run: &mut Run, kind: TaskKind, cause: &str) {
+    let waits = |task: Task| task.state == TaskState::Waiting && task.cause.contains(cause);
+    until(run, cause, |run| task(run, kind).is_some_and(waits));
+}
+
+#[test]
+fn a_repair_waits_for_a_small_node_and_names_it_until_it_has_room() {
+    for (size, lacks) in [(Size::Memory(1 << 20), "memory"), (Size::Disk(3), "disk space")] {
+        let mut run = three(1);
+        let small = join(&mut run, size);
+        run.power_off(2);
+        until_waiting(&mut run, TaskKind::Repair, &format!("node n3 has too little {lacks}"));
+        let remedy = task(&run, TaskKind::Repair).unwrap().remedy;
+        assert!(remedy.starts_with(&format!("give node n3 more {lacks}")), "{remedy}");
+        run.pass(5 * SECOND);
+        assert_eq!((replicas_on(&run, small), replicas_on(&run, 2)), ((0, 0), (SHARDS, 0)));
+        run.sizes.set(small, Size::Ample);
+        run.until(|run| run.holds_no_shard(2));
+        run.power_on(2);
+        run.check();
+    }
+}
+
+#[test]
+fn without_the_guard_a_shard_moves_to_a_node_without_room() {
+    let mut run = usual_cluster(6, 3, 4, |formed| formed);
+    run.options.mutant = Some(Mutant::WithoutNode(NodeGuard::MovesNeedRoom));
+    run.until(Run::has_detectors);
+    join(&mut run, Size::Memory(2 << 20));
+    let violation = run.run_until(run.now + PATIENCE, |_| Err("no violation".into())).unwrap_err();
+    assert_eq!(violation.name, "moves_need_room", "{violation}");
+}
+
+#[test]
+fn a_larger_node_stands_in_for_a_small_one() {
+    let mut run = three(2);
+    let small = join(&mut run, Size::Memory(1 << 20));
+    run.power_off(2);
+    until_waiting(&mut run, TaskKind::Repair, "node n3 has too little memory");
+    let large = join(&mut run, Size::Ample);
+    run.until(|run| run.holds_no_shard(2));
+    until_waiting(&mut run, TaskKind::Join, "node n3 has too little memory");
+    assert_eq!((replicas_on(&run, small), replicas_on(&run, large)), ((0, 0), (SHARDS, 0)));
+    let epoch = run.newest.map().unwrap().epoch();
+    run.pass(10 * SECOND);
+    assert_eq!(run.newest.map().unwrap().epoch(), epoch, "nothing moves back and forth");
+    run.power_on(2);
+    run.check();
+}
+
+/// Each shard would fit, and four of them could begin at once.
+#[test]
+fn moves_under_way_count_against_the_room() {
+    let mut run = three(3);
+    run.clients.script_only = true;
+    let stored = |run: &Run, node: usize| {
+        let shards = run.machines[node].process.iter().flat_map(ClusterNode::shards);
+        shards.map(|shard| shard.stored.bytes).sum::<u64>()
+    };
+    run.pass(SECOND);
+    let room = stored(&run, 0) * 2 / 5;
+    let small = join(&mut run, Size::Memory(MEMORY_SPARE + room));
+    run.command(Command::Drain(id(2))).unwrap();
+    until_waiting(&mut run, TaskKind::Drain, "node n3 has too little memory");
+    run.pass(10 * SECOND);
+    let (voters, learners) = replicas_on(&run, small);
+    assert!((1..SHARDS).contains(&voters) && learners == 0, "{voters} voters, {learners} learners");
+    // The size of a shard is an estimate.
+    assert!(stored(&run, small) <= room + room / 4, "{} of {room}", stored(&run, small));
+    run.check();
+}
+
+#[test]
+fn a_move_stops_when_its_receiver_loses_its_room() {
+    let mut run = three(4);
+    run.mix.snapshot_bytes_per_second = 1 << 10;
+    run.mix.settings.trailing_bytes = 0;
+    (0..3).for_each(|node| run.end_process(node, false));
+    run.until(Run::all_up);
+    let node = join(&mut run, Size::Ample);
+    until(&mut run, "a move begins", |run| replicas_on(run, node).1 > 0);
+    run.sizes.set(node, Size::Memory(0));
+    until(&mut run, "the moves stop", |run| replicas_on(run, node).1 == 0);
+    until_waiting(&mut run, TaskKind::Join, "a move was stopped");
+}
+
+#[test]
+fn a_full_node_leads_nothing_until_it_has_space_again() {
+    let mut run = three(5);
+    until(&mut run, "the node leads", |run| led_by(run, 2) > 0);
+    let leads_nothing = |run: &Run| {
+        led_by(run, 2) == 0 && !run.machines[2].process.as_ref().unwrap().member().leads_catalog()
+    };
+    run.sizes.set(2, Size::Disk(0));
+    until(&mut run, "the full node hands over", leads_nothing);
+    // It has space for puts again, and would soon be full.
+    for size in [Size::Disk(0), Size::Disk(3)] {
+        run.sizes.set(2, size);
+        for _ in 0..15 {
+            run.pass(SECOND);
+            assert!(leads_nothing(&run), "{size:?}");
+        }
+    }
+    run.sizes.set(2, Size::Ample);
+    until(&mut run, "the node leads again", |run| led_by(run, 2) > 0);
+    run.check();
+}

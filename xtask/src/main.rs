@@ -22,8 +22,8 @@ cargo xtask COMMAND
                            build the Docker image, run compose.yaml, and replace its containers under
                            load (needs a Docker daemon); --no-build: take the image that is there
   upgrade-test [--from COMMIT] [--old-binary PATH] [--new-binary PATH]
-                           upgrade three nodes of an earlier commit under load, by default the first
-                           release
+                           upgrade three nodes of an earlier commit under load, by default of each
+                           release; hold the upgrade, go back, and finish it
   peers                    install the databases that benchmarks compare with (needs root)
   perf [--seconds S]       measure the CPU time of a put on a single node
   perf --cluster [--seconds S] [-o table|json]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use http::{HeaderValue, Method};
 use ringfort_route::RetrySafety;
-use ringfort_types::ShardId;
 use ringfort_types::request::{ChangeOutcome, ClusterChange, SettingsUpdate};
+use ringfort_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::call::{Answer, Call};
@@ -38,6 +38,24 @@ pub struct ClusterOverview {
     /// Recoveries from a lost majority, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<ClusterRecovery>,
+    /// How far an upgrade is. `None`: the server is too old to report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<ClusterUpgrade>,
+}
+
+/// The feature level of a cluster, and why it does not rise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterUpgrade {
+    /// The active feature level. Versions that lack it cannot return.
+    pub feature_level: u32,
+    /// The highest level that the responding node supports.
+    pub newest_feature_level: u32,
+    /// The nodes that keep the level from rising until [`Client::finish_upgrade`].
+    pub held_by: Vec<String>,
+    /// The nodes that run an earlier version, or do not run, while the level can still rise.
+    pub waits_for: Vec<String>,
 }
 
 /// A recovery from a lost majority, by `ringfort cluster recover`.
@@ -174,6 +192,33 @@ impl Client {
         self.change_outcome(&call, &self.execute(&call, is_success).await?)
     }
 
+    /// Changes the zone or the capacity of a node. `None`: the value stays as it is. Otherwise as [`Client::change_cluster`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn change_node(
+        &self,
+        node: &NodeId,
+        zone: Option<&str>,
+        capacity: Option<f64>,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Error> {
+        let body = serde_json::json!({ "zone": zone, "capacity": capacity }).to_string();
+        let call = call(Method::PATCH, path(node), Some(body), dry_run);
+        self.change_outcome(&call, &self.execute(&call, is_success).await?)
+    }
+
+    /// Raises the feature level although nodes hold the upgrade. Afterwards no node can return to an earlier version. Otherwise as
+    /// [`Client::change_cluster`].
+    ///
+    /// # Errors
+    /// See [`Error`]. The code `conflict` means that a node runs an earlier version, or does not run.
+    pub async fn finish_upgrade(&self, dry_run: bool) -> Result<ChangeOutcome, Error> {
+        let call =
+            call(Method::POST, "/v1/cluster/upgrade/finish".into(), Some("{}".into()), dry_run);
+        self.change_outcome(&call, &self.execute(&call, is_success).await?)
+    }
+
     pub(crate) fn change_outcome(
         &self,
         call: &Call,
@@ -193,9 +238,6 @@ impl Client {
 }
 
 pub(crate) fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
-    let path = |node: &ringfort_types::NodeId| {
-        format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_str().as_bytes()))
-    };
     let (method, target, body) = match change {
         ClusterChange::Drain { node } => (Method::POST, path(node) + "/drain", Some("{}".into())),
         ClusterChange::CancelDrain { node } => (Method::DELETE, path(node) + "/drain", None),
@@ -203,6 +245,10 @@ pub(crate) fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
         ClusterChange::Set(settings) => return call_of_settings(&settings.clone().into(), dry_run),
     };
     call(method, target, body, dry_run)
+}
+
+fn path(node: &NodeId) -> String {
+    format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_str().as_bytes()))
 }
 
 pub(crate) fn call_of_settings(update: &SettingsUpdate, dry_run: bool) -> Call {

@@ -56,7 +56,9 @@ mod writes;
 
 pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
 pub use builder::Builder;
-pub use changes::{ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, EngineTables};
+pub use changes::{
+    ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, EngineTables,
+};
 pub use client::{Client, Options};
 pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
 pub use condition::{NodeCondition, NodeProblem};

@@ -130,6 +130,15 @@ impl Backend for Null {
         Self::unsupported()
     }
 
+    async fn update_cluster(
+        &self,
+        _: &Context,
+        _: ringfort_door::ClusterUpdate,
+        _: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        Self::unsupported()
+    }
+
     async fn init_cluster(&self, _: &Context) -> Result<ClusterId, Refusal> {
         Self::unsupported()
     }

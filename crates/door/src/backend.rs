@@ -9,7 +9,8 @@ use ringfort_types::request::{
     List, OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
 };
 use ringfort_types::{
-    ClusterId, Key, Monotonic, NodeCondition, NodeId, Outcome, Refusal, SessionId, ShardId,
+    ClusterId, FeatureLevel, Key, Monotonic, NodeCondition, NodeId, Outcome, Refusal, SessionId,
+    ShardId,
 };
 
 use crate::upstream::Upstream;
@@ -40,6 +41,33 @@ pub struct RecoveryView {
     pub rebuilt: Vec<ShardId>,
     /// Shards that lost all keys.
     pub emptied: Vec<ShardId>,
+}
+
+/// How far an upgrade is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpgradeView {
+    /// The active feature level.
+    pub level: FeatureLevel,
+    /// The nodes that keep the level from rising until the upgrade is finished.
+    pub held_by: Vec<NodeId>,
+    /// The nodes that run an earlier version, or do not run, while the level can still rise.
+    pub waits_for: Vec<NodeId>,
+}
+
+/// A change of the cluster that [`ClusterChange`] lacks. Repeating it has no further effect.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ClusterUpdate {
+    /// Changes the values of a node by which replicas are placed. `None`: the value stays as it is.
+    Node {
+        /// The node.
+        node: NodeId,
+        /// Its failure domain, with the characters of a node id.
+        zone: Option<String>,
+        /// Its weight, 0.01 to 1,000.
+        capacity: Option<f64>,
+    },
+    /// Raises the feature level, also if nodes hold the upgrade.
+    FinishUpgrade,
 }
 
 /// The kinds of requests, for metrics.
@@ -153,7 +181,12 @@ pub trait Backend: 'static {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the change is recorded; its progress
+    /// How far an upgrade is. `None`: unknown.
+    fn upgrade(&self) -> impl Future<Output = Result<Option<UpgradeView>, Refusal>> {
+        std::future::ready(Ok(None))
+    }
+
+    /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the nodes show the change; its progress
     /// is in [`Backend::cluster`]. A dry run changes nothing and answers the same.
     ///
     /// # Errors
@@ -174,6 +207,17 @@ pub trait Backend: 'static {
         &self,
         context: &Context,
         update: SettingsUpdate,
+        dry_run: bool,
+    ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
+
+    /// Changes a node, or finishes an upgrade.
+    ///
+    /// # Errors
+    /// As for [`Backend::change_cluster`].
+    fn update_cluster(
+        &self,
+        context: &Context,
+        update: ClusterUpdate,
         dry_run: bool,
     ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
 

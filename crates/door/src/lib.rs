@@ -10,7 +10,8 @@ mod upstream;
 
 pub use access::Permission;
 pub use backend::{
-    Backend, ClusterReport, MetricsFormat, Observation, OperationKind, RecoveryView,
+    Backend, ClusterReport, ClusterUpdate, MetricsFormat, Observation, OperationKind, RecoveryView,
+    UpgradeView,
 };
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::{

@@ -1,5 +1,6 @@
 //! Changes of a cluster.
 
+use ringfort_door::ClusterUpdate;
 use ringfort_types::request::{ClusterChange, ClusterSettingsChange, TaskView};
 use ringfort_types::{Code, NodeId, Refusal};
 use serde_json::json;
@@ -43,6 +44,31 @@ fn nodes_are_drained_and_removed() {
             ClusterChange::Remove { node: node("node-b") },
         ];
         assert_eq!(*house.fake.changes.borrow(), changes.map(|change| (change, false)));
+    });
+}
+
+#[test]
+fn nodes_are_changed_and_upgrades_are_finished() {
+    run(async {
+        let house = House::new();
+        for (body, status, detail) in [
+            (r#"{"zone":"rack-2","capacity":2}"#, 200, ""),
+            ("{}", 400, "neither zone nor capacity"),
+            (r#"{"zone":"a b"}"#, 400, "zone is 1 to 64"),
+            (r#"{"capacity":0}"#, 400, "capacity is 0.01 to 1000"),
+            (r#"{"capacity":1e300}"#, 400, "capacity is 0.01 to 1000"),
+            (r#"{"weight":1}"#, 400, "weight"),
+        ] {
+            let answer = house.ask("PATCH", "/v1/cluster/nodes/b", JSON, body.as_bytes()).await;
+            assert!(answer.status == status && answer.text().contains(detail), "{answer:?}");
+        }
+        assert_eq!(house.post("/v1/cluster/upgrade/finish?dry_run=true", "").await.status, 200);
+        let (zone, capacity) = (Some("rack-2".to_owned()), Some(2.0));
+        let changed = ClusterUpdate::Node { node: node("b"), zone, capacity };
+        assert_eq!(
+            house.fake.updates.take(),
+            [(changed, false), (ClusterUpdate::FinishUpgrade, true)]
+        );
     });
 }
 

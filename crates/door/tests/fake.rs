@@ -67,6 +67,7 @@ pub(crate) struct Fake {
     pub(crate) clusters_formed: Cell<u32>,
     /// The requested changes of the cluster, and whether each was a dry run.
     pub(crate) changes: RefCell<Vec<(ClusterChange, bool)>>,
+    pub(crate) updates: RefCell<Vec<(ringfort_door::ClusterUpdate, bool)>>,
     pub(crate) conditions: RefCell<Vec<ringfort_types::NodeCondition>>,
     pub(crate) repair_after_ms: Cell<Option<u64>>,
     /// What becomes of the view of the cluster before it is given.
@@ -93,6 +94,7 @@ impl Fake {
             ready: Cell::new(true),
             clusters_formed: Cell::default(),
             changes: RefCell::default(),
+            updates: RefCell::default(),
             conditions: RefCell::default(),
             repair_after_ms: Cell::default(),
             seen: Cell::new(|_| {}),
@@ -398,6 +400,17 @@ impl Backend for Fake {
     ) -> Result<ChangeOutcome, Refusal> {
         self.repair_after_ms.set(update.repair_after_ms.or(self.repair_after_ms.get()));
         self.change_cluster(context, ClusterChange::Set(update.placement), dry_run).await
+    }
+
+    async fn update_cluster(
+        &self,
+        context: &Context,
+        update: ringfort_door::ClusterUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.begin(context).await?;
+        self.updates.borrow_mut().push((update, dry_run));
+        Ok(ChangeOutcome::default())
     }
 
     async fn init_cluster(&self, context: &Context) -> Result<ClusterId, Refusal> {

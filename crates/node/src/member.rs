@@ -23,8 +23,8 @@ use crate::conditions::Conditions;
 use crate::control::{
     Addresses, CatalogCopy, ClusterMap, CommandId, CommandRequest, CommandResult, ControlEffect,
     ControlPlane, Freshness, GroupReport, IntroductionTimer, MembershipChange, NodeName,
-    PeerStatus, ProposalId, ProposalOutcome, Record, RecordUpdate, Task, Verdict, get_answer,
-    get_command, put_answer, put_command,
+    PeerStatus, ProposalId, ProposalOutcome, Record, RecordUpdate, Task, UpgradeState, Verdict,
+    get_answer, get_command, put_answer, put_command,
 };
 use crate::gossip::{GossipStats, Gossiper};
 use crate::health::{Health, SlowNodes, Vitals};
@@ -268,6 +268,23 @@ impl Member {
         deadline: Monotonic,
     ) -> CommandId {
         self.control.submit(now, request, deadline)
+    }
+
+    /// Asks the running nodes that have not announced this epoch for their status. Returns whether there are any.
+    pub fn ask_lagging_nodes(&mut self, now: Monotonic, epoch: Epoch) -> bool {
+        let lagging = self.control.nodes_before(now, epoch);
+        for to in lagging.iter().copied() {
+            let gossip =
+                peer::Gossip { asks_status: true, ..self.gossip(now, to, self.catalog().epoch()) };
+            self.send(to, Frame { gossip: Some(gossip), ..Frame::default() });
+        }
+        !lagging.is_empty()
+    }
+
+    /// How far an upgrade is, as far as this node knows.
+    #[must_use]
+    pub fn upgrade(&self, now: Monotonic) -> UpgradeState {
+        self.control.upgrade(now)
     }
 
     /// Whether this node leads the catalog, and its map contains everything that was committed.

@@ -24,7 +24,8 @@ pub(crate) use certs::{
 };
 pub(crate) use cluster::{
     ChangeArguments, ClusterArguments, ClusterCommand, DamageChoice, DrainArguments,
-    LiftRefusalArguments, RecoverArguments, RemoveArguments, SetArguments,
+    LiftRefusalArguments, RecoverArguments, RemoveArguments, SetArguments, SetNodeArguments,
+    UpgradeCommand,
 };
 pub(crate) use connection::Connection;
 

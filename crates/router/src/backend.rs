@@ -138,6 +138,15 @@ impl Backend for RouterBackend {
         .await
     }
 
+    async fn update_cluster(
+        &self,
+        _: &Context,
+        _: ringfort_door::ClusterUpdate,
+        _: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        Err(only_relayed())
+    }
+
     async fn init_cluster(&self, _: &Context) -> Result<ClusterId, Refusal> {
         Err(only_relayed())
     }

@@ -20,11 +20,10 @@ use ringfort_types::{
 };
 
 use crate::accounts::{self, RESET_FILE};
+use crate::catalog_waits::{confirm_catalog, no_leader, watch};
 use crate::cluster_changes;
 use crate::host::Host;
 
-/// How often a change looks whether what it waits for has happened.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// A node that has not gossiped for this long cannot be reached. Nodes gossip every second.
 const SILENT_AFTER: Duration = Duration::from_millis(2500);
 /// Time for one attempt of a change that the start of the node asks for.
@@ -211,17 +210,10 @@ async fn confirmed_accounts(
     host: &Host,
     deadline: Monotonic,
 ) -> Result<(Version, Accounts), Refusal> {
-    let since = clock::now();
-    let confirm = move |host: &Host| {
-        host.with_driver(|driver| {
-            driver.member_mut().map(|member| member.confirm(clock::now(), deadline))
-        });
-        host.inbox().wake();
-    };
-    host.on_host(0, confirm).await?;
-    let look = move |member: &Member| match member.catalog().accounts() {
-        _ if member.confirmed() < Some(since) => Err(no_leader()),
-        record => Ok(record.map(|(version, record)| (version, record.content.clone()))),
+    confirm_catalog(host, deadline).await?;
+    let look = |member: &Member| {
+        let record = member.catalog().accounts();
+        Ok::<_, Refusal>(record.map(|(version, record)| (version, record.content.clone())))
     };
     let (version, content) = watch(host, deadline, look).await??.unwrap_or_default();
     let malformed =
@@ -265,30 +257,6 @@ fn receipt(
     if is_final { Ok(receipt) } else { Err(receipt) }
 }
 
-/// Looks at the node's member until the result is `Ok`, or until the deadline. Returns the last result.
-pub(crate) async fn watch<T: Send + 'static, E: Send + 'static>(
-    host: &Host,
-    deadline: Monotonic,
-    look: impl Fn(&Member) -> Result<T, E> + Copy + Send + 'static,
-) -> Result<Result<T, E>, Refusal> {
-    let once = move |host: &Host| {
-        host.with_driver(|driver| {
-            let member = driver.member_mut()?;
-            // A frame may have changed the catalog since the last turn. What is seen here has to be enforced.
-            host.shared.accounts.follow(clock::now(), member);
-            Some(look(member))
-        })
-    };
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    loop {
-        let seen = host.on_host(0, once).await?.ok_or_else(no_leader)?;
-        if seen.is_ok() || clock::now() >= deadline {
-            return Ok(seen);
-        }
-        looks.tick().await;
-    }
-}
-
 async fn take_turn<T>(
     lock: &tokio::sync::Mutex<T>,
     deadline: Monotonic,
@@ -301,9 +269,4 @@ async fn take_turn<T>(
 /// Whether a node that was last heard from at this time can be reached.
 pub(crate) fn is_recent(heard: Monotonic) -> bool {
     clock::now().since(heard) < SILENT_AFTER
-}
-
-fn no_leader() -> Refusal {
-    let detail = "the leader of the catalog did not answer in time: a majority of the nodes that hold the catalog must run";
-    Refusal::not_applied(Code::Unavailable, detail)
 }

@@ -3,7 +3,9 @@
 use std::rc::Rc;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{Backend, ClusterReport, MetricsFormat, Observation, RecoveryView};
+use ringfort_door::{
+    Backend, ClusterReport, ClusterUpdate, MetricsFormat, Observation, RecoveryView, UpgradeView,
+};
 use ringfort_node::{merge_pages, shards_of_worker};
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
@@ -24,6 +26,7 @@ use crate::readiness;
 use crate::scrape;
 use crate::sessions;
 use crate::unavailable::{explained, explained_listing};
+use crate::upgrade;
 use crate::view;
 
 /// The backend of the client connections of one worker's thread.
@@ -204,6 +207,10 @@ impl Backend for NodeBackend {
         self.host.on_host(0, cluster_recovery::view::recoveries).await
     }
 
+    async fn upgrade(&self) -> Result<Option<UpgradeView>, Refusal> {
+        self.host.on_host(0, upgrade::view).await
+    }
+
     async fn change_cluster(
         &self,
         context: &Context,
@@ -220,6 +227,15 @@ impl Backend for NodeBackend {
         dry_run: bool,
     ) -> Result<ChangeOutcome, Refusal> {
         cluster_changes::change_settings(&self.host, context, &update, dry_run).await
+    }
+
+    async fn update_cluster(
+        &self,
+        context: &Context,
+        update: ClusterUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        cluster_changes::update(&self.host, context, update, dry_run).await
     }
 
     async fn init_cluster(&self, _context: &Context) -> Result<ClusterId, Refusal> {

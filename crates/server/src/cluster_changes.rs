@@ -4,16 +4,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_door::ClusterUpdate;
 use ringfort_node::control::{
-    Command, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult, NodeInfo,
-    SettingsChange, formation::JoinRequest,
+    Command, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult, NodeChange,
+    NodeInfo, SettingsChange, formation::JoinRequest,
 };
-use ringfort_node::host::ReplicationFactor;
+use ringfort_node::host::{ReplicationFactor, Zone};
 use ringfort_serving::clock;
 use ringfort_types::request::{ChangeOutcome, ClusterChange, Context, SettingsUpdate};
 use ringfort_types::{Code, Monotonic, NodeNumber, Refusal};
 use tokio::sync::oneshot;
 
+use crate::catalog_waits::await_visible;
 use crate::host::Host;
 
 /// How long the admission of a node may take: less than the node waits for an answer.
@@ -54,7 +56,7 @@ pub(crate) async fn change(
         ClusterChange::Remove { node } => Command::Remove(node),
         ClusterChange::Set(change) => Command::Set(settings(&change.into())?),
     };
-    execute(host, CommandRequest { command, dry_run }, before(context.deadline)).await
+    execute_visibly(host, context, CommandRequest { command, dry_run }).await
 }
 
 /// Changes settings, or says what that would do.
@@ -68,7 +70,53 @@ pub(crate) async fn change_settings(
     dry_run: bool,
 ) -> Result<ChangeOutcome, Refusal> {
     let command = Command::Set(settings(update)?);
-    execute(host, CommandRequest { command, dry_run }, before(context.deadline)).await
+    execute_visibly(host, context, CommandRequest { command, dry_run }).await
+}
+
+/// Changes a node or finishes an upgrade, or says what that would do.
+///
+/// # Errors
+/// As for [`change`].
+pub(crate) async fn update(
+    host: &Host,
+    context: &Context,
+    update: ClusterUpdate,
+    dry_run: bool,
+) -> Result<ChangeOutcome, Refusal> {
+    let command = match update {
+        ClusterUpdate::Node { node, zone, capacity } => {
+            let capacity = capacity.map(crate::settings::capacity).transpose();
+            let capacity = capacity
+                .map_err(|error| Refusal::not_applied(Code::InvalidArgument, error.to_string()))?;
+            Command::SetNode(NodeChange {
+                node,
+                zone: zone.map(|zone| Zone(zone.into())),
+                capacity,
+            })
+        }
+        ClusterUpdate::FinishUpgrade => Command::FinishUpgrade,
+    };
+    execute_visibly(host, context, CommandRequest { command, dry_run }).await
+}
+
+/// Executes a command of an operator, and waits until the nodes show its change.
+async fn execute_visibly(
+    host: &Host,
+    context: &Context,
+    request: CommandRequest,
+) -> Result<ChangeOutcome, Refusal> {
+    let (deadline, dry_run) = (before(context.deadline), request.dry_run);
+    let outcome = execute(host, request, deadline).await?;
+    if !dry_run {
+        await_visible(host, deadline).await.map_err(|refusal| {
+            let detail = format!(
+                "the change is recorded, but this node may not show it yet: {}",
+                refusal.detail
+            );
+            Refusal::unknown(Code::Unavailable, detail)
+        })?;
+    }
+    Ok(outcome)
 }
 
 /// The deadline for the work of a request with this deadline.

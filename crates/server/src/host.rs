@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use ringfort_node::control::{ClusterMap, ClusterSettings};
+use ringfort_node::control::{ClusterMap, Configured};
 use ringfort_node::host::TableStore;
 use ringfort_node::{Driver, Input, Worker};
 use ringfort_serving::certificates::Certificates;
@@ -72,11 +72,10 @@ pub(crate) struct NodeInfo {
     /// The tables of the engine, if it has any.
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
-    /// The configured settings of the cluster, if the cluster had others at the start.
-    pub(crate) differing_settings: Option<ClusterSettings>,
     pub(crate) warnings: Vec<String>,
     /// This node knows that it was removed from its cluster.
     pub(crate) is_removed: AtomicBool,
+    pub(crate) configured: Configured,
 }
 
 /// What all threads of a server share.
@@ -108,9 +107,7 @@ impl Shared {
         warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend(self.info.failed_compactions.warning());
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
-        let differing = self.info.differing_settings.iter();
-        warnings
-            .extend(differing.flat_map(|configured| self.map().settings().warnings(configured)));
+        warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings

@@ -114,6 +114,8 @@ pub struct ClusterOptions {
     pub bootstrap_expect: Option<u32>,
     /// The dead node whose place this node takes when it joins the cluster. It may be this node's own id, with an empty `data_dir`.
     pub replace: Option<NodeId>,
+    /// The feature level does not rise until `ringfort cluster upgrade finish`, so nodes can return to the earlier version.
+    pub hold_upgrade: bool,
     /// Replicas of each shard. Counts at formation.
     pub replication_factor: u32,
     /// Shards of the cluster. Fixed at formation; some dozens per node that it will ever have.
@@ -127,6 +129,7 @@ impl Default for ClusterOptions {
             name_servers: Vec::new(),
             bootstrap_expect: None,
             replace: None,
+            hold_upgrade: false,
             replication_factor: 3,
             shards: limits::SHARDS_DEFAULT,
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringfort_node::control::ControlPlane;
+use ringfort_node::control::{ControlPlane, CreatedGroups};
 use ringfort_node::host::{FileLog, Guards, LogOptions, recover};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,
@@ -29,7 +29,8 @@ use crate::phase::Phase;
 use crate::refusals::Refusals;
 use crate::settings::{Sizes, log_options, raft_settings, worker_config};
 use crate::start_error::{StartError, system};
-use crate::startup_warnings::{differing_settings, warnings};
+use crate::startup_warnings::{configured, warnings};
+use crate::upgrade;
 
 /// If memory is scarce, about this many bytes of the log are read at once.
 const LOADED_BYTES_MAX: u64 = 16 << 20;
@@ -104,6 +105,11 @@ pub(crate) fn recover_node(
     }
     let addresses = membership.formation.me.addresses();
     control.handle_own_addresses(clock::now(), *boot, addresses);
+    if options.cluster.hold_upgrade {
+        control.hold_upgrade(identity.created_groups == CreatedGroups::None);
+        upgrade::log_hold(&control);
+    }
+    let configured = configured(control.map(), *number, options)?;
     let info = NodeInfo {
         node_id: identity.name.id.clone(),
         number: *number,
@@ -113,8 +119,8 @@ pub(crate) fn recover_node(
         engine: options.storage.engine,
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
-        differing_settings: differing_settings(control.map(), options)?,
-        warnings: warnings(control.map(), *number, options, &sizes),
+        warnings: warnings(control.map(), options, &sizes),
+        configured,
         is_removed: false.into(),
     };
     let has_peers = control.map().members().nth(1).is_some();

@@ -72,7 +72,8 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     };
     let (health, stats) = host.on_host(0, own).await.ok().flatten().unwrap_or_default();
     let conditions = view::conditions(host).await.unwrap_or_default();
-    all.gossip = GossipMetrics { conditions, health, stats };
+    let feature_level = host.shared.map().settings().feature_level.0;
+    all.gossip = GossipMetrics { conditions, health, stats, feature_level };
     all.shards = view::summaries(host).await.unwrap_or_default();
     let catalog = |host: &Host| host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
     all.catalog = host.on_host(0, catalog).await.unwrap_or_default();

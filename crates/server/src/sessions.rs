@@ -10,7 +10,8 @@ use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::request::{Context, Identity};
 use ringfort_types::{Code, FeatureLevel, Refusal, SessionId};
 
-use crate::account_changes::{is_recent, watch};
+use crate::account_changes::is_recent;
+use crate::catalog_waits::watch;
 use crate::host::Host;
 
 /// How long a request waits for the feature level, which a new cluster raises in its first seconds.

@@ -271,6 +271,15 @@ impl Backend for StartingBackend {
         Err(self.not_applied())
     }
 
+    async fn update_cluster(
+        &self,
+        _: &Context,
+        _: ringfort_door::ClusterUpdate,
+        _: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        Err(self.not_applied())
+    }
+
     async fn init_cluster(&self, context: &Context) -> Result<ClusterId, Refusal> {
         let (init, formed) = oneshot::channel();
         if self.formation.try_send(init).is_err() {

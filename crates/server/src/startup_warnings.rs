@@ -1,39 +1,34 @@
 //! What the operator should know about the configuration when the node starts.
 
-use ringfort_node::control::{ClusterMap, ClusterSettings};
-use ringfort_node::host::Replica;
+use ringfort_node::control::{ClusterMap, Configured};
+use ringfort_node::host::{Replica, Zone};
 use ringfort_types::NodeNumber;
 
 use crate::cluster_recovery::rejoin;
 use crate::disk_warnings::data_dir_warnings;
 use crate::engines::engine_warnings;
 use crate::options::ServerOptions;
-use crate::settings::{Sizes, cluster_settings};
+use crate::settings::{Sizes, capacity, cluster_settings};
 use crate::start_error::StartError;
 
-/// Logs and returns the warnings of this node: settings that have no effect, and risks of its disk.
-pub(crate) fn warnings(
+/// The settings for which the catalog has values of its own. Logs those that differ.
+pub(crate) fn configured(
     map: &ClusterMap,
     number: NodeNumber,
     options: &ServerOptions,
-    sizes: &Sizes,
-) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if let Some(info) = map.member(number).map(|member| &member.info) {
-        let (zone, capacity) = (&*info.zone.0, f64::from(info.capacity.hundredths()) / 100.0);
-        if zone != options.node.zone {
-            warnings.push(format!(
-                "node.zone is configured as {:?}, but the cluster uses {zone:?}, as set when the node joined",
-                options.node.zone
-            ));
-        }
-        if (capacity - options.node.capacity).abs() > 0.005 {
-            warnings.push(format!(
-                "node.capacity is configured as {}, but the cluster uses {capacity}, as set when the node joined",
-                options.node.capacity
-            ));
-        }
+) -> Result<Configured, StartError> {
+    let (zone, capacity) =
+        (Zone(options.node.zone.as_str().into()), capacity(options.node.capacity)?);
+    let configured = Configured::new(map, number, zone, capacity, cluster_settings(options)?);
+    for warning in configured.warnings(map) {
+        tracing::warn!("{warning}");
     }
+    Ok(configured)
+}
+
+/// Logs and returns the warnings that last as long as the process: limits that are lowered, and risks of the disk.
+pub(crate) fn warnings(map: &ClusterMap, options: &ServerOptions, sizes: &Sizes) -> Vec<String> {
+    let mut warnings = Vec::new();
     let mut lowered = |setting, configured: usize, now: usize| {
         if now < configured {
             warnings.push(format!("{setting} is lowered from {configured} to {now} bytes: larger ones do not fit into storage.segment_bytes. Raise that, or set {setting} to {now}, and restart the node"));
@@ -55,20 +50,6 @@ pub(crate) fn warnings(
         tracing::info!("{copies}");
     }
     warnings
-}
-
-/// The configured settings of the cluster, if the cluster has others. Logs the differences. Their warnings are not kept, because a command
-/// can end them.
-pub(crate) fn differing_settings(
-    map: &ClusterMap,
-    options: &ServerOptions,
-) -> Result<Option<ClusterSettings>, StartError> {
-    let configured = cluster_settings(options)?;
-    let warnings = map.settings().warnings(&configured);
-    for warning in &warnings {
-        tracing::warn!("{warning}");
-    }
-    Ok((!warnings.is_empty()).then_some(configured))
 }
 
 /// Says how many copies of the data there are if the cluster has fewer nodes than the replication factor. That is no fault,

@@ -220,6 +220,7 @@ impl Turns {
             }
             Output::ToWorker(worker, message) => {
                 if let WorkerMessage::Map(map) = &message {
+                    crate::upgrade::log_rise(&host.shared.map(), map);
                     host.shared.set_map(map);
                     host.changes.handle_map();
                     crate::removed::handle_map(&host.shared, map);

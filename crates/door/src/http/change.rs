@@ -89,7 +89,7 @@ pub(crate) async fn settings<B: Backend>(
     if dry_run {
         return Ok(Reply::json(render(&ChangeDocument::from(&outcome))));
     }
-    // The map of this node may not contain the change yet.
+    // A later change must not show in this answer.
     let settings = changed(&before.view.settings, &change.placement);
     Ok(Reply::json(render(&ChangedSettings {
         settings: SettingsDocument::new(
@@ -121,7 +121,7 @@ pub(crate) async fn init<B: Backend>(
 }
 
 #[derive(Serialize)]
-struct ChangeDocument<'a> {
+pub(super) struct ChangeDocument<'a> {
     /// The path that shows the progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     watch: Option<&'a str>,
@@ -154,17 +154,17 @@ fn changed(before: &ClusterSettingsView, change: &ClusterSettingsChange) -> Clus
     }
 }
 
-fn is_dry_run(query: &Query) -> Result<bool, Refusal> {
+pub(super) fn is_dry_run(query: &Query) -> Result<bool, Refusal> {
     query.flag("dry_run")
 }
 
-fn node_of(raw: &str) -> Result<NodeId, Refusal> {
+pub(super) fn node_of(raw: &str) -> Result<NodeId, Refusal> {
     let decoded = percent::decode(raw)
         .map_err(|_| invalid("the node id in the path has a % without two hexadecimal digits"))?;
     parse_node(&String::from_utf8_lossy(&decoded))
 }
 
-const LIMIT: Limit = Limit { part: "body", bytes_max: BODY_BYTES_MAX, setting: "fixed" };
+pub(super) const LIMIT: Limit = Limit { part: "body", bytes_max: BODY_BYTES_MAX, setting: "fixed" };
 
 async fn read_settings<B: Backend>(
     backend: &B,
@@ -217,6 +217,6 @@ fn count_of(member: Member<'_>, name: &'static str) -> Result<u32, Refusal> {
     u32::try_from(count).map_err(|_| invalid(format!("{name} is too large; got {count}")))
 }
 
-fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
+pub(super) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::not_applied(Code::InvalidArgument, detail)
 }

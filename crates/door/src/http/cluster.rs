@@ -7,7 +7,7 @@ use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
-use ringfort_types::{Code, Key, NamespaceId, NodeId, Refusal, Version};
+use ringfort_types::{Code, FeatureLevel, Key, NamespaceId, NodeId, Refusal, Version};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -21,7 +21,7 @@ use super::route::Route;
 use super::{json, query};
 use crate::rules::cluster::{parse_node, shard_in};
 use crate::rules::operation::refuse_key;
-use crate::{Backend, ClusterReport, RecoveryView};
+use crate::{Backend, ClusterReport, RecoveryView, UpgradeView};
 
 /// Answers a request that reads about the cluster.
 pub(crate) async fn read<B: Backend>(
@@ -61,6 +61,7 @@ pub(crate) async fn read<B: Backend>(
             engines: view.nodes.iter().filter_map(engine).collect(),
             tables: view.tables.as_ref().map(Into::into),
             recoveries: backend.recoveries().await?.iter().map(Into::into).collect(),
+            upgrade: backend.upgrade().await?.map(Into::into),
         }),
     };
     Ok(Reply::json(document))
@@ -121,6 +122,27 @@ struct ClusterDocument<'a> {
     tables: Option<TablesDocument<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     recoveries: Vec<RecoveryDocument>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<UpgradeDocument>,
+}
+
+#[derive(Serialize)]
+struct UpgradeDocument {
+    feature_level: u8,
+    newest_feature_level: u8,
+    held_by: Vec<String>,
+    waits_for: Vec<String>,
+}
+
+impl From<UpgradeView> for UpgradeDocument {
+    fn from(upgrade: UpgradeView) -> Self {
+        Self {
+            feature_level: upgrade.level.0,
+            newest_feature_level: FeatureLevel::NEWEST.0,
+            held_by: upgrade.held_by.iter().map(NodeId::to_string).collect(),
+            waits_for: upgrade.waits_for.iter().map(NodeId::to_string).collect(),
+        }
+    }
 }
 
 #[derive(Serialize)]

@@ -72,6 +72,7 @@ mod session;
 mod stream;
 mod tags;
 mod turn;
+mod update;
 pub(crate) mod upload;
 mod watch;
 

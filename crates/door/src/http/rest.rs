@@ -13,7 +13,7 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::upload::Arriving;
-use super::{HttpDoor, accept, auth, batch, change, cluster, list, relay, session};
+use super::{HttpDoor, accept, auth, batch, change, cluster, list, relay, session, update};
 use crate::Backend;
 
 /// The API's own description.
@@ -47,6 +47,12 @@ impl<B: Backend> HttpDoor<B> {
             return relay::serve(backend, upstream, call, route, &head, body).await;
         }
         match route {
+            Route::Node(raw) if call.parts.method == Method::PATCH => {
+                return update::node(backend, call, raw, &query, &head, body).await;
+            }
+            Route::FinishUpgrade => {
+                return update::finish_upgrade(backend, call, &query, &head, body).await;
+            }
             Route::Node(raw) | Route::Drain(raw) => {
                 let node = (raw, matches!(route, Route::Drain(_)));
                 return change::node(backend, call, node, &query, &head, body).await;

@@ -37,6 +37,8 @@ pub(crate) enum Route<'a> {
     Drain(&'a str),
     /// `/v1/cluster/settings`.
     Settings,
+    /// `/v1/cluster/upgrade/finish`.
+    FinishUpgrade,
     /// `/v1/cluster/init`.
     Init,
     /// A route under `/v1/auth`.
@@ -127,8 +129,8 @@ const WHERE_IS: RouteInfo = get(
 const NODE: RouteInfo = RouteInfo {
     path: "/v1/cluster/nodes/{id}",
     permission: FOR_CLUSTER,
-    allow: "DELETE",
-    methods: &[("DELETE", &["dry_run"])],
+    allow: "PATCH, DELETE",
+    methods: &[("PATCH", &["dry_run"]), ("DELETE", &["dry_run"])],
 };
 
 const DRAIN: RouteInfo = RouteInfo {
@@ -143,6 +145,11 @@ const SETTINGS: RouteInfo = RouteInfo {
     permission: FOR_CLUSTER,
     allow: "GET, HEAD, PATCH",
     methods: &[("GET", &[]), ("HEAD", &[]), ("PATCH", &["dry_run"])],
+};
+
+const FINISH_UPGRADE: RouteInfo = RouteInfo {
+    methods: &[("POST", &["dry_run"])],
+    ..post("/v1/cluster/upgrade/finish", FOR_CLUSTER)
 };
 
 const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);
@@ -219,6 +226,7 @@ pub const ROUTES: [&RouteInfo; 29] = [
     &NODE,
     &DRAIN,
     &SETTINGS,
+    &FINISH_UPGRADE,
     &INIT,
     &INDEX,
     &LIVE,
@@ -257,6 +265,7 @@ impl<'a> Route<'a> {
             "/v1/cluster/map" => Self::Map,
             "/v1/cluster/route" => Self::WhereIs,
             "/v1/cluster/settings" => Self::Settings,
+            "/v1/cluster/upgrade/finish" => Self::FinishUpgrade,
             "/v1/cluster/init" => Self::Init,
             "/" => Self::Index,
             "/livez" => Self::Live,
@@ -326,6 +335,7 @@ impl<'a> Route<'a> {
             Self::Node(_) => &NODE,
             Self::Drain(_) => &DRAIN,
             Self::Settings => &SETTINGS,
+            Self::FinishUpgrade => &FINISH_UPGRADE,
             Self::Init => &INIT,
             Self::Auth(route) => route.info(),
             Self::Index => &INDEX,

@@ -5,8 +5,8 @@ use ringfort_types::request::{
 };
 use ringfort_types::{Code, NodeId, Refusal, ShardId};
 
-use crate::Backend;
 use crate::access::Access;
+use crate::{Backend, ClusterUpdate};
 
 /// Parses the id of a node.
 pub(crate) fn parse_node(text: &str) -> Result<NodeId, Refusal> {
@@ -49,6 +49,28 @@ pub(crate) async fn change_settings<B: Backend>(
     }
     let attempt = access.audit(action_of_settings(&update));
     attempt.end(backend.change_settings(context, update, false).await)
+}
+
+/// Changes a node or finishes an upgrade, and writes that to the audit log.
+pub(crate) async fn update_cluster<B: Backend>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    update: ClusterUpdate,
+    dry_run: bool,
+) -> Result<ChangeOutcome, Refusal> {
+    if dry_run {
+        return backend.update_cluster(context, update, true).await;
+    }
+    let attempt = access.audit(match &update {
+        ClusterUpdate::Node { node, zone, capacity } => {
+            let zone = zone.iter().map(|zone| format!("zone {zone}"));
+            let values = zone.chain(capacity.map(|capacity| format!("capacity {capacity}")));
+            format!("set {} of node {node}", values.collect::<Vec<_>>().join(", "))
+        }
+        ClusterUpdate::FinishUpgrade => "finish the upgrade".to_owned(),
+    });
+    attempt.end(backend.update_cluster(context, update, false).await)
 }
 
 fn action_of(change: &ClusterChange) -> String {

@@ -55,6 +55,7 @@ mod addresses;
 mod catalog;
 mod cluster_map;
 mod commands;
+mod configured;
 mod effect;
 pub mod formation;
 mod formation_record;
@@ -73,6 +74,7 @@ mod reporter;
 mod saving;
 mod settings;
 mod tasks;
+mod upgrade;
 mod wire;
 
 pub(crate) use catalog::node_number;
@@ -90,8 +92,9 @@ pub(crate) use tasks::{SLOW_SYNC, get_tasks};
 
 pub use commands::{
     Command, CommandDone, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest,
-    CommandResult, SettingsChange,
+    CommandResult, NodeChange, SettingsChange,
 };
+pub use configured::Configured;
 pub use effect::{ControlEffect, ProposalId, ProposalOutcome, RecordUpdate};
 pub use formation_record::{
     Addresses, FOUNDERS_MAX, FormationRecord, InitialGroup, InitialGroups, NodeInfo, NodeName,
@@ -108,4 +111,5 @@ pub use reconciler::MOVES_MAX;
 pub use report::{GroupProgress, GroupReport, HeldReplica, LeaderState, LearnerProgress};
 pub use settings::{BalancerSettings, ClusterSettings, REPAIR_AFTER, ReadsBy, SettingsError};
 pub use tasks::{Task, TaskKind, TaskState};
+pub use upgrade::UpgradeState;
 pub use wire::{FormationMessage, WireError};

@@ -31,8 +31,10 @@ pub struct Gossip {
     pub version: String,
     /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
-    /// The highest feature level that it supports.
+    /// The highest feature level that it supports and permits.
     pub level: FeatureLevel,
+    /// The higher level that it supports, if it holds the upgrade.
+    pub withheld: Option<FeatureLevel>,
     /// The slowest recent sync of its log.
     pub sync: Duration,
     /// What the cluster does with its nodes, if the node leads the catalog.
@@ -50,8 +52,10 @@ pub struct PeerStatus {
     pub version: String,
     /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
-    /// The highest feature level that it supports.
+    /// The highest feature level that it supports and permits.
     pub level: FeatureLevel,
+    /// The higher level that it supports, if it holds the upgrade.
+    pub withheld: Option<FeatureLevel>,
     /// The slowest recent sync of its log.
     pub sync: Duration,
 }
@@ -72,6 +76,8 @@ pub(super) struct Peers {
     pub(super) signs: Signs,
     /// The failure detector spreads this node's status.
     pub(super) has_detector: bool,
+    /// The feature level at which this node holds the upgrade.
+    pub(super) held_level: Option<FeatureLevel>,
     next_gossip: Monotonic,
     /// The version of the accounts in this node's copy of the catalog, and whether it is new.
     accounts: (Option<Version>, bool),
@@ -92,6 +98,12 @@ impl Peers {
         self.peers.get(&node)?.status.as_ref()
     }
 
+    /// The level that this node announces, and the one that it withholds.
+    pub(super) fn own_levels(&self) -> (FeatureLevel, Option<FeatureLevel>) {
+        let newest = FeatureLevel::NEWEST;
+        self.held_level.map_or((newest, None), |held| (held, Some(newest)))
+    }
+
     /// What is known about a node of the cluster. `informed`: this node would have heard from every node that runs.
     pub(super) fn life(
         &self,
@@ -101,14 +113,16 @@ impl Peers {
         node: NodeNumber,
     ) -> NodeLife {
         if node == me {
-            let (level, version) = (Some(FeatureLevel::NEWEST), String::new());
-            return NodeLife { liveness: Liveness::Alive, is_heard: true, level, version };
+            let (level, withheld) = self.own_levels();
+            let (liveness, level, version) = (Liveness::Alive, Some(level), String::new());
+            return NodeLife { liveness, is_heard: true, level, withheld, version };
         }
         let status = self.status(node);
         NodeLife {
             liveness: self.signs.liveness(now, node, informed),
             is_heard: self.signs.heard_within(now, node, STOPPED_AFTER),
             level: status.map(|status| status.level),
+            withheld: status.and_then(|status| status.withheld),
             version: status.map(|status| status.version.clone()).unwrap_or_default(),
         }
     }
@@ -133,13 +147,13 @@ impl Peers {
     }
 
     pub(super) fn handle_gossip(&mut self, now: Monotonic, from: NodeNumber, gossip: Gossip) {
-        let Gossip { epoch, boot, version, warnings, level, sync, .. } = gossip;
+        let Gossip { epoch, boot, version, warnings, level, withheld, sync, .. } = gossip;
         let peer = self.peers.entry(from).or_default();
         if peer.boot.replace(boot).is_some_and(|previous| previous != boot) {
             // A restarted node may have lost what it was sent.
             *peer = Peer { boot: Some(boot), ..Peer::default() };
         }
-        peer.status = Some(PeerStatus { at: now, epoch, version, warnings, level, sync });
+        peer.status = Some(PeerStatus { at: now, epoch, version, warnings, level, withheld, sync });
     }
 
     /// Compares the epoch of another node's map with this node's own.

@@ -3,6 +3,7 @@
 
 mod commands;
 mod other_nodes;
+mod upgrade;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

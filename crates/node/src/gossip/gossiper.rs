@@ -37,7 +37,7 @@ pub(crate) struct Gossiper {
     /// The storage engines that other nodes have announced.
     engines: BTreeMap<NodeNumber, String>,
     compare_due: Monotonic,
-    /// Slow nodes that wait for this node's status.
+    /// Nodes that wait for this node's status.
     to_answer: Vec<NodeNumber>,
     /// What the workers were told last.
     slow_nodes: SlowNodes,
@@ -115,7 +115,7 @@ impl Gossiper {
         let asks = status.health.is_some_and(|health| Health::from(health).is_slow());
         // A status with a packet is a part of the detector's own traffic.
         let asks = asks && status.packet.is_empty() && !self.monitor.own().is_slow();
-        if asks && !self.to_answer.contains(&from) {
+        if (asks || status.asks_status) && !self.to_answer.contains(&from) {
             self.to_answer.push(from);
         }
         let mut is_current = true;

@@ -55,6 +55,7 @@ impl OwnStatus {
     /// The parts of the status that other nodes may pass on.
     pub(crate) fn encode(&self, control: &ControlPlane, health: Health) -> peer::Gossip {
         let own = control.addresses();
+        let (level, withheld) = control.own_levels();
         peer::Gossip {
             epoch: control.catalog().epoch().0,
             boot_id: Bytes::copy_from_slice(&self.boot.0.to_be_bytes()),
@@ -62,7 +63,8 @@ impl OwnStatus {
             client_address: own.map(|own| own.client.clone()).unwrap_or_default(),
             version: self.version.to_owned(),
             warnings: self.warnings.clone(),
-            feature_level: FeatureLevel::NEWEST.0.into(),
+            feature_level: level.0.into(),
+            withheld_level: withheld.map_or(0, |level| level.0.into()),
             sync_us: u64::try_from(control.sync().as_micros()).unwrap_or(u64::MAX),
             engine: self.engine.to_owned(),
             health: Some(health.into()),
@@ -105,6 +107,7 @@ impl OwnStatus {
 /// Decodes a status. Returns `None` if it is malformed. People see the version and the warnings, so unprintable characters are removed.
 pub(crate) fn decode_status(status: peer::Gossip) -> Option<Gossip> {
     let boot = <[u8; 16]>::try_from(&*status.boot_id).ok()?;
+    let level = |level: u32| FeatureLevel(u8::try_from(level).unwrap_or(u8::MAX));
     Some(Gossip {
         epoch: Epoch(status.epoch),
         boot: BootId(u128::from_be_bytes(boot)),
@@ -112,7 +115,8 @@ pub(crate) fn decode_status(status: peer::Gossip) -> Option<Gossip> {
         version: printable(&status.version),
         warnings: bounded(&status.warnings),
         // Versions without this field have level 1.
-        level: FeatureLevel(u8::try_from(status.feature_level.max(1)).unwrap_or(u8::MAX)),
+        level: level(status.feature_level.max(1)),
+        withheld: (status.withheld_level > 0).then(|| level(status.withheld_level)),
         sync: Duration::from_micros(status.sync_us),
         tasks: status.leads_catalog.then(|| get_tasks(status.tasks)),
     })

@@ -229,7 +229,17 @@ fn a_delta_is_repeated_only_after_a_while() {
         let (addresses, version, warnings) = (None, String::new(), Vec::new());
         let (level, sync, tasks) = (FeatureLevel::FIRST, Duration::ZERO, None);
         let (epoch, boot) = (Epoch(1), BootId(5));
-        let gossip = Gossip { epoch, boot, addresses, version, warnings, level, sync, tasks };
+        let gossip = Gossip {
+            epoch,
+            boot,
+            addresses,
+            version,
+            warnings,
+            level,
+            withheld: None,
+            sync,
+            tasks,
+        };
         control.handle_gossip(Monotonic(now), NodeNumber(2), gossip);
         std::iter::from_fn(|| control.poll_effect()).count()
     };

@@ -461,8 +461,17 @@ impl World {
                 let addresses = Some(addresses);
                 let (version, warnings) = (String::new(), Vec::new());
                 let (level, sync, tasks) = (FeatureLevel::FIRST, Duration::ZERO, None);
-                let gossip =
-                    Gossip { epoch, boot, addresses, version, warnings, level, sync, tasks };
+                let gossip = Gossip {
+                    epoch,
+                    boot,
+                    addresses,
+                    version,
+                    warnings,
+                    level,
+                    withheld: None,
+                    sync,
+                    tasks,
+                };
                 control.handle_gossip(now, sender, gossip);
             }
             Message::Delta(delta) => control.handle_delta(now, sender, delta),
@@ -684,6 +693,7 @@ fn the_address_of_a_contact_is_used_only_without_gossip() {
         version: String::new(),
         warnings: Vec::new(),
         level: FeatureLevel::FIRST,
+        withheld: None,
         sync: Duration::ZERO,
         tasks: None,
     };

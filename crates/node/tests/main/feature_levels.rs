@@ -153,6 +153,7 @@ fn a_command_is_refused_at_once_while_an_earlier_version_may_lead_the_catalog() 
                 version: version.into(),
                 warnings: Vec::new(),
                 level,
+                withheld: None,
                 sync: Duration::ZERO,
                 tasks: None,
             };

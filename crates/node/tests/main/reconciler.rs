@@ -294,8 +294,17 @@ impl Stage {
         let epoch = self.control.catalog().epoch();
         let (addresses, version, warnings) = (Some(at(host)), String::new(), Vec::new());
         let (level, sync, tasks) = (FeatureLevel::FIRST, Duration::ZERO, None);
-        let gossip =
-            Gossip { epoch, boot: SPEAKS, addresses, version, warnings, level, sync, tasks };
+        let gossip = Gossip {
+            epoch,
+            boot: SPEAKS,
+            addresses,
+            version,
+            warnings,
+            level,
+            withheld: None,
+            sync,
+            tasks,
+        };
         self.control.handle_gossip(self.now, NodeNumber(2), gossip);
     }
 

@@ -1,12 +1,16 @@
 //! Tests of clusters with three nodes: the reconciler works with and without leases, and a node that has missed a change of the
 //! catalog receives it with the first request that reveals the change.
 
+mod changes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_env::Lane;
-use ringfort_node::control::{ControlPlane, CreatedGroups, GroupReport, HeldReplica};
+use ringfort_node::control::{
+    CommandResult, ControlPlane, CreatedGroups, GroupReport, HeldReplica,
+};
 use ringfort_node::host::{Headroom, Reads, Settings};
 use ringfort_node::{Member, MemberEffect, MemoryShare};
 use ringfort_proto::peer::Frame;
@@ -32,30 +36,52 @@ struct Members {
     now: Monotonic,
     /// This node receives no catalog deltas, and does not learn which nodes lead.
     deaf: Option<NodeNumber>,
+    /// The frames from and to this node are lost.
+    stopped: Option<NodeNumber>,
     /// The delivered deltas, each as sender and receiver.
     deltas: Vec<(NodeNumber, NodeNumber)>,
+    /// The answers to commands.
+    answers: Vec<CommandResult>,
 }
 
 impl Members {
     fn new(nodes: u16, raft: Settings) -> Self {
+        Self::with(nodes, raft, |_, _| {})
+    }
+
+    /// `prepare` changes each node before its start.
+    fn with(
+        nodes: u16,
+        raft: Settings,
+        prepare: impl Fn(&mut SimNodeOptions, &mut ControlPlane),
+    ) -> Self {
         let record = formation(nodes);
         let now = Monotonic(1_000_000_000);
         let start = |number: u16| {
             let node = NodeNumber(number);
-            let options = SimNodeOptions {
+            let mut options = SimNodeOptions {
                 node,
                 initial_groups: Arc::new(record.initial_groups(node)),
                 raft,
                 shards: record.settings.shards,
                 ..options(CreatedGroups::None)
             };
+            let mut control = ControlPlane::new(node, record.clone(), None).unwrap();
+            prepare(&mut options, &mut control);
             let mut started = SimNode::start(SimDisk::new(number.into()), options, now).unwrap();
             started.settle().unwrap();
-            let control = ControlPlane::new(node, record.clone(), None).unwrap();
             (started, Member::new(node, control, BootId(number.into()), "1.0.0"))
         };
         let nodes = (0..nodes).map(start).collect();
-        Self { nodes, frames: Vec::new(), now, deaf: None, deltas: Vec::new() }
+        Self {
+            nodes,
+            frames: Vec::new(),
+            now,
+            deaf: None,
+            stopped: None,
+            deltas: Vec::new(),
+            answers: Vec::new(),
+        }
     }
 
     fn pass(&mut self) {
@@ -87,9 +113,9 @@ impl Members {
                 match effect {
                     MemberEffect::Map(map) => node.worker().handle_map(&map),
                     MemberEffect::CatalogError(finding) => panic!("{finding}"),
+                    MemberEffect::CommandEnded(_, result) => self.answers.push(result),
                     MemberEffect::SaveCatalog(_)
                     | MemberEffect::ChangeMembers(_)
-                    | MemberEffect::CommandEnded(..)
                     | MemberEffect::SlowNodes(_)
                     | MemberEffect::Message(_)
                     | MemberEffect::Introduce(..)
@@ -98,6 +124,9 @@ impl Members {
             }
         }
         for (from, to, mut frame) in std::mem::take(&mut self.frames) {
+            if [Some(from), Some(to)].contains(&self.stopped) {
+                continue;
+            }
             let (node, member) = &mut self.nodes[usize::from(to.0)];
             if self.deaf == Some(to) {
                 (frame.gossip, frame.delta) = (None, None);

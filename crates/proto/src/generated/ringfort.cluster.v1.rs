@@ -335,7 +335,7 @@ pub struct Command {
     /// The sender knows that authentication is on, and has checked the permission. Feature level 3.
     #[prost(bool, tag = "9")]
     pub is_authorized: bool,
-    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8, 40, 41")]
     pub what: ::core::option::Option<command::What>,
 }
 /// Nested message and enum types in `Command`.
@@ -356,8 +356,25 @@ pub mod command {
         /// Feature level 3.
         #[prost(message, tag = "8")]
         Accounts(super::AccountsCommand),
+        /// Only leaders that support feature level 5 answer these.
+        #[prost(message, tag = "40")]
+        SetNode(super::SetNodeCommand),
+        #[prost(message, tag = "41")]
+        FinishUpgrade(super::FinishUpgradeCommand),
     }
 }
+/// Absent values do not change.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetNodeCommand {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub zone: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "3")]
+    pub capacity_hundredths: ::core::option::Option<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishUpgradeCommand {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccountsCommand {
     /// The version of the record to replace. 0: there is none.

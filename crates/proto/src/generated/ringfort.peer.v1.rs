@@ -729,7 +729,7 @@ pub struct Gossip {
     /// Answers the check with this id: `epoch` contains everything that was committed when the check arrived. 0: no answer.
     #[prost(uint64, tag = "13")]
     pub checked: u64,
-    /// The sender's generation in the failure detector, from 1. 0: it does not run one. Feature level 4, as are all later fields.
+    /// The sender's generation in the failure detector, from 1. 0: it does not run one. Feature level 4, as are the fields up to 19.
     #[prost(uint64, tag = "14")]
     pub generation: u64,
     /// Counts the rumors that this process has started.
@@ -746,6 +746,12 @@ pub struct Gossip {
     pub unix_ms: u64,
     #[prost(message, optional, tag = "19")]
     pub health: ::core::option::Option<Health>,
+    /// The sender holds the upgrade: it supports this feature level, and `feature_level` is the one that it permits. 0: it does not hold.
+    #[prost(uint32, tag = "40")]
+    pub withheld_level: u32,
+    /// The receiver answers with its status.
+    #[prost(bool, tag = "41")]
+    pub asks_status: bool,
 }
 /// The health and the load of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -411,6 +411,19 @@ fn the_encoding_of_added_fields_never_changes() {
     let gossip = Gossip { engine: "lsm".to_owned(), ..Gossip::default() };
     let announces = Frame { gossip: Some(gossip), ..Frame::default() };
     assert_eq!(announces.encode_to_vec(), [0x22, 5, 0x5a, 3, b'l', b's', b'm']);
+    let holds = Gossip { withheld_level: 5, asks_status: true, ..Gossip::default() };
+    assert_eq!(holds.encode_to_vec(), [0xc0, 2, 5, 0xc8, 2, 1]);
+    let set_node = ringfort_proto::cluster::SetNodeCommand {
+        node_id: "a".into(),
+        zone: Some("z".into()),
+        capacity_hundredths: Some(50),
+    };
+    let encoded = |what| Command { what: Some(what), ..Command::default() }.encode_to_vec();
+    assert_eq!(
+        encoded(command::What::SetNode(set_node)),
+        [0xc2, 2, 8, 0x0a, 1, b'a', 0x12, 1, b'z', 0x18, 50]
+    );
+    assert_eq!(encoded(command::What::FinishUpgrade(Default::default())), [0xca, 2, 0]);
     let gossip = Gossip { check: 7, checked: 8, ..Gossip::default() };
     let checks = Frame { gossip: Some(gossip), ..Frame::default() };
     assert_eq!(checks.encode_to_vec(), [0x22, 4, 0x60, 7, 0x68, 8]);

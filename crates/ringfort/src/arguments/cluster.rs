@@ -34,6 +34,21 @@ Examples:
   ringfort cluster set replication_factor=5
   ringfort cluster set move_rate=auto moves_max=8";
 
+const SET_NODE_HELP: &str = "\
+The cluster keeps the zone and the capacity with which a node joined, until this command changes
+them. Replicas then move as after a join. Change node.zone and node.capacity in the node's
+configuration as well: it warns while they differ.
+
+Example:
+  ringfort cluster set-node b --zone rack-2 --capacity 2";
+
+const FINISH_HELP: &str = "\
+Only needed if a node has cluster.hold_upgrade = true. All nodes must run the new version. The
+feature level rises, and no node can return to the earlier version afterwards.
+
+Example:
+  ringfort cluster upgrade finish --dry-run";
+
 const DRAIN_HELP: &str = "\
 Other nodes take over all data and leaderships of the node, and clients notice nothing. Afterwards
 the node can be stopped, and removed with `ringfort cluster remove`.
@@ -100,6 +115,12 @@ pub(crate) enum ClusterCommand {
     /// Change settings of the cluster, or show them
     #[command(after_help = SET_HELP)]
     Set(SetArguments),
+    /// Change the zone or the capacity of a node
+    #[command(after_help = SET_NODE_HELP)]
+    SetNode(SetNodeArguments),
+    /// Finish an upgrade that is held
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
     /// Move all data off a node, so that it can be stopped
     #[command(after_help = DRAIN_HELP)]
     Drain(DrainArguments),
@@ -114,6 +135,13 @@ pub(crate) enum ClusterCommand {
     LiftRefusal(LiftRefusalArguments),
 }
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum UpgradeCommand {
+    /// Raise the feature level, which closes the way back to the earlier version
+    #[command(after_help = FINISH_HELP)]
+    Finish(ChangeArguments),
+}
+
 impl ClusterCommand {
     /// How the result is printed.
     pub(crate) fn output(&self) -> Format {
@@ -122,7 +150,10 @@ impl ClusterCommand {
             | Self::Nodes(arguments)
             | Self::Shards { arguments, .. }
             | Self::Route { arguments, .. } => &arguments.connection,
-            Self::Init(arguments) => &arguments.connection,
+            Self::Init(arguments) | Self::Upgrade(UpgradeCommand::Finish(arguments)) => {
+                &arguments.connection
+            }
+            Self::SetNode(arguments) => &arguments.change.connection,
             Self::Recover(arguments) => &arguments.change.connection,
             Self::LiftRefusal(arguments) => &arguments.change.connection,
             Self::Set(arguments) => &arguments.change.connection,
@@ -166,6 +197,26 @@ pub(crate) struct SetArguments {
     pub(crate) settings: Vec<String>,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetNodeArguments {
+    /// The node's id
+    #[arg(value_parser = node_id)]
+    pub(crate) node: NodeId,
+    /// The group of nodes that can fail together, such as a rack
+    #[arg(long, required_unless_present = "capacity")]
+    pub(crate) zone: Option<String>,
+    /// The node's weight, 0.01 to 1000: twice the capacity gets twice the data
+    #[arg(long, value_parser = capacity)]
+    pub(crate) capacity: Option<f64>,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+fn capacity(text: &str) -> Result<f64, &'static str> {
+    let capacity = text.parse().ok().filter(|capacity| (0.01..=1000.0).contains(capacity));
+    capacity.ok_or("must be a number from 0.01 to 1000")
 }
 
 #[derive(Debug, Args)]

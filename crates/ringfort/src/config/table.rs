@@ -129,6 +129,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.cluster.replace.as_ref().map(NodeId::as_str)),
     },
     Setting {
+        key: "cluster.hold_upgrade",
+        set: set!(cluster.hold_upgrade, |value| value.boolean()?),
+        show: |s| json!(s.cluster.hold_upgrade),
+    },
+    Setting {
         key: "cluster.replication_factor",
         set: set!(cluster.replication_factor, |value| value.whole(1..=9)?),
         show: |s| json!(s.cluster.replication_factor),

@@ -46,6 +46,8 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("cluster route", "k", Identity, 0),
     ("cluster init", "--yes", Permission, 3),
     ("cluster set", "moves_max=3", Permission, 0),
+    ("cluster set-node", "a --capacity 1", Permission, 0),
+    ("cluster upgrade finish", "--yes", Permission, 0),
     ("cluster drain", "a", Permission, 3),
     ("cluster remove", "a --yes", Permission, 3),
     ("cluster recover", "--yes", Permission, 3),

@@ -5,7 +5,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 use ringfort_node::{GossipStats, Health};
-use ringfort_serving::metrics::encoding::{Encoded, counter};
+use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_types::NodeCondition;
 
 /// The states of members.
@@ -17,10 +17,13 @@ pub(crate) struct GossipMetrics {
     pub(crate) conditions: Vec<NodeCondition>,
     pub(crate) health: Health,
     pub(crate) stats: GossipStats,
+    pub(crate) feature_level: u8,
 }
 
 impl GossipMetrics {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        let help = "The feature level of the cluster. Versions that lack it cannot return";
+        gauge(encoder, "ringfort_cluster_feature_level", help, self.feature_level.into())?;
         let help = "Members of the cluster, by their state as this node sees it";
         let mut nodes =
             encoder.encode_descriptor("ringfort_cluster_nodes", help, None, MetricType::Gauge)?;

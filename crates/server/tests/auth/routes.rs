@@ -24,6 +24,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "cluster"
         | "cluster/settings"
         | "cluster/init"
+        | "cluster/upgrade/finish"
         | "cluster/nodes/{id}"
         | "cluster/nodes/{id}/drain" => "cluster",
         "auth/enable" | "auth/disable" | "auth/users" | "auth/users/{name}" | "auth/roles"
@@ -39,6 +40,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/cluster/route", _) => return (target + "?key=a", Value::Null, 200),
         ("/v1/batch", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
+        ("/v1/cluster/nodes/{id}", "PATCH") => (json!({"zone": "a"}), 400),
         ("/v1/cluster/init", _) => (Value::Null, 503),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),
         ("/v1/auth/disable", _) => (json!({"malformed": true}), 400),

@@ -14,6 +14,7 @@ mod membership;
 mod misuse;
 mod moves;
 mod quorum;
+mod read_back;
 mod readiness;
 mod reads;
 pub(crate) mod sessions;

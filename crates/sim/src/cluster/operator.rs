@@ -244,7 +244,11 @@ impl Run {
             Command::Join { .. } => Count::Joins,
             Command::Drain(_) => Count::Drains,
             Command::Remove(_) => Count::Removals,
-            Command::CancelDrain(_) | Command::Set(_) | Command::Accounts { .. } => return,
+            Command::CancelDrain(_)
+            | Command::Set(_)
+            | Command::SetNode(_)
+            | Command::FinishUpgrade
+            | Command::Accounts { .. } => return,
         };
         self.totals.add(count, 1);
     }

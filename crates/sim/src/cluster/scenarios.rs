@@ -1,8 +1,10 @@
 //! Scripted changes of a cluster under load: failures that other systems had. No other faults occur.
 
 use ringfort_env::{Disk, DiskOperation, FileName};
-use ringfort_node::control::{CATALOG_FILE, Command, SettingsChange, TaskKind, TaskState};
-use ringfort_node::host::{MemberState, ReplicationFactor};
+use ringfort_node::control::{
+    CATALOG_FILE, Command, NodeChange, SettingsChange, TaskKind, TaskState,
+};
+use ringfort_node::host::{Capacity, MemberState, ReplicationFactor, Zone};
 use ringfort_raft::ReplicationState;
 use ringfort_types::GroupId;
 
@@ -154,6 +156,35 @@ fn an_empty_node_and_a_lagging_one_elect_no_leader() {
         assert!(!leads, "a leader without the latest writes");
     }
     run.power_on(0);
+    run.until_settled();
+    run.check();
+}
+
+#[test]
+fn replicas_follow_a_changed_zone_and_capacity() {
+    let mut run = cluster(7, 5, 3, 12);
+    run.pass(3 * SECOND);
+    let held = |run: &Run, node: usize| {
+        let shards = run.newest.map().expect("a map is known").shards().iter();
+        shards.filter(|shard| shard.voters().any(|voter| voter.node == id(node))).count()
+    };
+    let set = |run: &mut Run, node, zone: Option<&str>, capacity| {
+        let zone = zone.map(|zone| Zone(zone.into()));
+        run.command(Command::SetNode(NodeChange { node: id(node), zone, capacity })).unwrap();
+    };
+    // Each shard gets a replica in each of three zones.
+    for (node, zone) in ["a", "b", "c", "c", "c"].into_iter().enumerate() {
+        set(&mut run, node, Some(zone), None);
+    }
+    run.until(|run| match [0, 1].map(|node| held(run, node)) {
+        [12, 12] => Ok(()),
+        held => Err(format!("the only nodes of their zones hold {held:?} shards")),
+    });
+    set(&mut run, 4, None, Capacity::from_hundredths(1_000).ok());
+    run.until(|run| match held(run, 4) {
+        9.. => Ok(()),
+        held => Err(format!("the largest node of its zone holds {held} shards")),
+    });
     run.until_settled();
     run.check();
 }

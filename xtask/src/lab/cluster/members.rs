@@ -70,6 +70,8 @@ pub(in crate::lab) struct Cluster {
 struct Member {
     program: PathBuf,
     arguments: Vec<String>,
+    /// Further settings of the present executable.
+    settings: Vec<String>,
     log: PathBuf,
     address: SocketAddr,
     /// `None` while the member is stopped.
@@ -104,6 +106,7 @@ impl Cluster {
             cluster.members.push(Member {
                 program: program.clone(),
                 arguments,
+                settings: Vec::new(),
                 log: directory.file(&format!("member-{position}.log")),
                 address: SocketAddr::from((Ipv4Addr::LOCALHOST, clients[position])),
                 process: None,
@@ -121,20 +124,23 @@ impl Cluster {
         let member = &mut self.members[position];
         let mut command = Command::new(&member.program);
         command.args(&member.arguments);
+        command.args(member.settings.iter().flat_map(|setting| ["--set", setting]));
         member.process = Some(Guarded::start(&mut command, &member.log)?);
         Ok(())
     }
 
-    /// Stops a member with SIGTERM, and starts it with another executable and the same data. Waits until it serves.
+    /// Stops a member with SIGTERM, and starts it with another executable, its further settings, and the same data. Waits until it serves.
     pub(in crate::lab) fn upgrade(
         &mut self,
         position: usize,
         executable: &Path,
+        settings: &[&str],
     ) -> anyhow::Result<()> {
         let member = &mut self.members[position];
         let process = member.process.as_mut().context("the member is not running")?;
         process.terminate(STOP_PATIENCE)?;
         executable.clone_into(&mut member.program);
+        member.settings = settings.iter().copied().map(str::to_owned).collect();
         // The log of the earlier process stays.
         member.log.set_extension("upgraded.log");
         self.spawn(position)?;
@@ -153,6 +159,7 @@ impl Cluster {
         self.members.push(Member {
             program: executable.to_owned(),
             arguments: ringfort(position, &data, ports, &self.seeds, &[]),
+            settings: Vec::new(),
             log: directory.file(&format!("member-{position}.log")),
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, ports[0])),
             process: None,

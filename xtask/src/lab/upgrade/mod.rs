@@ -1,9 +1,11 @@
 //! `cargo xtask upgrade-test`: upgrades three nodes of an earlier commit one after the other while clients write.
 //!
-//! As long as an earlier node is left, the cluster refuses to drain a node or to admit one, and names the node that has to be upgraded.
-//! After the last upgrade both work, and no acknowledged write is lost.
+//! As long as a node of the first release is left, the cluster refuses to drain a node or to admit one, and names the node that has to be
+//! upgraded. From a later release the upgrade is [`held`], taken back, and finished. In the end a node joins, and no acknowledged write is
+//! lost.
 
 mod clients;
+mod held;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,8 +23,8 @@ use super::process::{LabDirectory, wait_looking_every};
 use super::servers::{STOP_PATIENCE, release_executable, target_directory};
 use clients::{Load, Measured};
 
-/// The first released commit.
-const FIRST_RELEASE: &str = "6e9fdf9";
+/// The released commits.
+const RELEASES: [&str; 2] = ["6e9fdf9", "277e179"];
 /// The maximum time until the cluster has noticed a change of its nodes.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(30);
 /// The maximum time from the last upgrade until the fourth node has its share.
@@ -34,21 +36,27 @@ const SHARE_TOLERANCE: f64 = 0.1;
 /// Runs the command.
 pub(crate) fn upgrade_test(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
     let mut options = Options::new(arguments);
-    let from = options.text("--from")?.unwrap_or(FIRST_RELEASE);
+    let from = options.text("--from")?;
     let (old, new) = (options.text("--old-binary")?, options.text("--new-binary")?);
     options.finish()?;
-    let old = match old {
-        Some(old) => release_executable(root, Some(old))?,
-        None => earlier_executable(root, from)?,
+    let earlier = match (old, from) {
+        (Some(old), _) => vec![release_executable(root, Some(old))?],
+        (None, Some(commit)) => vec![earlier_executable(root, commit)?],
+        (None, None) => RELEASES
+            .iter()
+            .map(|commit| earlier_executable(root, commit))
+            .collect::<Result<_, _>>()?,
     };
     let new = release_executable(root, new)?;
-    let directory = LabDirectory::new(&target_directory(root))?;
-    let result = upgrade(&old, &new, &directory);
-    if result.is_err() {
-        let kept = directory.keep();
-        eprintln!("the logs of the nodes are in {} until the next run", kept.display());
+    for old in earlier {
+        let directory = LabDirectory::new(&target_directory(root))?;
+        let result = upgrade(&old, &new, &directory);
+        if result.is_err() {
+            let kept = directory.keep();
+            eprintln!("the logs of the nodes are in {} until the next run", kept.display());
+        }
+        print!("from {}\n{}", old.display(), result?);
     }
-    print!("{}", result?);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -57,8 +65,15 @@ fn upgrade(old: &Path, new: &Path, directory: &LabDirectory) -> anyhow::Result<S
     step("start three earlier nodes");
     let mut cluster = Cluster::start(old, directory, Contender::Ringfort, &[])?;
     let load = Load::new((0..MEMBERS).map(|position| cluster.address(position)).collect());
+    // The first release has no settings.
+    let is_first = !http::is_ok(cluster.address(0), "/v1/cluster/settings");
     let (joined, written) = load.run_during(|| {
-        upgrade_all(&mut cluster, new, directory)?;
+        if is_first {
+            upgrade_all(&mut cluster, new, directory)?;
+        } else {
+            held::go_back_and_finish(&mut cluster, old, new)?;
+            cluster.add(new, directory)?;
+        }
         await_share(&mut cluster)
     })?;
     step("read every write through every node");
@@ -79,7 +94,7 @@ fn step(what: &str) {
 fn upgrade_all(cluster: &mut Cluster, new: &Path, directory: &LabDirectory) -> anyhow::Result<()> {
     for position in 0..MEMBERS {
         step(&format!("upgrade node {}", member_name(position)));
-        cluster.upgrade(position, new)?;
+        cluster.upgrade(position, new, &[])?;
         let earlier: Vec<_> = (position + 1..MEMBERS).map(member_name).collect();
         if earlier.is_empty() {
             break;

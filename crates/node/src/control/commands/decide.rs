@@ -46,8 +46,10 @@ pub(in super::super) struct NodeLife {
     pub(in super::super) liveness: Liveness,
     /// It was heard from within the last moments: a process that was just stopped no longer counts.
     pub(in super::super) is_heard: bool,
-    /// The highest feature level that it supports. `None`: unknown.
+    /// The highest feature level that it supports and permits. `None`: unknown.
     pub(in super::super) level: Option<FeatureLevel>,
+    /// The higher level that it supports, if it holds the upgrade.
+    pub(in super::super) withheld: Option<FeatureLevel>,
     /// The version of its executable. Empty: unknown.
     pub(in super::super) version: String,
 }
@@ -84,19 +86,19 @@ fn invalid(reason: impl Into<String>) -> CommandRefusal {
     CommandRefusal::new(CommandRefusalKind::Invalid, reason)
 }
 
-fn conflict(reason: impl Into<String>) -> CommandRefusal {
+pub(super) fn conflict(reason: impl Into<String>) -> CommandRefusal {
     CommandRefusal::new(CommandRefusalKind::Conflict, reason)
 }
 
-fn unavailable(reason: impl Into<String>) -> CommandRefusal {
+pub(super) fn unavailable(reason: impl Into<String>) -> CommandRefusal {
     CommandRefusal::new(CommandRefusalKind::Unavailable, reason)
 }
 
-fn done(detail: impl Into<String>) -> CommandDone {
+pub(super) fn done(detail: impl Into<String>) -> CommandDone {
     CommandDone { detail: detail.into(), ..CommandDone::default() }
 }
 
-fn nothing_to_do(detail: impl Into<String>) -> Decision {
+pub(super) fn nothing_to_do(detail: impl Into<String>) -> Decision {
     Decision::Answer(Ok(done(detail)))
 }
 
@@ -107,7 +109,9 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
         Command::Join { replaces, .. } => replaces.as_ref(),
         _ => None,
     };
-    if let Some(decision) = situation.check_level(given_up) {
+    if *command != Command::FinishUpgrade
+        && let Some(decision) = situation.check_level(given_up)
+    {
         return decision;
     }
     let decided = match command {
@@ -116,6 +120,8 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
         Command::CancelDrain(id) => situation.cancel_drain(id),
         Command::Remove(id) => situation.remove(id, is_dry_run),
         Command::Set(change) => situation.set(change),
+        Command::SetNode(change) => situation.set_node(change),
+        Command::FinishUpgrade => return situation.finish_upgrade(),
         Command::Accounts { replaces, record } => Ok(situation.accounts(*replaces, record)),
     };
     match decided {
@@ -137,6 +143,9 @@ impl Situation<'_> {
     fn check_level(&self, given_up: Option<&NodeId>) -> Option<Decision> {
         if self.map.settings().feature_level >= FeatureLevel::MEMBERSHIP {
             return None;
+        }
+        if let Some(refusal) = self.check_hold(FeatureLevel::MEMBERSHIP) {
+            return Some(refusal.into());
         }
         let others = || self.map.members().filter(|member| Some(&member.info.name.id) != given_up);
         let old = others().find_map(|member| {
@@ -213,7 +222,7 @@ impl Situation<'_> {
         Decision::Write { updates, done: CommandDone::default() }
     }
 
-    fn member(&self, id: &NodeId) -> Result<&MapMember, CommandRefusal> {
+    pub(super) fn member(&self, id: &NodeId) -> Result<&MapMember, CommandRefusal> {
         self.map.member_by_id(id).ok_or_else(|| {
             let all: Vec<_> =
                 self.map.members().map(|member| member.info.name.id.as_str()).take(20).collect();
@@ -468,6 +477,9 @@ impl Situation<'_> {
         }
         if self.map.settings().feature_level >= FeatureLevel::GOSSIP {
             return None;
+        }
+        if let Some(refusal) = self.check_hold(FeatureLevel::GOSSIP) {
+            return Some(refusal.into());
         }
         let is_old = |member: &&MapMember| {
             (self.nodes)(member.number).level.is_some_and(|level| level < FeatureLevel::GOSSIP)

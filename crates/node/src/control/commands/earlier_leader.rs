@@ -11,6 +11,10 @@ pub(in super::super) fn refuse_for_earlier_leader(
     situation: &Situation<'_>,
     command: &Command,
 ) -> Option<CommandRefusal> {
+    if matches!(command, Command::SetNode(_) | Command::FinishUpgrade) {
+        let holders = situation.map.catalog().replicas().iter().map(|replica| replica.id.node());
+        return situation.check_versions(holders);
+    }
     // An earlier leader would skip the setting, and report success.
     if let Command::Set(SettingsChange { repair_after_ms: Some(after_ms), .. }) = command
         && let Some(Decision::Answer(Err(refusal))) = situation.check_repair(*after_ms)

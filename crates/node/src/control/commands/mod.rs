@@ -14,10 +14,12 @@ mod decide;
 mod earlier_leader;
 mod open;
 mod pending;
+mod set_node;
+mod upgrade;
 mod wire;
 mod wording;
 
-use ringfort_placement::ReplicationFactor;
+use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
 use super::catalog::AccountsRecord;
@@ -53,6 +55,10 @@ pub enum Command {
     Remove(NodeId),
     /// The settings have these values.
     Set(SettingsChange),
+    /// The node has this zone and capacity.
+    SetNode(NodeChange),
+    /// The feature level is the newest one, also if nodes hold the upgrade.
+    FinishUpgrade,
     /// The accounts are these.
     Accounts {
         /// The version of the record that they follow. 0: there was none.
@@ -75,6 +81,17 @@ pub struct SettingsChange {
     pub moves_max: Option<u32>,
     /// How long a node may be down before other nodes rebuild its replicas, in milliseconds. 0: for ever.
     pub repair_after_ms: Option<u64>,
+}
+
+/// New values for the placement of a node's replicas. `None`: unchanged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeChange {
+    /// The node.
+    pub node: NodeId,
+    /// Its failure domain.
+    pub zone: Option<Zone>,
+    /// Its weight.
+    pub capacity: Option<Capacity>,
 }
 
 /// A command, or the question what it would do.

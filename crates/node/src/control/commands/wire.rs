@@ -1,14 +1,15 @@
 //! Converts commands and their answers to and from protobuf (`cluster.proto`).
 
-use ringfort_placement::ReplicationFactor;
+use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_proto::cluster as pb;
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
 use super::super::formation::JoinRequest;
+use super::super::formation_record::TEXT_BYTES_MAX;
 use super::super::wire::{WireError, get_node, put_node, wrong};
 use super::{
     Command, CommandDone, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest,
-    CommandResult, SettingsChange,
+    CommandResult, NodeChange, SettingsChange,
 };
 
 /// Texts of other nodes are cut after this many characters.
@@ -33,6 +34,12 @@ pub(crate) fn put_command(
             replaces: replaces.0,
             record: Some(record.into()),
         }),
+        Command::SetNode(change) => What::SetNode(pb::SetNodeCommand {
+            node_id: change.node.to_string(),
+            zone: change.zone.as_ref().map(|zone| zone.0.to_string()),
+            capacity_hundredths: change.capacity.map(Capacity::hundredths),
+        }),
+        Command::FinishUpgrade => What::FinishUpgrade(pb::FinishUpgradeCommand {}),
         Command::Set(change) => What::Set(pb::SettingsChange {
             replication_factor: change.replication_factor.map(|factor| count(factor.get())),
             balancer_paused: change.is_balancer_paused,
@@ -65,6 +72,18 @@ pub(crate) fn get_command(command: pb::Command) -> Result<(CommandId, CommandReq
             replaces: Version(replaces),
             record: record.ok_or(wrong("command.accounts.record"))?.into(),
         },
+        What::SetNode(pb::SetNodeCommand { node_id, zone, capacity_hundredths }) => {
+            if zone.as_ref().is_some_and(|zone| zone.len() > TEXT_BYTES_MAX) {
+                return Err(wrong("command.set_node.zone"));
+            }
+            let capacity = capacity_hundredths.map(Capacity::from_hundredths).transpose();
+            Command::SetNode(NodeChange {
+                node: node(node_id)?,
+                zone: zone.map(|zone| Zone(zone.into())),
+                capacity: capacity.map_err(|_| wrong("command.set_node.capacity"))?,
+            })
+        }
+        What::FinishUpgrade(_) => Command::FinishUpgrade,
         What::Set(change) => {
             let factor = |factor: u32| {
                 let factor = u8::try_from(factor).ok();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringfort_types::{BootId, Epoch, Monotonic, NodeNumber};
 
 use super::super::catalog::Record;
+use super::super::commands::Liveness;
 use super::super::effect::ControlEffect;
 use super::super::formation_record::{Addresses, NodeName};
 use super::super::introduction;
@@ -45,6 +46,17 @@ impl ControlPlane {
     /// Sets the room of the nodes for which it is known. From the first call on, no replica moves to other nodes than these.
     pub fn set_rooms(&mut self, rooms: BTreeMap<NodeNumber, NodeRoom>) {
         self.reconciler.set_rooms(rooms);
+    }
+
+    /// The other nodes that run, and have not announced this epoch or a later one.
+    #[must_use]
+    pub fn nodes_before(&self, now: Monotonic, epoch: Epoch) -> Vec<NodeNumber> {
+        let lags = |node: &NodeNumber| {
+            self.peers.signs.liveness(now, *node, true) == Liveness::Alive
+                && self.peers.status(*node).is_none_or(|status| status.epoch < epoch)
+        };
+        let members = self.map.members().map(|member| member.number);
+        members.filter(|node| *node != self.me).filter(lags).collect()
     }
 
     /// Notes that a frame of another node has arrived. Without a failure detector only its status counts: a node that has restarted with an

@@ -1,4 +1,4 @@
-//! `ringfort cluster set`, `drain` and `remove`.
+//! `ringfort cluster set`, `set-node`, `drain` and `remove`.
 
 use ringfort_client::Client;
 use ringfort_types::NodeId;
@@ -7,7 +7,9 @@ use serde_json::json;
 
 use super::settings;
 use super::wait::{self, Goal};
-use crate::arguments::{ChangeArguments, DrainArguments, RemoveArguments, SetArguments};
+use crate::arguments::{
+    ChangeArguments, DrainArguments, RemoveArguments, SetArguments, SetNodeArguments,
+};
 use crate::commands::confirm::{Decision, confirm};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -35,6 +37,15 @@ async fn show_settings(arguments: &ChangeArguments) -> Result<Exit, Failure> {
         Format::Json => output::print_json(&json!(settings))?,
         Format::Table => output::print(settings::text(&settings).as_bytes())?,
     }
+    Ok(Exit::Done)
+}
+
+/// Changes the zone or the capacity of a node. This can be taken back, so nothing is asked.
+pub(super) async fn set_node(arguments: &SetNodeArguments) -> Result<Exit, Failure> {
+    let SetNodeArguments { node, zone, capacity, change } = arguments;
+    let client = change.connection.client()?;
+    let call = async || client.change_node(node, zone.as_deref(), *capacity, change.dry_run).await;
+    print_outcome(change, &change.connection.call(&client, call).await?)?;
     Ok(Exit::Done)
 }
 
@@ -132,7 +143,10 @@ fn hint(arguments: &ChangeArguments, node: &NodeId, more: &str) {
     }
 }
 
-fn print_outcome(arguments: &ChangeArguments, outcome: &ChangeOutcome) -> Result<(), Failure> {
+pub(super) fn print_outcome(
+    arguments: &ChangeArguments,
+    outcome: &ChangeOutcome,
+) -> Result<(), Failure> {
     match (arguments.connection.output, arguments.dry_run) {
         (Format::Json, _) => output::print_answer(&document(outcome)),
         (Format::Table, false) => output::print_answer(&text(outcome)),

@@ -13,6 +13,7 @@ mod tables;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod wait;
 
 use std::ffi::OsString;
@@ -24,7 +25,7 @@ use serde_json::json;
 
 use self::health::{Health, State};
 use super::confirm::{Decision, decide};
-use crate::arguments::{ChangeArguments, ClusterArguments, ClusterCommand};
+use crate::arguments::{ChangeArguments, ClusterArguments, ClusterCommand, UpgradeCommand};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -41,6 +42,10 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
         ClusterCommand::Route { key, arguments } => route(&key, &arguments).await,
         ClusterCommand::Init(arguments) => init(&arguments).await,
         ClusterCommand::Set(arguments) => change::set(&arguments).await,
+        ClusterCommand::SetNode(arguments) => change::set_node(&arguments).await,
+        ClusterCommand::Upgrade(UpgradeCommand::Finish(arguments)) => {
+            upgrade::finish(&arguments).await
+        }
         ClusterCommand::Drain(arguments) => change::drain(&arguments).await,
         ClusterCommand::Remove(arguments) => change::remove(&arguments).await,
         ClusterCommand::Recover(arguments) => recover::run(&arguments).await,

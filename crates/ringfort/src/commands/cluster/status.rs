@@ -55,6 +55,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         "engines": overview.engines,
         "tables": overview.tables,
         "recoveries": overview.recoveries,
+        "upgrade": overview.upgrade,
     })
 }
 
@@ -75,6 +76,7 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
     if let Some(copies) = copies::text(cluster) {
         text += &format!("{copies}\n");
     }
+    text.extend(overview.upgrade.as_ref().map(super::upgrade::text));
     if let Some(tables) = &overview.tables {
         text += &format!("tables of {}: {}\n", cluster.answered_by, tables_text(tables));
     }

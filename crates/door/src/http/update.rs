@@ -1,0 +1,82 @@
+//! Changes of a cluster that only HTTP offers: the zone and capacity of a node, and the end of an upgrade.
+
+use std::ops::RangeInclusive;
+
+use ringfort_types::{NodeId, Refusal};
+
+use super::call::Call;
+use super::change::{ChangeDocument, LIMIT, invalid, is_dry_run, node_of};
+use super::cluster::render;
+use super::head::Head;
+use super::json_body;
+use super::object::Object;
+use super::query::{self, Query};
+use super::reply::Reply;
+use super::upload::Arriving;
+use crate::rules::cluster::update_cluster;
+use crate::{Backend, ClusterUpdate};
+
+/// As for the setting `node.capacity`.
+const CAPACITIES: RangeInclusive<f64> = 0.01..=1000.0;
+
+/// Serves a request that changes a node. `raw_node` is the node as written in the path.
+pub(crate) async fn node<B: Backend>(
+    backend: &B,
+    call: &Call<'_>,
+    raw_node: &str,
+    query: &Query,
+    head: &Head<'_>,
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Values {
+        zone: Option<String>,
+        capacity: Option<f64>,
+    }
+
+    head.refuse_conditions()?;
+    let (dry_run, node) = (is_dry_run(query)?, node_of(raw_node)?);
+    let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
+    let not = "the body is not an object with zone and capacity";
+    let Object(Values { zone, capacity }) = json_body::parse(&upload.bytes, not)?;
+    if zone.is_none() && capacity.is_none() {
+        return Err(invalid("the body names neither zone nor capacity"));
+    }
+    if let Some(zone) = zone.as_ref().filter(|zone| NodeId::parse(zone).is_err()) {
+        return Err(invalid(format!(
+            "zone is 1 to 64 letters, digits, '.', '_' or '-', beginning with a letter or digit; got {}",
+            query::shown(zone.as_bytes())
+        )));
+    }
+    if let Some(capacity) = capacity.filter(|capacity| !CAPACITIES.contains(capacity)) {
+        return Err(invalid(format!("capacity is 0.01 to 1000; got {capacity:?}")));
+    }
+    answer(backend, call, head, ClusterUpdate::Node { node, zone, capacity }, dry_run).await
+}
+
+/// Serves a request that finishes an upgrade.
+pub(crate) async fn finish_upgrade<B: Backend>(
+    backend: &B,
+    call: &Call<'_>,
+    query: &Query,
+    head: &Head<'_>,
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    head.refuse_conditions()?;
+    let dry_run = is_dry_run(query)?;
+    json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
+    answer(backend, call, head, ClusterUpdate::FinishUpgrade, dry_run).await
+}
+
+async fn answer<B: Backend>(
+    backend: &B,
+    call: &Call<'_>,
+    head: &Head<'_>,
+    update: ClusterUpdate,
+    dry_run: bool,
+) -> Result<Reply, Refusal> {
+    let context = call.hand_over(backend, head).await?;
+    let outcome = update_cluster(backend, &call.access, &context, update, dry_run).await?;
+    Ok(Reply::json(render(&ChangeDocument::from(&outcome))))
+}

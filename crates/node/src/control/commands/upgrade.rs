@@ -1,0 +1,70 @@
+//! Decides about the end of an upgrade, and about commands that have to wait for it.
+
+use ringfort_types::{FeatureLevel, NodeId, NodeNumber, join_names};
+
+use super::super::catalog::{RecordKey, RecordValue};
+use super::super::effect::RecordUpdate;
+use super::super::upgrade::UpgradeState;
+use super::CommandRefusal;
+use super::decide::{Decision, Situation, conflict, done, nothing_to_do, unavailable};
+
+impl Situation<'_> {
+    /// Raises the feature level to the newest one, if all nodes run and support it.
+    pub(super) fn finish_upgrade(&self) -> Decision {
+        let Some((version, RecordValue::Settings(settings))) =
+            self.catalog.get(RecordKey::Settings)
+        else {
+            return Decision::Wait(unavailable("the catalog has no settings yet"));
+        };
+        let (active, newest) = (settings.feature_level, FeatureLevel::NEWEST);
+        if active >= newest {
+            return nothing_to_do(format!(
+                "the upgrade is finished: the feature level is {active}"
+            ));
+        }
+        if let Some(refusal) = self.check_versions(self.map.members().map(|member| member.number)) {
+            return refusal.into();
+        }
+        // A node that does not run may come back with the version that it had before.
+        let silent = UpgradeState::of(self.map, self.nodes).waits_for;
+        if !silent.is_empty() {
+            let silent: Vec<_> = silent.iter().map(NodeId::as_str).collect();
+            return Decision::Wait(conflict(format!(
+                "all nodes must run when an upgrade is finished: start or remove {}",
+                join_names(&silent, "and")
+            )));
+        }
+        let mut settings = *settings;
+        settings.feature_level = newest;
+        let value = RecordValue::Settings(settings);
+        let done = done(format!(
+            "the feature level rises from {active} to {newest}, and no node can return to an earlier version"
+        ));
+        Decision::Write {
+            updates: vec![RecordUpdate { key: RecordKey::Settings, version, value }],
+            done,
+        }
+    }
+
+    /// The refusal if one of these nodes runs an earlier version.
+    pub(super) fn check_versions(
+        &self,
+        mut nodes: impl Iterator<Item = NodeNumber>,
+    ) -> Option<CommandRefusal> {
+        let earlier = nodes.find(|node| (self.nodes)(*node).runs_earlier_version())?;
+        let (id, version) = (self.map.name_of(earlier)?, (self.nodes)(earlier).version);
+        Some(conflict(format!("node {id} runs version {version}: upgrade it first")))
+    }
+
+    /// The refusal if a node holds the upgrade below a level that the cluster does not have yet.
+    pub(super) fn check_hold(&self, needed: FeatureLevel) -> Option<CommandRefusal> {
+        let holder = self.map.members().find(|member| {
+            let life = (self.nodes)(member.number);
+            life.withheld.is_some() && life.level < Some(needed)
+        })?;
+        Some(conflict(format!(
+            "this needs feature level {needed}, and node {} holds the upgrade: run `ringfort cluster upgrade finish`, or restart the node without cluster.hold_upgrade",
+            holder.info.name.id
+        )))
+    }
+}

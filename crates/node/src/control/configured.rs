@@ -1,0 +1,61 @@
+//! Compares a node's configuration with what the catalog has instead. A warning ends when its remedy has changed the catalog.
+
+use ringfort_placement::{Capacity, Zone};
+use ringfort_types::NodeNumber;
+
+use super::cluster_map::ClusterMap;
+use super::settings::ClusterSettings;
+
+/// The settings of a node that count only when it forms or joins a cluster.
+#[derive(Clone, Debug)]
+pub struct Configured {
+    me: NodeNumber,
+    zone: Zone,
+    capacity: Capacity,
+    settings: ClusterSettings,
+    /// The replication factor differed at the start. A later change by a command is no reason for every node to warn.
+    has_other_factor: bool,
+}
+
+impl Configured {
+    /// Creates the comparison for a node that starts with this map.
+    #[must_use]
+    pub fn new(
+        map: &ClusterMap,
+        me: NodeNumber,
+        zone: Zone,
+        capacity: Capacity,
+        settings: ClusterSettings,
+    ) -> Self {
+        let has_other_factor = settings.replication_factor != map.settings().replication_factor;
+        Self { me, zone, capacity, settings, has_other_factor }
+    }
+
+    /// One warning with a remedy for each difference from the map.
+    #[must_use]
+    pub fn warnings(&self, map: &ClusterMap) -> Vec<String> {
+        let mut settings = self.settings;
+        if !self.has_other_factor {
+            settings.replication_factor = map.settings().replication_factor;
+        }
+        let mut warnings = map.settings().warnings(&settings);
+        let Some(info) = map.member(self.me).map(|member| &member.info) else { return warnings };
+        let rows = [
+            ("zone", self.zone.0.to_string(), info.zone.0.to_string()),
+            ("capacity", weight(self.capacity).to_string(), weight(info.capacity).to_string()),
+        ];
+        let differ = rows.into_iter().filter(|(_, configured, used)| configured != used);
+        warnings.extend(differ.map(|(name, configured, used)| {
+            format!(
+                "node.{name} is configured as {configured}, but the cluster uses {used}: run `ringfort cluster set-node {} --{name} {configured}`, or change the configuration",
+                info.name.id
+            )
+        }));
+        warnings
+    }
+}
+
+/// A capacity as the configuration has it.
+pub(super) fn weight(capacity: Capacity) -> f64 {
+    f64::from(capacity.hundredths()) / 100.0
+}

@@ -1,0 +1,195 @@
+//! Changes of a cluster: an upgrade that is held and finished, a new zone, and when all nodes show a change.
+
+use std::time::Duration;
+
+use ringfort_node::control::{
+    CatalogCopy, Command, CommandRefusalKind, CommandRequest, CommandResult, Configured,
+    ControlEffect, ControlPlane, Gossip, NodeChange, SettingsChange, UpgradeState,
+};
+use ringfort_node::host::{Capacity, ReplicationFactor, Settings, Zone};
+use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber};
+
+use super::{BEHIND, Members, all_led, one_behind};
+use crate::control::{SHARDS, formation};
+
+/// The highest level that version 0.1.0 supports.
+const PREVIOUS: FeatureLevel = FeatureLevel(4);
+
+fn id(node: u16) -> NodeId {
+    NodeId::parse(&format!("n{node}")).unwrap()
+}
+
+fn set_zone() -> Command {
+    Command::SetNode(NodeChange { node: id(2), zone: Some(Zone("b".into())), capacity: None })
+}
+
+impl Members {
+    fn command(&mut self, command: Command, dry_run: bool) -> CommandResult {
+        let deadline = self.now + Duration::from_secs(10);
+        self.nodes[0].1.submit(self.now, CommandRequest { command, dry_run }, deadline);
+        self.until("the command is answered", |all| !all.answers.is_empty());
+        self.answers.remove(0)
+    }
+
+    fn have_level(&self, level: FeatureLevel) -> bool {
+        self.nodes.iter().all(|(_, member)| member.map().settings().feature_level == level)
+    }
+
+    fn has_closed_shards(&self) -> bool {
+        let mut shards = self.nodes.iter().flat_map(|(node, _)| node.look().shards());
+        shards.any(|shard| shard.closed.is_some())
+    }
+
+    fn pass_seconds(&mut self, seconds: u32) {
+        (0..seconds * 50).for_each(|_| self.pass());
+    }
+}
+
+/// A cluster in which n1 holds the upgrade. The replicas of n2 apply only what the previous release can.
+fn held(nodes: u16, is_new: bool) -> Members {
+    let mut members = Members::with(nodes, Settings::default(), |options, control| {
+        options.levels.active = FeatureLevel::FIRST;
+        match options.node.0 {
+            1 => control.hold_upgrade(is_new),
+            2 => options.levels.known = PREVIOUS,
+            _ => {}
+        }
+    });
+    members.pass_seconds(15);
+    members
+}
+
+#[test]
+fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished() {
+    let mut members = held(3, true);
+    let state = UpgradeState { level: PREVIOUS, held_by: vec![id(1)], waits_for: Vec::new() };
+    assert!(members.nodes.iter().all(|(_, member)| member.upgrade(members.now) == state));
+    let moves_max = SettingsChange { moves_max: Some(7), ..SettingsChange::default() };
+    members.command(Command::Set(moves_max), false).unwrap();
+    members.command(set_zone(), false).unwrap();
+    let plan = members.command(Command::FinishUpgrade, true).unwrap();
+    assert!(plan.detail.contains("rises from 4 to 5"), "{}", plan.detail);
+    assert_eq!(members.write_everywhere(), SHARDS as usize);
+    members.pass_seconds(5);
+    assert!(!members.has_closed_shards());
+    for (_, member) in &members.nodes {
+        let saved = CatalogCopy::decode(&member.catalog().encode()).unwrap().map().unwrap();
+        assert_eq!(
+            (saved.settings().feature_level, saved.settings().balancer.moves_max),
+            (PREVIOUS, 7)
+        );
+    }
+
+    members.command(Command::FinishUpgrade, false).unwrap();
+    members.until("all nodes have the level", |all| all.have_level(FeatureLevel::NEWEST));
+    assert_eq!(members.nodes[0].1.upgrade(members.now).held_by, []);
+    members.write_everywhere();
+    members.until("the way back is closed", Members::has_closed_shards);
+}
+
+#[test]
+fn a_hold_at_the_first_level_refuses_changes_until_the_upgrade_is_finished() {
+    let mut members = held(3, false);
+    assert!(members.have_level(FeatureLevel::FIRST));
+    let reason = members.command(Command::Drain(id(0)), false).unwrap_err().reason;
+    assert!(
+        reason.contains("node n1 holds the upgrade: run `ringfort cluster upgrade finish`"),
+        "{reason}"
+    );
+    members.command(Command::FinishUpgrade, false).unwrap();
+    members.until("all nodes have the level", |all| all.have_level(FeatureLevel::NEWEST));
+}
+
+#[test]
+fn an_upgrade_is_not_finished_while_a_node_is_down() {
+    let mut members = held(4, true);
+    members.stopped = Some(BEHIND);
+    members.pass_seconds(15);
+    assert_eq!(members.nodes[0].1.upgrade(members.now).waits_for, [id(3)]);
+    let reason = members.command(Command::FinishUpgrade, false).unwrap_err().reason;
+    assert!(reason.contains("start or remove n3"), "{reason}");
+    assert!(members.have_level(PREVIOUS));
+}
+
+#[test]
+fn new_commands_are_refused_at_once_while_the_previous_release_may_lead_the_catalog() {
+    let now = Monotonic(1);
+    let mut control = ControlPlane::new(NodeNumber(0), formation(3), None).unwrap();
+    for (node, version, withheld) in [(1, "0.2.0", Some(FeatureLevel::NEWEST)), (2, "0.1.0", None)]
+    {
+        let gossip = Gossip {
+            epoch: Epoch(1),
+            boot: BootId(1),
+            addresses: None,
+            version: version.into(),
+            warnings: Vec::new(),
+            level: PREVIOUS,
+            withheld,
+            sync: Duration::ZERO,
+            tasks: None,
+        };
+        control.handle_gossip(now, NodeNumber(node), gossip);
+    }
+    let state = control.upgrade(now);
+    assert_eq!((state.held_by, state.waits_for), (vec![id(1)], vec![id(2)]));
+    for command in [Command::FinishUpgrade, set_zone()] {
+        control.submit(
+            now,
+            CommandRequest { command, dry_run: false },
+            now + Duration::from_secs(5),
+        );
+        let refusal =
+            std::iter::from_fn(|| control.poll_effect()).find_map(|effect| match effect {
+                ControlEffect::CommandEnded { result, .. } => result.err(),
+                _ => None,
+            });
+        let refusal = refusal.expect("a refusal");
+        assert_eq!(refusal.kind, CommandRefusalKind::Conflict);
+        assert_eq!(refusal.reason, "node n2 runs version 0.1.0: upgrade it first");
+    }
+}
+
+#[test]
+fn a_warning_about_the_configuration_ends_with_its_remedy() {
+    let mut members = Members::new(3, Settings::default());
+    members.until("every shard has a leader", all_led);
+    let (capacity, factor) =
+        (Capacity::from_hundredths(250).unwrap(), ReplicationFactor::new(2).unwrap());
+    let mut settings = formation(3).settings;
+    settings.replication_factor = factor;
+    let map = members.nodes[2].1.map();
+    let configured = Configured::new(map, NodeNumber(2), Zone("b".into()), capacity, settings);
+    let warnings = configured.warnings(map);
+    let remedies =
+        ["set replication_factor=2`", "set-node n2 --zone b`", "set-node n2 --capacity 2.5`"];
+    assert_eq!(warnings.len(), remedies.len(), "{warnings:?}");
+    let commands = [
+        Command::Set(SettingsChange {
+            replication_factor: Some(factor),
+            ..SettingsChange::default()
+        }),
+        set_zone(),
+        Command::SetNode(NodeChange { node: id(2), zone: None, capacity: Some(capacity) }),
+    ];
+    for (position, command) in commands.into_iter().enumerate() {
+        assert!(warnings[position].contains(remedies[position]), "{warnings:?}");
+        members.command(command, false).unwrap();
+        members.until("the warning has ended", |all| {
+            configured.warnings(all.nodes[2].1.map()) == warnings[position + 1..]
+        });
+    }
+}
+
+/// No time passes, so no probe and no rumor brings the epoch.
+#[test]
+fn a_node_that_is_asked_fetches_a_change_and_confirms_it() {
+    let mut members = one_behind();
+    let (now, epoch) = (members.now, members.nodes[0].1.map().epoch());
+    let mut rounds = 0;
+    while members.nodes[0].1.ask_lagging_nodes(now, epoch) {
+        rounds += 1;
+        assert!(rounds < 10, "a node does not announce the epoch");
+        members.exchange();
+    }
+    assert!(members.behind().map().epoch() >= epoch);
+}

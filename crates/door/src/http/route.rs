@@ -213,7 +213,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 29] = [
+pub const ROUTES: [&RouteInfo; 30] = [
     &KEY,
     &LIST,
     &BATCH,

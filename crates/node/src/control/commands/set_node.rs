@@ -16,11 +16,11 @@ impl Situation<'_> {
         new.info.zone = change.zone.clone().unwrap_or(new.info.zone);
         new.info.capacity = change.capacity.unwrap_or(new.info.capacity);
         let (id, zone, capacity) = (&change.node, &new.info.zone.0, weight(new.info.capacity));
-        let detail = format!("node {id} has the zone {zone} and the capacity {capacity}");
+        let values = format!("the zone {zone} and the capacity {capacity}");
         if new == *old {
-            return Ok(nothing_to_do(detail));
+            return Ok(nothing_to_do(format!("node {id} has {values}")));
         }
-        let done = done(format!("{detail}; replicas move where that changes their placement"));
+        let done = done(format!("node {id} gets {values}, and replicas move accordingly"));
         let (key, value) = (RecordKey::Node(number), RecordValue::Node(new));
         Ok(Decision::Write {
             updates: vec![RecordUpdate { key, version: written(version), value }],

@@ -30,7 +30,9 @@ impl Probe {
             false => (self.leader, Operation::Get),
         };
         let (operations, node) = (vec![(self.key.clone(), operation)], Some(node));
-        let (stale, keyed, list) = (false, false, None);
+        // A linearizable read of a key that is due waits for the log, and would miss the moments between two entries.
+        let stale = !writes && self.ttl_max_ms.is_some() && !random.one_in(8);
+        let (keyed, list) = (false, None);
         Call { operations, batch: None, stale, keyed, list, node, until_answered: false }
     }
 
@@ -66,8 +68,34 @@ impl Run {
         let is_there = |key: &String| shard_of(key, self.mix.shards) == shard;
         let key = (0..).map(|salt| format!("t{number}.{salt}")).find(is_there).unwrap_or_default();
         let commit = 2 * self.mix.latency + self.mix.sync;
-        let ttl_max_ms = Some(TTL_MIN_MS + commit / MILLI);
+        let ttl_max_ms = Some(TTL_MIN_MS + commit / (2 * MILLI));
         let (from, until) = (self.now, self.now + 20 * (commit + 3 * MILLI));
         self.begin_probes(Probe { key, leader, others: vec![leader], ttl_max_ms, from, until });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_node::NodeGuard;
+
+    use super::super::mix::SECOND;
+    use super::super::mutants::Mutant;
+    use super::super::script::usual_cluster;
+    use super::*;
+
+    #[test]
+    fn short_lives_reveal_commands_that_find_an_expired_pending_put() {
+        for mutant in [None, Some(Mutant::WithoutNode(NodeGuard::PendingPutsExpire))] {
+            let mut run = usual_cluster(1, 3, 1, |formed| formed);
+            (run.options.mutant, run.mix.latency) = (mutant, 5 * MILLI);
+            run.pass(3 * SECOND);
+            for _ in 0..20 {
+                run.begin_short_lives();
+                run.pass(400 * MILLI);
+            }
+            run.heal().unwrap_or_else(|violation| panic!("{violation}"));
+            let violation = run.check_history().err();
+            assert_eq!(violation.is_some(), mutant.is_some(), "{violation:?}");
+        }
     }
 }

@@ -149,9 +149,8 @@ fn fresh_seeds() {
 /// Mutants that need more or longer runs are left to `--mutants`.
 const MUTANT_SEEDS_MAX: u64 = 60;
 const MUTANT_SECONDS: u64 = 30;
-const QUICK: [&str; 12] = [
+const QUICK: &[&str] = &[
     "a sync is skipped",
-    "a pending put cannot expire",
     "tables are opened without their last flush",
     "rows and applied position are apart",
     "buffers end before their flush",
@@ -166,7 +165,7 @@ const QUICK: [&str; 12] = [
 
 #[test]
 fn mutants_are_detected() {
-    for name in QUICK {
+    for &name in QUICK {
         let known: Option<Mutant> =
             mutants().into_iter().find(|(known, _)| *known == name).map(|(_, mutant)| mutant);
         let trial = try_mutant(known.unwrap(), 0, MUTANT_SEEDS_MAX, MUTANT_SECONDS);

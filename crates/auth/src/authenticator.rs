@@ -262,6 +262,13 @@ impl Authenticator {
                     "the client certificate is revoked: connect again with a new one",
                 ));
             }
+            let is_user = header.is_some() && caller.kind == CredentialKind::Certificate;
+            if is_user && caller.certificates.is_empty() {
+                static WARNED: std::sync::Once = std::sync::Once::new();
+                WARNED.call_once(|| {
+                    tracing::warn!("the router {router} does not forward certificates, so only its own security.client_crl counts: give it the lists, or upgrade it");
+                });
+            }
             return Ok(caller);
         }
         match header.map(Credentials::parse).transpose()? {

@@ -104,12 +104,23 @@ fn roles(claims: &Value, claim: &str) -> Result<Option<Vec<String>>, Refusal> {
         Some(Value::String(all)) if is_scope => all.split_whitespace().map(String::from).collect(),
         Some(Value::String(role)) => vec![role.clone()],
         Some(Value::Object(all)) => {
-            let held =
-                all.iter().filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+            let held = all.iter().filter(|(_, value)| is_granted(value));
             held.map(|(role, _)| role.clone()).collect()
         }
         Some(all) => serde_json::from_value(all.clone()).map_err(|_| invalid(claim))?,
     }))
+}
+
+/// Whether the value of a role in an object grants it.
+fn is_granted(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(is_granted) => *is_granted,
+        Value::Number(number) => number.as_f64() != Some(0.0),
+        Value::String(text) => !text.is_empty() && !text.eq_ignore_ascii_case("false"),
+        Value::Array(list) => !list.is_empty(),
+        Value::Object(_) => true,
+    }
 }
 
 /// Follows a path. A dot separates two names or is a part of one; shorter names are tried first.
@@ -136,6 +147,7 @@ mod tests {
             "https://example.org/app": {"roles": "one role"},
             "scope": "openid  app",
             "urn:project:roles": {"a": {"17": "example.org"}, "b": true, "c": false, "d": null},
+            "flags": {"a": "False", "b": 0, "c": [], "d": "", "e": 1},
             "none": null,
             "empty": [],
             "number": 1,
@@ -146,6 +158,7 @@ mod tests {
             ("https://example.org/app.roles", json!(["one role"])),
             ("scope", json!(["openid", "app"])),
             ("urn:project:roles", json!(["a", "b"])),
+            ("flags", json!(["e"])),
             ("empty", json!([])),
             ("none", Value::Null),
             ("none.roles", Value::Null),

@@ -87,5 +87,8 @@ fn warnings(revocation: &Revocation, ca: &str, crl: &str) -> Vec<String> {
              If the list is that of an intermediate CA, add its certificate to that file"
         )
     });
-    revoked.take(WARNINGS_MAX).chain(strangers.take(WARNINGS_MAX)).collect()
+    let roots = revocation.listed_roots.iter().map(|name| {
+        format!("{crl} has the serial number of the root {name:?}, which no list can revoke: to distrust it, remove it from {ca}")
+    });
+    revoked.chain(roots).take(WARNINGS_MAX).chain(strangers.take(WARNINGS_MAX)).collect()
 }

@@ -35,8 +35,16 @@ impl CertificateId {
     }
 
     pub(crate) fn of(certificate: &X509Certificate<'_>) -> Self {
-        Self::new(NameId::of(certificate.issuer()), &certificate.serial)
+        let issuer = NameId::of(certificate.issuer());
+        // No list revokes a root (RFC 5280, section 6.1), and it may have given its own serial number to another certificate.
+        let issuer = if is_root(certificate) { NameId(!issuer.0) } else { issuer };
+        Self::new(issuer, &certificate.serial)
     }
+}
+
+/// Whether a certificate is that of a CA which has issued it itself.
+pub(crate) fn is_root(certificate: &X509Certificate<'_>) -> bool {
+    certificate.is_ca() && certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
 fn attribute_hash(attribute: &AttributeTypeAndValue<'_>) -> u64 {

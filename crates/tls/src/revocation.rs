@@ -19,7 +19,7 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-use crate::ids::{CertificateId, NameId};
+use crate::ids::{CertificateId, NameId, is_root};
 use crate::lists::is_signed_by;
 
 /// The entries of the lists, and the CAs that they leave.
@@ -34,6 +34,8 @@ pub(crate) struct Revocation {
     algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
     /// The names of the CAs in the CA file that are revoked.
     pub(crate) revoked_authorities: Vec<String>,
+    /// The names of the roots whose serial number is in their own list. They remain trusted.
+    pub(crate) listed_roots: Vec<String>,
     /// The issuers of the lists that belong to no CA of the CA file.
     pub(crate) strangers: Vec<String>,
     /// There are lists, and all of them are such.
@@ -62,8 +64,7 @@ impl Revocation {
             let is_own = named.iter().any(|ca| is_signed_by(list, ca));
             // The file is the operator's, so a list counts also if its CA is not at hand to verify it.
             let counts = is_own || named.is_empty();
-            let is_above = || authorities.iter().any(|ca| NameId::of(ca.issuer()) == issuer);
-            if !(is_own || counts && is_above()) {
+            if !is_own {
                 strangers.push(list.issuer().to_string());
             }
             if counts {
@@ -75,7 +76,13 @@ impl Revocation {
         revoke_descendants(authorities, &mut revoked);
         let (lost, kept): (Vec<_>, Vec<_>) = std::iter::zip(authorities, anchors)
             .partition(|(ca, _)| revoked.contains(&CertificateId::of(ca)));
+        let is_listed = |ca: &&X509Certificate<'_>| {
+            is_root(ca)
+                && revoked.contains(&CertificateId::new(NameId::of(ca.issuer()), &ca.serial))
+        };
+        let listed_roots = authorities.iter().filter(is_listed);
         Self {
+            listed_roots: listed_roots.map(|ca| ca.subject().to_string()).collect(),
             revoked,
             issuers,
             anchors: kept.iter().map(|(_, anchor)| (*anchor).clone()).collect(),

@@ -54,7 +54,7 @@ impl Trust {
         if let Some(crl) = crl.filter(|_| trust.revocation.matches_nothing) {
             trust.needs_list = true;
             trust.findings.warnings.push(format!(
-                "no list in {} matches a CA in {}, so client certificates without a list are refused: correct either file",
+                "no list in {} matches a CA in {}, so client certificates without a list are refused: correct either file, also on routers",
                 crl.setting, ca.setting
             ));
         }

@@ -145,6 +145,18 @@ fn a_revoked_ca_in_the_ca_file_vouches_for_nothing() -> Result<()> {
     Ok(())
 }
 
+/// CAs that are made by hand often give the number 1 to the root and to its first certificate.
+#[test]
+fn an_entry_with_the_serial_number_of_the_root_revokes_only_the_other_certificate() -> Result<()> {
+    let root = authority("root", 1, None);
+    let lists = list(&signer("root", &root), &[1], None);
+    judge(&[&root], &lists, &[&ann(1, &root)])?.assert_revoked();
+    let outcome = judge(&[&root], &lists, &[&ann(2, &root)])?;
+    outcome.assert_accepted();
+    assert!(outcome.warnings.contains("which no list can revoke"), "{}", outcome.warnings);
+    Ok(())
+}
+
 #[test]
 fn an_entry_counts_whatever_the_spelling_of_the_issuer_and_the_distribution_point() -> Result<()> {
     let root = authority("The Root", 1, None);
@@ -179,6 +191,10 @@ fn a_list_that_matches_no_ca_is_never_silent() -> Result<()> {
     let outcome = judge(&[&root], &(foreign + &list(&signer("root", &root), &[], None)), &[&user])?;
     outcome.assert_accepted();
     assert!(outcome.warnings.contains("a list of \"CN=other\""), "{}", outcome.warnings);
+    // The list of the CA above: it cannot name any user.
+    let outcome = judge(&[&team], &list(&signer("root", &root), &[], None), &[&ann(4, &team)])?;
+    outcome.assert_accepted();
+    assert!(outcome.warnings.contains("a list of \"CN=root\""), "{}", outcome.warnings);
     // The list of an intermediate CA that only clients send.
     let of_team = list(&signer("team", &team), &[4], None);
     judge(&[&root], &of_team, &[&ann(4, &team), &team])?.assert_revoked();

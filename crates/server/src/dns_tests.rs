@@ -201,6 +201,16 @@ async fn a_failure_in_one_family_or_search_domain_keeps_the_earlier_addresses() 
     }
 }
 
+/// The first server may have had the name in the first domain.
+#[tokio::test]
+async fn records_in_a_later_domain_are_partial_if_only_a_fallback_denies_the_earlier_one() {
+    let [first, second] = [(); 2].map(|()| NameServer::start().unwrap());
+    first.set_behavior(Behavior::Fails);
+    second.set_addresses("db.b.test", &[ONE]).unwrap();
+    let got = ask_with(&[&first, &second], ["search a.test b.test", ""], "dns+a://db:7").await;
+    assert_eq!((got.addresses.unwrap().len(), got.is_partial), (1, true));
+}
+
 #[tokio::test]
 async fn the_hosts_file_needs_no_name_server() {
     let server = NameServer::start().unwrap();

@@ -110,10 +110,19 @@ impl NameServers {
             return Ok(Found { records, is_partial: false, failures: None });
         }
         let (mut failures, mut has_gap, mut exists) = (Vec::new(), false, false);
-        for name in &names {
-            match self.ask_in_order(name, kind, deadline, &mut failures).await {
+        // A server that is silent for one domain may know another one, so a second pass does not skip it.
+        for (step, name) in names.iter().chain(&names[1..]).enumerate() {
+            let skips_silent = step < names.len();
+            let was_skipped = self.servers.len() > 1 && self.servers.iter().any(Server::is_silent);
+            if step == names.len() && !was_skipped || !skips_silent && Instant::now() >= deadline {
+                break;
+            }
+            match self.ask_in_order(name, kind, skips_silent, deadline, &mut failures).await {
                 None => has_gap = true,
-                Some(answer) if answer.records.is_empty() => exists |= answer.exists,
+                Some(answer) if answer.records.is_empty() => {
+                    exists |= answer.exists;
+                    has_gap |= !failures.is_empty();
+                }
                 Some(Answer { records, failure, .. }) => {
                     let is_partial = has_gap || failure.is_some();
                     let failures = (!failures.is_empty()).then(|| failures.join("; "));
@@ -161,12 +170,15 @@ impl NameServers {
         &self,
         name: &Name,
         kind: Kind,
+        skips_silent: bool,
         deadline: Instant,
         failures: &mut Vec<String>,
     ) -> Option<Answer> {
         for server in (0..self.attempts).flat_map(|_| &self.servers) {
             // Otherwise a silent server would take its time again for each search domain and each target.
-            let answer = match server.is_silent() && !self.servers.iter().all(Server::is_silent) {
+            let is_skipped =
+                skips_silent && server.is_silent() && !self.servers.iter().all(Server::is_silent);
+            let answer = match is_skipped {
                 true => Answer::failed(&NetError::Timeout),
                 false => server.ask(name, kind, deadline).await,
             };

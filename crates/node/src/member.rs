@@ -344,8 +344,8 @@ impl Member {
         from: (NodeNumber, &NodeName),
         records: Vec<Record>,
     ) {
-        // The only voter has missed no record. An unknown member shows that its data directory is an old copy, and must remain unknown.
-        if !self.may_decide_alone {
+        // A leader has missed no record. For the only voter, an unknown member shows that its data directory is an old copy.
+        if !self.may_decide_alone && !self.leads_catalog {
             self.control.handle_introduction(now, from, records);
         }
     }

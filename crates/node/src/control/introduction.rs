@@ -58,8 +58,16 @@ pub(super) fn delta_of(
         record.key == RecordKey::Node(number)
             && matches!(&record.value, RecordValue::Node(node) if node.info.name == *name)
     };
-    let is_valid =
-        records.iter().any(is_sender) && records.iter().all(|record| is_about(record, name));
+    // A record of this cluster is newer than a copy that lacks it, and never gives a number to another node.
+    let fits = |record: &Record| match (record.key, &record.value) {
+        (RecordKey::Node(key), RecordValue::Node(new)) => match catalog.node(key) {
+            Some((_, held)) => held.info.name == new.info.name,
+            None => record.version.0 > catalog.epoch().0,
+        },
+        _ => false,
+    };
+    let is_valid = records.iter().any(is_sender)
+        && records.iter().all(|record| is_about(record, name) && fits(record));
     let is_new = catalog.node(number).is_none();
     (is_valid && is_new).then(|| CatalogDelta { since: Epoch(0), epoch: catalog.epoch(), records })
 }

@@ -17,6 +17,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// A failed compaction is repeated at least at every so many looks.
 const RETRY_LOOKS_MAX: u32 = 8;
 
+/// A look begins no further rewrite after so many bytes.
+const LOOK_BYTES: u64 = 256 << 20;
+
 /// A store is written again when more than this fraction of its data was removed.
 const SHARE: u64 = 4;
 /// Less than this is not worth the syncs, unless the disk is full.
@@ -72,6 +75,34 @@ impl Garbage {
     }
 }
 
+/// How much one look may begin to write again.
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    /// The free space that rewrites may fill until their old files are removed.
+    space: u64,
+    /// Bytes that may still be queued. Ordinary compactions wait behind them.
+    work: u64,
+}
+
+impl Allowance {
+    /// A full disk has no limit: it refuses puts anyway, and only a rewrite can end that.
+    pub(crate) fn new(free: u64, is_full: bool, is_compacting: bool) -> Self {
+        match is_full {
+            true => Self { space: u64::MAX, work: u64::MAX },
+            false => Self { space: free / 2, work: if is_compacting { 0 } else { LOOK_BYTES } },
+        }
+    }
+
+    /// Whether a store of this size may be written again. If so, it is counted.
+    pub(crate) fn take(&mut self, live: u64) -> bool {
+        let may = self.work > 0 && live <= self.space;
+        if may {
+            self.work = self.work.saturating_sub(live);
+        }
+        may
+    }
+}
+
 /// The times of a worker's looks, and of its retries.
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
@@ -103,6 +134,15 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn rewrites_neither_fill_a_disk_nor_delay_other_compactions_for_long() {
+        let mut allowance = Allowance::new(1_000 * MIB, false, false);
+        let taken = [501, 200, 500, 1].map(|live| allowance.take(live * MIB));
+        assert_eq!(taken, [false, true, true, false]);
+        assert!(!Allowance::new(1_000 * MIB, false, true).take(MIB));
+        assert!(Allowance::new(0, true, true).take(1_000 * MIB));
+    }
 
     /// The decisions of two looks after one removal from 256 MiB of data.
     fn looks(removed: u64, live: u64, is_full: bool) -> [bool; 2] {

@@ -36,7 +36,7 @@ pub(super) struct DiskAdmission {
     /// How much this worker's shards may grow until the host measures the disk again.
     growth_max: u64,
     /// Free space at the host's last measurement, including the reserve.
-    free: u64,
+    pub(super) free: u64,
     headroom: Headroom,
     /// This node's disk refused a put since the host's last measurement.
     refused: bool,

@@ -7,7 +7,7 @@ use ringfort_engine::{Backlog, StorageEngine, TableError};
 use ringfort_types::{Code, GroupId, Monotonic};
 
 use super::Worker;
-use crate::reclaim::{Garbage, is_worth_writing};
+use crate::reclaim::{Allowance, Garbage, is_worth_writing};
 
 /// Why a growth is refused, if the shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be
 /// what makes a compaction fit on the disk.
@@ -45,6 +45,8 @@ impl<W> Worker<W> {
         }
         let has_failed = self.failed_compaction().is_some();
         let (retries, is_full) = (self.flushes.looks.retries(has_failed), self.is_full());
+        let is_compacting = self.replicas.engine.is_compacting();
+        let mut allowance = Allowance::new(self.disk.free, is_full, is_compacting);
         for group in self.replicas.groups().to_vec() {
             let Ok((open, engine)) = self.replicas.with_engine(group) else { continue };
             if retries {
@@ -56,7 +58,7 @@ impl<W> Worker<W> {
                 // Each flush writes the whole store. On a full disk, `flush_shrunk` does more.
                 false => is_worth_writing(open.flushed_bytes.saturating_sub(live), live),
             };
-            if is_due {
+            if is_due && allowance.take(live) {
                 self.write_again(group);
             }
         }

@@ -159,7 +159,12 @@ pub struct Evictor {
     disk: Credit,
     /// When keys were last chosen.
     evicted_at: Option<Monotonic>,
+    /// The data that was left when no key could be evicted, and when that was.
+    permanent: Option<(u64, Monotonic)>,
 }
+
+/// How long data counts as permanent. No key is found either while shards lack leaders, and keys can get a deadline later.
+const PERMANENT_FOR: Duration = Duration::from_secs(3_600);
 
 /// Data that was removed while room was short.
 #[derive(Debug, Default)]
@@ -170,6 +175,23 @@ struct Credit {
 }
 
 impl Evictor {
+    /// How many bytes count as room for moves. The survey counts whole shards, so a move that was stopped because too few keys had a
+    /// deadline would otherwise begin again at once, and evict all new ones.
+    pub fn evictable(
+        &mut self,
+        now: Monotonic,
+        survey: &EvictionSurvey,
+        state: EvictionState,
+    ) -> u64 {
+        if state == EvictionState::NoKeys {
+            self.permanent = Some((survey.data, now));
+        }
+        self.permanent.take_if(|(_, at)| now.since(*at) >= PERMANENT_FOR);
+        let Some((permanent, _)) = &mut self.permanent else { return survey.evictable };
+        *permanent = survey.data.min(*permanent);
+        survey.evictable.min(survey.data - *permanent)
+    }
+
     /// Returns how many bytes of data have to be evicted now. Those that were chosen before and still exist are included.
     pub fn need(
         &mut self,
@@ -250,6 +272,21 @@ mod tests {
 
     fn room(free: u64) -> Room {
         Room { free, margin: 100, ..AMPLE }
+    }
+
+    #[test]
+    fn data_that_could_not_be_evicted_is_no_room_for_moves() {
+        let mut evictor = Evictor::default();
+        for (seconds, data, state, room) in [
+            (0, 900, EvictionState::On, 900),
+            (1, 1_000, EvictionState::NoKeys, 0),
+            (2, 800, EvictionState::On, 0),
+            (3, 850, EvictionState::On, 50),
+            (3_601, 850, EvictionState::On, 850),
+        ] {
+            let survey = EvictionSurvey { evictable: data, ..survey(data, 0) };
+            assert_eq!(evictor.evictable(at(seconds), &survey, state), room, "{seconds} s");
+        }
     }
 
     #[test]

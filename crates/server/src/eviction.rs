@@ -69,6 +69,7 @@ impl Task {
             tracing::debug!(need, ?memory, ?disk, ?survey, "keys are evicted");
             self.log(now, if memory.is_short() { "memory" } else { "disk" });
         }
+        let evictable = self.evictor.evictable(now, &survey, state);
         let workers = self.host.shared.workers.len();
         for number in 0..workers {
             let is_own = |group: &GroupId| {
@@ -79,7 +80,7 @@ impl Task {
             let execute = move |worker: &mut NodeWorker| {
                 let put_max = memory.put_max.min(disk.put_max);
                 worker.set_eviction(state, memory.is_short() || disk.is_short(), put_max);
-                worker.set_evictable(survey.evictable);
+                worker.set_evictable(evictable);
                 own.into_iter().for_each(|(group, last)| worker.evict(group, last));
                 if disk.is_short() {
                     worker.reclaim(survey.wanted > 0);

@@ -77,6 +77,9 @@ impl Receivers {
             for id in new_replicas(record) {
                 if !progress.learners.iter().any(|learner| learner.id == id && learner.follows) {
                     self.promise(now, id.node(), *group, progress);
+                    if !record.desired.contains(&id.node()) {
+                        self.extend_pauses(now, record);
+                    }
                 }
                 if let Some(resource) = self.room(id.node()).and_then(|room| room.used_up()) {
                     self.stopped.insert(id.node(), (resource, now));
@@ -128,6 +131,13 @@ impl Receivers {
         self.promises.insert((node, group), (progress.room_bytes, now));
     }
 
+    /// Keeps the stopped nodes of a shard waiting while a stand-in receives it. Its unfinished copy would be discarded for them.
+    fn extend_pauses(&mut self, now: Monotonic, record: &GroupRecord) {
+        for node in record.desired.iter().filter(|node| !holds(record, **node)) {
+            self.stopped.entry(*node).and_modify(|(_, at)| *at = now);
+        }
+    }
+
     fn lack(
         &self,
         node: NodeNumber,
@@ -166,4 +176,27 @@ fn receives(record: &GroupRecord, node: NodeNumber) -> bool {
 fn holds(record: &GroupRecord, node: NodeNumber) -> bool {
     let mut replicas = record.replicas.iter();
     replicas.any(|replica| replica.role == Role::Voter && replica.id.node() == node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::catalog::PendingLearner;
+    use super::*;
+
+    #[test]
+    fn a_stopped_node_waits_until_its_stand_in_has_the_shard() {
+        let (stopped, stand_in) = (NodeNumber(1), NodeNumber(2));
+        let pending = Some(PendingLearner { id: ReplicaId::new(7, stand_in), replaces: None });
+        let record = GroupRecord { desired: vec![stopped], pending, ..GroupRecord::default() };
+        let progress = GroupProgress::default();
+        let mut receivers = Receivers::default();
+        receivers.stopped.insert(stopped, (Resource::Memory, Monotonic(0)));
+        let at = |seconds| Monotonic(0) + Duration::from_secs(seconds);
+        for seconds in 0..60 {
+            receivers.observe(at(seconds), &[(GroupId(1), &record, &progress)]);
+            assert_eq!(receivers.fit(stopped, &record, &progress), Fit::Lacks);
+        }
+        receivers.observe(at(80), &[]);
+        assert_ne!(receivers.fit(stopped, &record, &progress), Fit::Lacks);
+    }
 }

@@ -4,14 +4,19 @@
 //! refused: a write may have been executed, and a response that waits stays with the node, which has limits of its own.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 /// The first bytes of a response are not counted, which keeps the usual call fast.
 const UNCOUNTED_BYTES: usize = 16 << 10;
+/// A response that pauses for this long gives up its turn, so that a stalled node does not hold up the answers of others.
+const STALL_MAX: Duration = Duration::from_millis(200);
 /// The most that a connection reads before it is counted.
 pub(crate) const READ_BUFFER_BYTES: usize = 64 << 10;
 
@@ -38,7 +43,18 @@ impl Arrivals {
         let (mut received, mut counted) = (BytesMut::new(), UNCOUNTED_BYTES);
         let (mut reservations, mut beyond) = (Vec::new(), None);
         loop {
-            let data = match body.frame().await {
+            let mut next = pin!(body.frame());
+            let frame = match beyond {
+                None => next.await,
+                Some(_) => match timeout(STALL_MAX, &mut next).await {
+                    Ok(frame) => frame,
+                    Err(_) => {
+                        beyond = None;
+                        next.await
+                    }
+                },
+            };
+            let data = match frame {
                 None => return Ok(received.freeze()),
                 Some(frame) => frame?.into_data().unwrap_or_default(),
             };
@@ -59,7 +75,7 @@ impl Arrivals {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
-    use std::pin::{Pin, pin};
+    use std::pin::Pin;
     use std::sync::Arc;
     use std::task::{Context, Poll, Waker};
 
@@ -82,8 +98,24 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_one_response_grows_beyond_the_budget_and_all_arrive() {
+    #[tokio::test]
+    async fn a_response_that_stalls_lets_the_others_pass() {
+        let arrivals = Arrivals::new(Box::new(|_| None));
+        let response = || {
+            let (sender, receiver) = mpsc::channel(1);
+            sender.try_send(vec![7; 2 * UNCOUNTED_BYTES].into()).unwrap();
+            (sender, arrivals.receive(Channel(receiver)))
+        };
+        let ((_open, stalled), complete) = (response(), response().1);
+        tokio::select! {
+            biased;
+            _ = stalled => panic!("its node has not ended it"),
+            received = timeout(100 * STALL_MAX, complete) => assert!(received.is_ok()),
+        }
+    }
+
+    #[tokio::test]
+    async fn only_one_response_grows_beyond_the_budget_and_all_arrive() {
         const PART: usize = UNCOUNTED_BYTES;
         let budget = Arc::new(Semaphore::new(2 * PART));
         let of = Arc::clone(&budget);

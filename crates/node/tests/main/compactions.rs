@@ -14,17 +14,21 @@ use crate::support::{Driver, Requests, context, key, options, shard_of};
 
 const SHARD: ShardId = ShardId(0);
 
-fn node_on(tables: &ModelTables) -> SimNode {
-    let engine = Box::new(TableEngine::new(TableOptions {
+/// An engine over these tables.
+pub(crate) fn engine_on(tables: &ModelTables) -> Box<TableEngine> {
+    Box::new(TableEngine::new(TableOptions {
         tables: Arc::new(tables.clone()),
-        existing: [].into(),
+        existing: tables.list().unwrap().into(),
         hash_seed: 1,
         buffer_bytes: 16 << 20,
         part_bytes: 1 << 20,
         cache_bytes: 16 << 20,
         known_damaged: [].into(),
-    }));
-    let options = options(CreatedGroups::None);
+    }))
+}
+
+fn node_on(tables: &ModelTables) -> SimNode {
+    let (options, engine) = (options(CreatedGroups::None), engine_on(tables));
     let mut node = SimNode::start_with(SimDisk::new(1), options, Monotonic(1), engine).unwrap();
     node.settle().unwrap();
     node

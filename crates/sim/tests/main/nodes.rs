@@ -122,12 +122,6 @@ fn nodes_with_engines_on_disk() {
     }
 }
 
-#[test]
-fn a_log_that_lost_entries_which_its_store_contains_is_replaced() {
-    let outcome = run_with(RunOptions { seconds: 60, outages: true, ..options(2019) });
-    assert!(outcome.totals.of(Count::Quarantines) > 0, "the seed no longer damages a log");
-}
-
 /// In this seed the level rises only after the faults, and the node is lost before any failure detector has learned of it.
 #[test]
 fn a_node_is_noticed_when_it_is_lost_just_after_the_level_has_risen() {

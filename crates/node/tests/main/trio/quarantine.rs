@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_engine::suite::ModelTables;
 use ringfort_env::{Disk as _, DiskOperation, FileName};
 use ringfort_node::control::CreatedGroups;
 use ringfort_raft::{Change, Learner};
@@ -13,6 +14,7 @@ use ringfort_types::request::{Consistency, Get};
 use ringfort_types::{GroupId, NodeNumber, ShardId};
 
 use super::{SHARDS, Trio, node_options, promises, replica};
+use crate::compactions::engine_on;
 use crate::malformed_stores;
 use crate::support::{Requests, context};
 
@@ -269,4 +271,40 @@ fn a_replica_with_a_malformed_store_is_quarantined() {
     let reason = trio.summary(DAMAGED, shard).unwrap().quarantined.unwrap();
     assert!(reason.contains(file.as_str()) && reason.contains("malformed value"), "{reason}");
     assert!(reason.contains("until it is replaced") && !reason.contains("backup"), "{reason}");
+}
+
+/// Tables can be ahead of the base of their log. A leader would continue after them, which leaves a gap in a log that has lost its end.
+#[test]
+fn a_replica_whose_store_contains_the_lost_entries_is_quarantined() {
+    let (mut trio, tables) = (Trio::new(21), ModelTables::default());
+    let start = |disk, created, now| {
+        SimNode::start_with(disk, node_options(DAMAGED, created), now, engine_on(&tables)).unwrap()
+    };
+    let mut node = start(SimDisk::new(21), CreatedGroups::None, trio.now);
+    node.settle().unwrap();
+    trio.nodes[usize::from(DAMAGED)] = Some(node);
+    for flushes in [true, false] {
+        (0..5).for_each(|_| trio.write(SHARD, 300));
+        trio.run(Duration::from_secs(1));
+        trio.node(DAMAGED).want_flush(if flushes { &[SHARD] } else { &[] });
+        trio.run(Duration::from_secs(1));
+    }
+    // This log lacks the record of the next flush.
+    let whole = trio.kill(DAMAGED).clone();
+    trio.nodes[usize::from(DAMAGED)] = Some(start(whole.clone(), CreatedGroups::All, trio.now));
+    trio.run(Duration::from_secs(1));
+    trio.node(DAMAGED).want_flush(&[SHARD]);
+    trio.run(Duration::from_secs(1));
+
+    let (mut random, mut lost) = (Random::new(21), 0);
+    for _ in 0..200 {
+        let mut disk = whole.clone();
+        flip(&mut disk, &mut random);
+        let node = start(disk, CreatedGroups::All, trio.now);
+        assert_ne!(damage_of(&node), Some(Damage::Entries));
+        let summary = node.look().shards().into_iter().find(|summary| summary.shard == SHARD);
+        let reason = summary.and_then(|summary| summary.quarantined).unwrap_or_default();
+        lost += usize::from(reason.contains("are lost"));
+    }
+    assert!(lost > 0, "no flipped bit has lost entries");
 }

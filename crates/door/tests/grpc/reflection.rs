@@ -90,9 +90,9 @@ fn the_schemas_name_their_packages_for_go_and_java() {
             let options = file.unwrap().options.unwrap();
             assert_eq!(options.go_package(), "ringfort/v1;ringfortv1");
             assert_eq!(options.java_package(), "ringfort.v1");
-            assert!(
-                options.java_multiple_files() && options.java_outer_classname().ends_with("Proto")
-            );
+            assert!(options.java_multiple_files());
+            // The names that protoc chooses without the option.
+            assert!(["Kv", "ClusterOuterClass"].contains(&options.java_outer_classname()));
         }
     });
 }

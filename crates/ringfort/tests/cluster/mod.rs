@@ -14,7 +14,8 @@ fn a_cluster_of_one_tells_the_truth_about_itself() {
     // A busy machine is shown as a problem of the node for a while.
     let status = wait_until("a status without problems", Duration::from_secs(120), || {
         let status = target.run(&["cluster", "status"]).exits(0);
-        Ok((!status.text().contains("\na: it")).then_some(status))
+        let has_level = status.text().contains("\nfeature level 5\n");
+        Ok((has_level && !status.text().contains("\na: it")).then_some(status))
     })
     .unwrap();
     let lines: Vec<_> = status.text().lines().collect();
@@ -23,14 +24,14 @@ fn a_cluster_of_one_tells_the_truth_about_itself() {
     // One node cannot hold the three replicas that the default asks for.
     assert_eq!(lines[2], "one copy of the data; a cluster of 3 nodes keeps 3");
     let columns = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    assert_eq!(columns(lines[4])[..6], ["NODE", "STATE", "HEARD", "REPLICAS", "LEADERS", "EPOCH"]);
-    let node = columns(lines[5]);
+    assert_eq!(columns(lines[5])[..6], ["NODE", "STATE", "HEARD", "REPLICAS", "LEADERS", "EPOCH"]);
+    let node = columns(lines[6]);
     assert_eq!(node[..5], ["a", "active", "here", "4", "4"]);
     // The epoch is the catalog's revision: as many changes as it took to write the first records.
     assert!(node[5].parse::<u64>().unwrap() > 1, "{node:?}");
     assert_eq!(node[6], "z1");
-    assert_eq!(lines.len(), 6, "{status:?}");
-    assert!(lines[4..].iter().all(|line| line.len() <= 80), "{status:?}");
+    assert_eq!(lines.len(), 7, "{status:?}");
+    assert!(lines[5..].iter().all(|line| line.len() <= 80), "{status:?}");
     let document = target.run(&["cluster", "status", "-o", "json"]).exits(0).json();
     assert_eq!(document["shards"]["states"]["serving"], 4);
     assert_eq!(document["cluster_id"].as_str().unwrap().len(), 32);

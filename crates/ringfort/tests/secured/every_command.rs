@@ -29,6 +29,9 @@ const OFFLINE: &[&str] = &[
     "certs revoke",
 ];
 
+/// It has the flags of all changes of a cluster, and works on a directory.
+const LIFT_REFUSAL: &str = "cluster lift-refusal";
+
 /// It always acts as root, with the new password.
 const ENABLE: &str = "auth enable";
 
@@ -90,8 +93,11 @@ fn outcome(ran: &Ran) -> (i32, Option<u16>) {
 
 #[test]
 fn every_command_is_classified() {
-    let connecting =
-        CONNECTING.iter().map(|row| row.0).chain([ENABLE]).map(|name| (name.to_owned(), true));
+    let connecting = CONNECTING
+        .iter()
+        .map(|row| row.0)
+        .chain([ENABLE, LIFT_REFUSAL])
+        .map(|name| (name.to_owned(), true));
     let known = connecting.chain(OFFLINE.iter().map(|name| ((*name).to_owned(), false))).collect();
     assert_eq!(&leaves("") ^ &known, BTreeSet::new());
 }

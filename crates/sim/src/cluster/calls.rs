@@ -149,11 +149,12 @@ fn choose_pair(
     vec![one("l", 0), one("r", 1)]
 }
 
-/// The call with new values, so that it counts as a different one.
+/// The call with new values of the same lengths, so that it counts as a different one.
 pub(super) fn renamed(mut call: Call, number: u64) -> Call {
     for ((_, operation), position) in call.operations.iter_mut().zip(0..) {
         if let Operation::Put { value, .. } = operation {
-            *value = format!("{number}.{position}.20");
+            let length = value.rsplit_once('.').map_or("20", |(_, length)| length);
+            *value = format!("{number}.{position}.{length}");
         }
     }
     call

@@ -163,8 +163,8 @@ fn a_repair_stops_when_the_node_returns() {
     run.mix.snapshot_bytes_per_second = 256;
     run.mix.settings.snapshot_chunk_bytes = 256;
     run.mix.settings.trailing_bytes = 0;
-    run.mix.value_bytes = 4_000;
     run.pass(10 * SECOND);
+    run.fill_shards(1);
     let before = run.replica_ids();
     run.power_off(4);
     run.until_true("learners are added", |run| run.replica_ids().len() > before.len());

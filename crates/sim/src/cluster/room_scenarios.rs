@@ -107,6 +107,7 @@ fn a_larger_node_stands_in_for_a_small_one() {
 #[test]
 fn moves_under_way_count_against_the_room() {
     let mut run = three(3);
+    run.fill_shards(1);
     run.clients.script_only = true;
     let stored = |run: &Run, node: usize| {
         let shards = run.machines[node].process.iter().flat_map(ClusterNode::shards);
@@ -128,6 +129,7 @@ fn moves_under_way_count_against_the_room() {
 #[test]
 fn a_move_stops_when_its_receiver_loses_its_room() {
     let mut run = three(4);
+    run.fill_shards(1);
     run.mix.snapshot_bytes_per_second = 1 << 10;
     run.mix.settings.trailing_bytes = 0;
     (0..3).for_each(|node| run.end_process(node, false));

@@ -219,6 +219,7 @@ fn a_drain_under_a_bandwidth_limit_resumes_and_completes() {
     run.mix.snapshot_bytes_per_second = 8 << 10;
     run.mix.settings.trailing_bytes = 0;
     run.pass(20 * SECOND);
+    run.fill_shards(3);
     run.command(Command::Drain(id(1))).unwrap();
     for _ in 0..3 {
         run.pass(3 * SECOND);

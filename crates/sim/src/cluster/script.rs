@@ -111,6 +111,41 @@ impl Run {
         self.until(Self::replicas_agree);
     }
 
+    /// Writes so many values of 20 kB to each shard. The clients' own keys may leave a shard almost empty, and its copy would take no time.
+    #[cfg(test)]
+    pub(super) fn fill_shards(&mut self, values: usize) {
+        use ringfort_check::{Condition, Operation};
+
+        use super::clients::{Call, shard_of};
+
+        let shards = self.mix.shards;
+        for shard in 0..shards {
+            let keys =
+                (0..).map(|n| format!("f{n}")).filter(|key| shard_of(key, shards).0 == shard);
+            self.clients.script.extend(keys.take(values).map(|key| {
+                let (value, condition) = ("0.0.20000".to_owned(), Condition::Always);
+                let operations = vec![(key, Operation::Put { value, condition, ttl_ms: None })];
+                let (stale, keyed, until_answered) = (false, false, true);
+                Call {
+                    operations,
+                    batch: None,
+                    stale,
+                    keyed,
+                    list: None,
+                    node: None,
+                    until_answered,
+                }
+            }));
+        }
+        self.clients.script_only = true;
+        self.until(|run| match run.clients.script.is_empty() && !run.clients.is_busy() {
+            true => Ok(()),
+            false => Err("the shards are not filled".into()),
+        });
+        self.clients.script_only = false;
+        self.start_clients();
+    }
+
     /// Executes a command. Returns why it is refused, if it is.
     pub(super) fn command(&mut self, command: Command) -> Result<(), String> {
         self.ask(command);

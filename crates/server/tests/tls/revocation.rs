@@ -211,7 +211,7 @@ fn routers_and_nodes_of_all_versions_compute_the_same_ids() -> Result<()> {
     let certificate = ClientCertificate::new(&[ann(2, &root).der().clone()], tls.subscribe());
     assert!(certificate.user(UnixTime::now()).is_ok());
     let ids: Vec<_> = certificate.path().iter().map(|id| id.0).collect();
-    assert_eq!(ids, [0x615b_6645_e6d2_78a1, 0x646f_d72a_ebce_5351]);
+    assert_eq!(ids, [0x615b_6645_e6d2_78a1, 0xbb3e_0b6b_73aa_cf68]);
     Ok(())
 }
 

@@ -292,17 +292,19 @@ fn a_replica_whose_store_contains_the_lost_entries_is_quarantined() {
     // This log lacks the record of the next flush.
     let whole = trio.kill(DAMAGED).clone();
     trio.nodes[usize::from(DAMAGED)] = Some(start(whole.clone(), CreatedGroups::All, trio.now));
+    trio.elect(SHARD);
     trio.run(Duration::from_secs(1));
     trio.node(DAMAGED).want_flush(&[SHARD]);
     trio.run(Duration::from_secs(1));
+    assert_eq!(trio.look(DAMAGED).look().stats().flushes, 1);
 
     let (mut random, mut lost) = (Random::new(21), 0);
     for _ in 0..200 {
         let mut disk = whole.clone();
         flip(&mut disk, &mut random);
         let node = start(disk, CreatedGroups::All, trio.now);
-        assert_ne!(damage_of(&node), Some(Damage::Entries));
         let summary = node.look().shards().into_iter().find(|summary| summary.shard == SHARD);
+        assert_ne!(damage_of(&node), Some(Damage::Entries));
         let reason = summary.and_then(|summary| summary.quarantined).unwrap_or_default();
         lost += usize::from(reason.contains("are lost"));
     }

@@ -85,7 +85,7 @@ impl Shared {
         let mut options = WaitForCompactOptions::default();
         options.set_timeout(WAIT_MICROS);
         for _ in 0..WAITS_MAX {
-            let files = self.database.property_int_value(&num_files_at_level(0));
+            let files = self.database.property_int_value(num_files_at_level(0));
             // An error is the timeout, or one that the ingestion reports too.
             if files.map_err(database_error)? < Some(NEW_FILES_MAX)
                 || self.database.wait_for_compact(&options).is_ok()

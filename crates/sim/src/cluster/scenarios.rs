@@ -95,6 +95,19 @@ fn with_one_of_five_nodes_dead_a_replacement_joins_at_once() {
     run.check();
 }
 
+/// The feature level cannot rise without them, and a removal needs it.
+#[test]
+fn two_nodes_that_were_lost_before_their_versions_were_known_can_be_replaced() {
+    let mut run = cluster(11, 5, 5, 2);
+    run.power_off(1);
+    run.power_off(3);
+    run.pass(10 * SECOND);
+    assert_eq!(run.join_as(1, Some(1)), Ok(5));
+    assert_eq!(run.join_as(3, Some(3)), Ok(6));
+    run.until_settled();
+    run.check();
+}
+
 /// It holds nothing, so the cluster can change completely without it.
 #[test]
 fn a_node_catches_up_after_all_members_that_it_knows_were_removed() {

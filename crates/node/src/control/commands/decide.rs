@@ -139,7 +139,8 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
 
 impl Situation<'_> {
     /// Older versions understand none of the records that follow. A node that is given up does not count: it may have
-    /// been lost before the others were upgraded.
+    /// been lost before the others were upgraded. Nor do other dead nodes then, unless they are known to be old: each would block
+    /// the other.
     fn check_level(&self, given_up: Option<&NodeId>) -> Option<Decision> {
         if self.map.settings().feature_level >= FeatureLevel::MEMBERSHIP {
             return None;
@@ -156,7 +157,8 @@ impl Situation<'_> {
         let Some((id, version)) = old else {
             let unheard = others().filter(|member| {
                 let life = (self.nodes)(member.number);
-                life.level.is_none() || life.liveness != Liveness::Alive
+                let is_lost_too = given_up.is_some() && life.liveness == Liveness::Silent;
+                !is_lost_too && (life.level.is_none() || life.liveness != Liveness::Alive)
             });
             let unheard: Vec<_> = unheard.map(|member| member.info.name.id.as_str()).collect();
             let reason = match unheard[..] {

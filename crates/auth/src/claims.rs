@@ -107,7 +107,10 @@ fn roles(claims: &Value, claim: &str) -> Result<Option<Vec<String>>, Refusal> {
             let held = all.iter().filter(|(_, value)| is_granted(value));
             held.map(|(role, _)| role.clone()).collect()
         }
-        Some(all) => serde_json::from_value(all.clone()).map_err(|_| invalid(claim))?,
+        Some(all) => serde_json::from_value(all.clone()).map_err(|_| {
+            let forms = "it must be a list of strings, a string, or an object";
+            unauthenticated(format!("the token has no valid claim {claim}: {forms}"))
+        })?,
     }))
 }
 

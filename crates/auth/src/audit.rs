@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Outcome;
 
 use crate::token::unix_seconds;
 

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest;
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
 use tokio::sync::Notify;
 
 use crate::accounts::{Accounts, ROOT};

@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringfort_types::request::Principal;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Principal, Refusal};
 
 use crate::accounts::Accounts;
 use crate::credentials::unauthenticated;

@@ -4,8 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use prost::Message;
+use ringfort_request::{Code, Refusal};
 use ringfort_types::limits::KEY_BYTES_MAX;
-use ringfort_types::{Code, Epoch, NodeId, Refusal};
+use ringfort_types::{Epoch, NodeId};
 
 use crate::accounts::{Accounts, EXTERNAL, PublicKey, ROOT, Role};
 use crate::password::PasswordHash;

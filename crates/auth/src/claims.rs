@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ringfort_types::Refusal;
+use ringfort_request::Refusal;
 use serde_json::Value;
 
 use crate::accounts::EXTERNAL;

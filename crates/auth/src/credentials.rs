@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use crate::forwarded;
 

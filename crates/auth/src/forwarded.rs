@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use prost::Message;
-use ringfort_types::request::Principal;
+use ringfort_request::Principal;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::caller::{Caller, CredentialKind};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier, phc};
 use aws_lc_rs::hmac;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use crate::throttle::{self, Throttle, network};
 

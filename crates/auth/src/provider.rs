@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{DecodingKey, Header, Validation};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use serde_json::Value;
 use tokio::sync::watch;
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use ringfort_types::Refusal;
-use ringfort_types::request::Principal;
+use ringfort_request::{Principal, Refusal};
 
 use crate::accounts::{Accounts, EXTERNAL};
 use crate::caller::{Caller, CredentialKind, Via};

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use bytes::Bytes;
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, PublicKey};

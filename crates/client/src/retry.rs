@@ -70,7 +70,7 @@ impl Retries {
         failure: &Failure,
     ) -> RetryDecision {
         let now = Monotonic(0) + self.origin.elapsed();
-        self.lock().handle_failure(now, state, &route_failure(failure))
+        with_route_failure(failure, |failure| self.lock().handle_failure(now, state, failure))
     }
 
     fn lock(&self) -> MutexGuard<'_, RetryPolicy> {
@@ -87,14 +87,18 @@ pub(crate) fn retry_after(failure: &Failure) -> Option<Duration> {
     }
 }
 
-pub(crate) fn route_failure(failure: &Failure) -> ringfort_route::Failure<'_> {
+/// Calls `handle` with the failure in the types of the retry policy.
+pub(crate) fn with_route_failure<T>(
+    failure: &Failure,
+    handle: impl FnOnce(&ringfort_route::Failure<'_>) -> T,
+) -> T {
     use ringfort_route::Failure as Route;
     match failure {
-        Failure::NotSent(_) | Failure::TimedOut { sent: false, .. } => Route::NotSent,
-        Failure::Lost(_) | Failure::TimedOut { sent: true, .. } => Route::Lost,
-        Failure::Malformed(_) => Route::Malformed,
-        Failure::Invalid(_) => Route::Invalid,
-        Failure::Refused(rejection) => Route::Refused(&rejection.refusal),
+        Failure::NotSent(_) | Failure::TimedOut { sent: false, .. } => handle(&Route::NotSent),
+        Failure::Lost(_) | Failure::TimedOut { sent: true, .. } => handle(&Route::Lost),
+        Failure::Malformed(_) => handle(&Route::Malformed),
+        Failure::Invalid(_) => handle(&Route::Invalid),
+        Failure::Refused(rejection) => handle(&Route::Refused(&rejection.refusal.clone().into())),
     }
 }
 
@@ -147,7 +151,9 @@ mod tests {
         let mut state = RetryState::new(safety, Monotonic(0) + Duration::from_secs(5));
         let mut next = RetryDecision::GiveUp;
         for failure in failures {
-            next = policy.handle_failure(Monotonic(0), &mut state, &route_failure(failure));
+            next = with_route_failure(failure, |failure| {
+                policy.handle_failure(Monotonic(0), &mut state, failure)
+            });
         }
         (next != RetryDecision::GiveUp, state.outcome())
     }

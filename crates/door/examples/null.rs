@@ -26,11 +26,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token, Trust};
 use ringfort_door::{Backend, ClusterReport, HttpDoor, HttpOptions, MetricsFormat, Observation};
-use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Done, Found, Get, Got, Limits,
-    List, Operation, OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Done, Found, Get, Got,
+    Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
-use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, SessionId, ShardId, Version};
+use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId, Version};
 use tokio::net::{TcpListener, TcpStream};
 
 #[global_allocator]

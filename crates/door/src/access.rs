@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
-use ringfort_types::request::{
-    Batch, BatchResults, Context, Get, Got, List, Operation, OperationResult, Page, Principal,
-    Write,
+use ringfort_request::{
+    Batch, BatchResults, Code, Context, Get, Got, List, Operation, OperationResult, Page,
+    Principal, Refusal, Write,
 };
-use ringfort_types::{Code, Monotonic, Outcome, Refusal};
+use ringfort_types::{Monotonic, Outcome};
 
 use crate::Backend;
 

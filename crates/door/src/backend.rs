@@ -4,13 +4,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterView, Context, Get, Got, Limits,
-    List, OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
+use ringfort_types::request::ClusterView;
 use ringfort_types::{
-    ClusterId, FeatureLevel, Key, Monotonic, NodeCondition, NodeId, Outcome, Refusal, SessionId,
-    ShardId,
+    ClusterId, FeatureLevel, Key, Monotonic, NodeCondition, NodeId, Outcome, SessionId, ShardId,
 };
 
 use crate::upstream::Upstream;

@@ -4,8 +4,8 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use ringfort_types::request::Context;
-use ringfort_types::{Code, Monotonic, Outcome, Refusal};
+use ringfort_request::{Code, Context, Refusal};
+use ringfort_types::{Monotonic, Outcome};
 use serde_json::Value;
 
 /// The stored form of users and roles, with an entity tag. Only a router finds this route.

@@ -1,7 +1,6 @@
 //! `POST /v1/batch`.
 
-use ringfort_types::request::Limits;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Limits, Refusal};
 use serde_json::json;
 
 use crate::client::{House, run};

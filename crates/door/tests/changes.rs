@@ -1,8 +1,9 @@
 //! Changes of a cluster.
 
 use ringfort_door::ClusterUpdate;
-use ringfort_types::request::{ClusterChange, ClusterSettingsChange, TaskView};
-use ringfort_types::{Code, NodeId, Refusal};
+use ringfort_request::{ClusterChange, ClusterSettingsChange, Code, Refusal};
+use ringfort_types::NodeId;
+use ringfort_types::request::TaskView;
 use serde_json::json;
 
 use crate::client::{Answer, House, run};

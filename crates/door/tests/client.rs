@@ -289,7 +289,7 @@ impl Answer {
             return;
         }
         assert_eq!(self.header("content-type"), Some("application/problem+json"));
-        let code = ringfort_types::Code::parse(self.code()).expect("a known code");
+        let code = ringfort_request::Code::parse(self.code()).expect("a known code");
         assert_eq!(code.status(), self.status);
         // 503 has it where a second attempt is of use.
         let retry = self.header("retry-after").is_some();

@@ -1,9 +1,8 @@
 //! `/v1/cluster…`.
 
+use ringfort_request::{Code, Refusal};
 use ringfort_types::request::{NodeView, ReplicaView};
-use ringfort_types::{
-    Code, Epoch, Key, NamespaceId, NodeId, Refusal, ReplicaId, Term, shard_of_token,
-};
+use ringfort_types::{Epoch, Key, NamespaceId, NodeId, ReplicaId, Term, shard_of_token};
 use serde_json::json;
 
 use crate::client::{House, run};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_door::{BuildInfo, HttpOptions, OPENAPI, Permission, ROUTES};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use serde_json::{Value, json};
 
 use crate::client::{Answer, House, run};

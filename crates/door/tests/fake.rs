@@ -11,14 +11,17 @@ use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
 use ringfort_door::{Backend, ClusterReport, MetricsFormat, Observation};
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, Done, Found, Get,
+    Got, Identity, Item, Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal,
+    SettingsUpdate, Write,
+};
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, ClusterSettingsView, ClusterView, Condition,
-    Context, Done, Found, Get, Got, Identity, Item, Limits, List, NodeView, Operation,
-    OperationResult, Page, ReadyCheck, ReplicaView, SettingsUpdate, ShardView, TablesView, Write,
+    ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView,
 };
 use ringfort_types::{
-    ClusterId, Code, Epoch, Key, Monotonic, NamespaceId, NodeId, Refusal, ReplicaId, SessionId,
-    ShardId, Version, shard_of_token, token_range_of_shard,
+    ClusterId, Epoch, Key, Monotonic, NamespaceId, NodeId, ReplicaId, SessionId, ShardId, Version,
+    shard_of_token, token_range_of_shard,
 };
 use tokio::time::Instant;
 
@@ -244,7 +247,7 @@ impl Backend for Fake {
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
         self.begin(context).await?;
         let found = self.stored.borrow().get(get.key.as_bytes()).map(Self::found);
-        let stale = get.consistency == ringfort_types::request::Consistency::Stale;
+        let stale = get.consistency == ringfort_request::Consistency::Stale;
         Ok(Got { found, staleness_ms: stale.then_some(7) })
     }
 
@@ -294,7 +297,7 @@ impl Backend for Fake {
                 && list.end.as_ref().is_none_or(|end| key < &end[..])
                 && list.after.as_ref().is_none_or(|after| key > after.as_bytes())
         };
-        let stale = list.consistency == ringfort_types::request::Consistency::Stale;
+        let stale = list.consistency == ringfort_request::Consistency::Stale;
         let mut page = Page { staleness_ms: stale.then_some(8), ..Page::default() };
         let mut bytes = 0;
         for (key, stored) in stored.iter().filter(|(key, _)| matches(key)) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ringfort_door::OperationKind;
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Outcome;
 
 use crate::client::{House, run};
 use crate::fake::Mood;

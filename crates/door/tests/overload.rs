@@ -1,6 +1,6 @@
 //! Memory: a body is admitted before it is buffered, and a long answer is written while it is sent.
 
-use ringfort_types::request::Limits;
+use ringfort_request::Limits;
 
 use crate::client::{House, run};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_door::HttpOptions;
-use ringfort_types::request::Limits;
+use ringfort_request::Limits;
 use tokio::io::AsyncWriteExt;
 
 use crate::client::{BARE_ANSWER, House, request, run};

@@ -1,7 +1,7 @@
 //! What bad input gets: a table, line by line what the contract says. Nothing of it may reach the backend.
 
 use ringfort_door::{Hosts, HttpOptions, Surface};
-use ringfort_types::request::Limits;
+use ringfort_request::Limits;
 
 use crate::client::{House, run};
 

@@ -12,8 +12,8 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_env::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_types::request::{Context, Request};
-use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, RequestResult};
+use ringfort_request::{Context, Request, RequestResult};
+use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber};
 
 use crate::control::{
     CatalogFile, ClusterMap, CommandId, CommandResult, GroupReport, MembershipChange, Record,

@@ -25,8 +25,8 @@
 //! ```
 //! use ringfort_node::host::Submission;
 //! use ringfort_node::{DiskOwner, Driver, Input, Output, Stages, WorkerMessage, WorkerError};
-//! use ringfort_types::request::{Context, Request};
-//! use ringfort_types::{Monotonic, RequestResult};
+//! use ringfort_request::{Context, Request, RequestResult};
+//! use ringfort_types::Monotonic;
 //! # use ringfort_env::DiskRequest;
 //! # use ringfort_node::control::{CommandId, CommandResult, Record};
 //! # use ringfort_node::host::Job;

@@ -17,8 +17,8 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use ringfort_replica::ListPage;
+use ringfort_request::{Item, List, Page};
 use ringfort_types::limits::KEY_BYTES_MAX;
-use ringfort_types::request::{Item, List, Page};
 use ringfort_types::{Key, Monotonic, ShardId};
 
 /// The cost of a fetch, in units of one record read: it first has to find its position.
@@ -367,8 +367,8 @@ pub fn merge_pages(pages: Vec<Page>, limit: usize, bytes_max: usize) -> Page {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use ringfort_request::Consistency;
     use ringfort_types::Version;
-    use ringfort_types::request::Consistency;
 
     const NOW: Monotonic = Monotonic(1);
 

@@ -14,10 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_proto::peer::{self, Frame};
-use ringfort_types::request::{Condition, Operation};
-use ringfort_types::{
-    BootId, Code, Epoch, GroupId, Monotonic, NodeCondition, NodeNumber, RequestResult, Version,
-};
+use ringfort_request::{Code, Condition, Operation, RequestResult};
+use ringfort_types::{BootId, Epoch, GroupId, Monotonic, NodeCondition, NodeNumber, Version};
 
 use crate::conditions::Conditions;
 use crate::control::{

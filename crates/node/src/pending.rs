@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use ringfort_raft::ProposeError;
 use ringfort_replica::{Answer, Reply, Ticket};
-use ringfort_types::request::{Done, OperationResult};
-use ringfort_types::{Code, Monotonic, Refusal, RequestResult, Response};
+use ringfort_request::{Code, Done, OperationResult, Refusal, RequestResult, Response};
+use ringfort_types::Monotonic;
 
 /// Whether a request reads or writes. It decides which refusal the request gets without an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

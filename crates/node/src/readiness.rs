@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_placement::ShardPlacement;
-use ringfort_types::request::ReadyCheck;
+use ringfort_request::ReadyCheck;
 use ringfort_types::{Monotonic, NodeNumber, ShardId, Term, join_names};
 
 use crate::control::{ClusterMap, ControlPlane, DEAD_AFTER, Verdict};

@@ -1,8 +1,8 @@
 //! Listings and their pages.
 
+use ringfort_request::{Consistency, Item, List, Page};
 use ringfort_types::ShardId;
 use ringfort_types::limits::{LIST_LIMIT_MAX, SHARDS_MAX};
-use ringfort_types::request::{Consistency, Item, List, Page};
 
 use crate::error::{DecodeError, key};
 use crate::peer;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_request::{Condition, Identity, Operation};
 use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
-use ringfort_types::request::{Condition, Identity, Operation};
 use ringfort_types::{SessionId, Version};
 
 use crate::error::{DecodeError, key};

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use ringfort_types::{Code, Outcome, Refusal, Version};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{Outcome, Version};
 
 use crate::error::DecodeError;
 use crate::peer;

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_request::{Batch, Consistency, Get, Operation, Principal, Request, Trace, Write};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
-use ringfort_types::request::{
-    Batch, Consistency, Get, Operation, Principal, Request, Trace, Write,
-};
 use ringfort_types::{Epoch, ReplicaId, ShardId};
 
 use crate::error::{DecodeError, key};
@@ -15,7 +13,7 @@ use crate::operation::{identity_of_wire, identity_to_wire};
 use crate::peer::{self, request::What};
 use crate::request_id::RequestId;
 
-/// A request that is forwarded to another node, with the part of its [`ringfort_types::request::Context`] that the other node needs.
+/// A request that is forwarded to another node, with the part of its [`ringfort_request::Context`] that the other node needs.
 #[derive(Clone, Debug)]
 pub struct ForwardedRequest {
     /// Assigned by the sender.

@@ -1,8 +1,8 @@
 //! Responses to forwarded requests.
 
+use ringfort_request::{BatchResults, Done, Found, Got, OperationResult, Refusal, Response};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
-use ringfort_types::request::{BatchResults, Done, Found, Got, OperationResult};
-use ringfort_types::{Epoch, Refusal, ReplicaId, Response, ShardId, Term, Version};
+use ringfort_types::{Epoch, ReplicaId, ShardId, Term, Version};
 
 use crate::error::DecodeError;
 use crate::listing::{page_of_wire, page_to_wire};

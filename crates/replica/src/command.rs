@@ -22,8 +22,8 @@
 //! know the level stops, because its state could diverge.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ringfort_request::{Condition, Identity, Operation};
 use ringfort_types::idempotency::written_otherwise;
-use ringfort_types::request::{Condition, Identity, Operation};
 use ringfort_types::{FeatureLevel, NamespaceId, SessionId, ShardTime, Version};
 
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};

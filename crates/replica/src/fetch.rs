@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_types::request::Operation;
+use ringfort_request::Operation;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
-use ringfort_types::request::{Found, Item};
+use ringfort_request::{Found, Item};
 use ringfort_types::{GroupId, Key, NamespaceId, ShardTime, Version};
 
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};

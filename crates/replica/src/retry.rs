@@ -10,8 +10,8 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ringfort_request::{Done, Found};
 use ringfort_types::Version;
-use ringfort_types::request::{Done, Found};
 
 use crate::machine::Reply;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringfort_types::request::Identity;
-use ringfort_types::{Code, Monotonic, Outcome, Refusal};
+use ringfort_request::{Code, Identity, Refusal};
+use ringfort_types::{Monotonic, Outcome};
 
 use crate::backoff::Backoff;
 

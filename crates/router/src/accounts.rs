@@ -11,8 +11,9 @@ use http::{HeaderValue, Method, StatusCode};
 use ringfort_auth::{Accounts, Authenticator, FORWARDED_ANONYMOUS, Trust};
 use ringfort_client::{Envelope, Gateway};
 use ringfort_door::{ACCOUNTS_FOR_ROUTERS, refusal_of};
+use ringfort_request::{Code, Refusal};
 use ringfort_serving::clock;
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_types::Monotonic;
 use tokio::sync::Mutex;
 
 use crate::options::RouterOptions;

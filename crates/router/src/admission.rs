@@ -11,7 +11,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Each of these takes a connection.

@@ -13,14 +13,14 @@ use ringfort_client::{Envelope, Gateway};
 use ringfort_door::{
     Backend, CLUSTER_FOR_ROUTERS, ClusterReport, LocalFuture, MetricsFormat, Observation, Upstream,
 };
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+};
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
 use ringfort_serving::metrics::encoding;
-use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
-};
-use ringfort_types::{ClusterId, Code, Key, Monotonic, Refusal, SessionId, ShardId};
+use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId};
 
 use crate::metrics::RouterMetrics;
 use crate::shared::{Shared, WorkerState};
@@ -47,10 +47,10 @@ impl RouterBackend {
     }
 
     /// Admits a request, and makes its call. The context's principal is the proof of its caller.
-    async fn forward<T>(
+    async fn forward<T, E: Into<Refusal>>(
         &self,
         context: &Context,
-        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, Refusal>,
+        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
     ) -> Result<T, Refusal> {
         let proof = match &context.principal.0 {
             None => HeaderValue::from_static(FORWARDED_ANONYMOUS),
@@ -68,7 +68,7 @@ impl RouterBackend {
             .with_headers(&headers)
             .with_scope(forwarded_scope(&context.principal));
         // Boxed: idle connections and requests that are shed do not pay for its state.
-        Box::pin(call(self.gateway(), envelope)).await
+        Box::pin(call(self.gateway(), envelope)).await.map_err(Into::into)
     }
 }
 
@@ -88,19 +88,26 @@ impl Backend for RouterBackend {
     }
 
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.get(envelope, &get).await).await
+        self.forward(context, async |nodes, envelope| nodes.get(envelope, &get.into()).await).await
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.write(envelope, &write).await).await
+        self.forward(context, async |nodes, envelope| nodes.write(envelope, &write.into()).await)
+            .await
+            .map(Into::into)
     }
 
     async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.batch(envelope, &batch).await).await
+        let results = self
+            .forward(context, async |nodes, envelope| nodes.batch(envelope, &batch.into()).await)
+            .await?;
+        Ok(results.into_iter().map(|result| Ok(result?.into())).collect())
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.list(envelope, &list).await).await
+        self.forward(context, async |nodes, envelope| nodes.list(envelope, &list.into()).await)
+            .await
+            .map(Into::into)
     }
 
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {

@@ -1,8 +1,8 @@
 //! Whether a router can serve.
 
 use ringfort_client::Health;
+use ringfort_request::ReadyCheck;
 use ringfort_serving::clock;
-use ringfort_types::request::ReadyCheck;
 
 use crate::shared::Shared;
 

@@ -11,12 +11,12 @@ use ringfort_client::{
     ShardStatus,
 };
 use ringfort_door::{ClusterReport, refusal_of};
+use ringfort_request::{Code, Refusal};
 use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
 use ringfort_types::{
-    Code, Epoch, NodeCondition, NodeId, NodeNumber, Refusal, ReplicaId, ShardId, Term, Token,
-    TokenRange,
+    Epoch, NodeCondition, NodeId, NodeNumber, ReplicaId, ShardId, Term, Token, TokenRange,
 };
 
 /// Bounds on the names of states and roles that are kept.

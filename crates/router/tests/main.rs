@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use ringfort_client::Endpoint;
 use ringfort_door::HttpOptions;
+use ringfort_request::Limits;
 use ringfort_router::{Router, RouterOptions};
 use ringfort_serving::certificates::Certificates;
 use ringfort_serving::listeners::ListenerOptions;
 use ringfort_serving::options::AuthOptions;
 use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{ServerOptions, free_ports, wait_until};
-use ringfort_types::request::Limits;
 
 #[test]
 fn an_exposed_router_does_not_open_a_cluster_without_authentication() {

@@ -14,10 +14,9 @@ use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_auth::{Accounts, Caller, Change, ROOT, Receipt, SigningKey, Token, unix_seconds};
 use ringfort_node::Member;
 use ringfort_node::control::{AccountsRecord, Command, CommandRequest};
+use ringfort_request::{Code, Refusal};
 use ringfort_serving::clock;
-use ringfort_types::{
-    Code, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Refusal, Version, join_names,
-};
+use ringfort_types::{Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Version, join_names};
 
 use crate::accounts::{self, RESET_FILE};
 use crate::catalog_waits::{confirm_catalog, no_leader, watch};

@@ -7,15 +7,14 @@ use ringfort_door::{
     Backend, ClusterReport, ClusterUpdate, MetricsFormat, Observation, RecoveryView, UpgradeView,
 };
 use ringfort_node::{merge_pages, shards_of_worker};
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
+    Operation, OperationResult, Page, ReadyCheck, Refusal, Request, RequestResult, Response,
+    SettingsUpdate, Write,
+};
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
-use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List, Operation,
-    OperationResult, Page, ReadyCheck, Request, SettingsUpdate, Write,
-};
-use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, Outcome, Refusal, RequestResult, Response, SessionId, ShardId,
-};
+use ringfort_types::{ClusterId, Key, Monotonic, Outcome, SessionId, ShardId};
 
 use crate::account_changes;
 use crate::cluster_changes;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use ringfort_node::Member;
+use ringfort_request::{Code, Refusal};
 use ringfort_serving::clock;
-use ringfort_types::{Code, Epoch, Monotonic, Refusal};
+use ringfort_types::{Epoch, Monotonic};
 
 use crate::host::Host;
 

@@ -10,9 +10,9 @@ use ringfort_node::control::{
     NodeInfo, SettingsChange, formation::JoinRequest,
 };
 use ringfort_node::host::{ReplicationFactor, Zone};
+use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
 use ringfort_serving::clock;
-use ringfort_types::request::{ChangeOutcome, ClusterChange, Context, SettingsUpdate};
-use ringfort_types::{Code, Monotonic, NodeNumber, Refusal};
+use ringfort_types::{Monotonic, NodeNumber};
 use tokio::sync::oneshot;
 
 use crate::catalog_waits::await_visible;

@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ringfort_env::{DiskError, DiskErrorKind};
 use ringfort_node::host::Headroom;
 use ringfort_node::{Fullness, FullnessWatch, Space};
+use ringfort_request::ReadyCheck;
 use ringfort_serving::clock;
-use ringfort_types::request::ReadyCheck;
 
 /// Advice for a full disk.
 const HELP: &str = "free space there, enlarge the disk, or delete keys; puts are then accepted again without a restart";

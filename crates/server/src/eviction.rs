@@ -5,8 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ringfort_node::{EvictionState, EvictionSurvey, Evictor, Holdings, Room, Space};
+use ringfort_request::Refusal;
 use ringfort_serving::clock;
-use ringfort_types::{GroupId, Monotonic, Refusal};
+use ringfort_types::{GroupId, Monotonic};
 
 use crate::disk;
 use crate::disk_space::LogShortage;

@@ -13,14 +13,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 use ringfort_node::control::{ClusterMap, Configured};
 use ringfort_node::host::TableStore;
 use ringfort_node::{Driver, Input, Worker};
+use ringfort_request::{Code, Context, Limits, Refusal, Request};
 use ringfort_serving::certificates::Certificates;
 use ringfort_serving::clock;
 use ringfort_serving::connections::OpenConnections;
 use ringfort_serving::inflight::InFlight;
-use ringfort_types::request::{Context, Limits, Request};
 use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, NamespaceId, NodeId, NodeNumber, Refusal, ShardId,
-    shard_of_token,
+    ClusterId, Key, Monotonic, NamespaceId, NodeId, NodeNumber, ShardId, shard_of_token,
 };
 use tokio::sync::{oneshot, watch};
 

@@ -1,8 +1,7 @@
 //! Requests in flight on a worker's thread: the receivers of their responses.
 
+use ringfort_request::{Code, Refusal, Request, RequestResult, Response};
 use ringfort_serving::inflight::{BytesInFlight, InFlight};
-use ringfort_types::request::Request;
-use ringfort_types::{Code, Refusal, RequestResult, Response};
 use tokio::sync::oneshot;
 
 /// The receiver of a response, behind a channel.

@@ -7,9 +7,9 @@ use ringfort_node::host::{FileLog, Guards, LogOptions, recover};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,
 };
+use ringfort_request::Limits;
 use ringfort_serving::{clock, random};
 use ringfort_types::Levels;
-use ringfort_types::request::Limits;
 use tokio::sync::watch;
 
 use crate::bootstrap::Membership;

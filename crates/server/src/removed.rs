@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use ringfort_node::control::ClusterMap;
 use ringfort_proto::peer::Refused;
-use ringfort_types::request::ReadyCheck;
+use ringfort_request::ReadyCheck;
 
 use crate::host::Shared;
 use crate::peers::{Hello, RefusalCode};

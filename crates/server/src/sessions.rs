@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use ringfort_node::Member;
+use ringfort_request::{Code, Context, Identity, Refusal};
 use ringfort_serving::{clock, random};
 use ringfort_types::limits::VERSION_MAX;
-use ringfort_types::request::{Context, Identity};
-use ringfort_types::{Code, FeatureLevel, Refusal, SessionId};
+use ringfort_types::{FeatureLevel, SessionId};
 
 use crate::account_changes::is_recent;
 use crate::catalog_waits::watch;

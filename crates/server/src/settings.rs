@@ -8,7 +8,7 @@ use ringfort_node::host::{
 };
 use ringfort_node::{NodeGuards, WorkerConfig, WorkerLimits};
 use ringfort_proto::FRAME_BYTES_MAX;
-use ringfort_types::request::Limits;
+use ringfort_request::Limits;
 use ringfort_types::{BootId, FeatureLevel, NodeNumber, limits};
 
 use crate::memory::memory_limit;

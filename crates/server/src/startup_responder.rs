@@ -22,19 +22,17 @@ use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{Backend, ClusterReport, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+};
 use ringfort_serving::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
 use ringfort_serving::handshake::{handshake, peer_of};
 use ringfort_serving::limits::ConnectionSlots;
 use ringfort_serving::listeners::ClientListener;
 use ringfort_serving::{clock, limits};
 use ringfort_tls::Acceptor;
-use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
-};
-use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, NamespaceId, Refusal, SessionId, ShardId, shard_of_token,
-};
+use ringfort_types::{ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, shard_of_token};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;

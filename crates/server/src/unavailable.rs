@@ -2,7 +2,8 @@
 
 use ringfort_node::NO_LEADER;
 use ringfort_node::host::Replica;
-use ringfort_types::{Code, Refusal, ShardId, join_names};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{ShardId, join_names};
 
 use crate::host::Host;
 

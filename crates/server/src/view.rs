@@ -6,13 +6,14 @@ use ringfort_door::ClusterReport;
 use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
 use ringfort_node::{ShardLead, ShardSummary};
+use ringfort_request::{Code, Refusal};
 use ringfort_serving::clock;
 use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
 use ringfort_types::{
-    Code, Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeCondition, NodeNumber,
-    Refusal, ReplicaId, ShardId, Term, token_range_of_shard,
+    Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeCondition, NodeNumber, ReplicaId,
+    ShardId, Term, token_range_of_shard,
 };
 
 use crate::host::{Host, NodeWorker};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 /// Bytes of request bodies and large answers that a worker's thread holds, and how many it may. Clones share the budget.
 #[derive(Clone, Debug)]

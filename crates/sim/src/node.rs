@@ -15,7 +15,8 @@ use ringfort_node::{
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Guards, Settings};
-use ringfort_types::{BootId, GroupId, Levels, Monotonic, NodeNumber, RequestResult, ShardId};
+use ringfort_request::RequestResult;
+use ringfort_types::{BootId, GroupId, Levels, Monotonic, NodeNumber, ShardId};
 
 use crate::SimDisk;
 

@@ -1,5 +1,5 @@
 //! The types that all crates share: keys, tokens, ids, terms, indexes, versions, limits, durations, and the requests and
-//! responses between protocol modules and nodes.
+//! responses of the client library. The server has request types of its own, so that these can stay as they were released.
 //!
 //! These types are plain data. This crate depends on no other crate of the project. A value is valid by construction: after a
 //! request was parsed, no code checks the length of its [`Key`] again.

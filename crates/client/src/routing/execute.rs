@@ -140,7 +140,7 @@ impl<'a> Execution<'a> {
             }
         }
         let decision = if is_final {
-            self.state.handle_failure(&retry::route_failure(&failure));
+            retry::with_route_failure(&failure, |failure| self.state.handle_failure(failure));
             RetryDecision::GiveUp
         } else {
             self.retries.handle_failure(&mut self.state, &failure)

@@ -1,8 +1,9 @@
 //! `Batch`: many operations in one message.
 
 use bytes::Bytes;
-use ringfort_types::request::{Batch, BatchResults, Done, Limits, Operation, OperationResult};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{
+    Batch, BatchResults, Code, Done, Limits, Operation, OperationResult, Refusal,
+};
 use tonic_types::pb::Status;
 
 use super::call::Call;

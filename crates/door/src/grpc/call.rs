@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_types::request::Context;
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::{Code, Context, Refusal};
+use ringfort_types::Monotonic;
 use tokio::sync::oneshot;
 
 use super::fields::duration;

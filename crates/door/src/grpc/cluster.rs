@@ -1,9 +1,10 @@
 //! `ringfort.v1.Cluster`.
 
-use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, SettingsUpdate, ShardView,
+use ringfort_request::{
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, Refusal, SettingsUpdate,
 };
-use ringfort_types::{NamespaceId, NodeId, Refusal};
+use ringfort_types::request::ShardView;
+use ringfort_types::{NamespaceId, NodeId};
 
 use super::call::Call;
 use super::fields::{self, invalid};

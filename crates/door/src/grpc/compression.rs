@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use http::HeaderMap;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 /// What a call says about compression, and whether it has used it.
 pub(super) struct Compression {

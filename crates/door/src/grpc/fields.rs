@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_types::request::{Consistency, Found, Identity, Limits, Operation};
-use ringfort_types::{Code, Key, Refusal, SessionId, Version};
+use ringfort_request::{Code, Consistency, Found, Identity, Limits, Operation, Refusal};
+use ringfort_types::{Key, SessionId, Version};
 
 use super::v1;
 use crate::rules::identity;

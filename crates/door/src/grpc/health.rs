@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
 use tokio::sync::Mutex;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use ringfort_types::Refusal;
+use ringfort_request::Refusal;
 
 use super::compression::Compression;
 use super::fields::invalid;

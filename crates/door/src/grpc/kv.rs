@@ -1,8 +1,7 @@
 //! `Get`, `Put`, `Delete` and `OpenSession`.
 
-use ringfort_types::Refusal;
+use ringfort_request::{Done, Get, Refusal, Write};
 use ringfort_types::limits::RETRY_MEMORY_MS;
-use ringfort_types::request::{Done, Get, Write};
 
 use super::call::Call;
 use super::{fields, v1};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, Method, Uri, Version};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use super::fields::invalid;
 use crate::http::head::Head;

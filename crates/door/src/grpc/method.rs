@@ -1,9 +1,8 @@
 //! The methods: their paths, their permissions and the size of their messages.
 
 use ringfort_auth::Verb;
+use ringfort_request::{Code, Limits, Refusal};
 use ringfort_types::limits::KEY_BYTES_MAX;
-use ringfort_types::request::Limits;
-use ringfort_types::{Code, Refusal};
 
 use crate::OperationKind;
 use crate::access::Permission::{self, Identity, Keys, Public};

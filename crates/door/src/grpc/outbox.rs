@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes};
 use http::HeaderMap;
 use http_body::Frame;
 use prost::Message;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use super::inbox::PREFIX_BYTES;
 use crate::http::body::{Frames, Piece};

@@ -1,7 +1,7 @@
 //! Server reflection. The messages of `v1` and `v1alpha` are the same on the wire, so one handler serves both.
 
 use prost_types::FileDescriptorProto;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{

@@ -1,7 +1,6 @@
 //! `Scan`: a listing as a stream, one page in each message. The next page is read when the previous one has left.
 
-use ringfort_types::Refusal;
-use ringfort_types::request::{Item, List};
+use ringfort_request::{Item, List, Refusal};
 
 use super::call::{Call, closing};
 use super::{fields, v1};

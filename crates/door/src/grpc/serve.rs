@@ -8,8 +8,9 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Response};
 use hyper::body::Incoming;
-use ringfort_types::request::ClusterChange::{CancelDrain, Drain, Remove};
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::ClusterChange::{CancelDrain, Drain, Remove};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
 
 use super::call::{Call, Timing, too_late};
 use super::compression::Compression;

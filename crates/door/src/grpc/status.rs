@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use prost_types::Any;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use tonic_types::pb::{ErrorInfo, Status};
 
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");

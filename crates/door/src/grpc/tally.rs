@@ -6,7 +6,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use ringfort_types::{Code, Monotonic, Outcome, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{Monotonic, Outcome};
 
 use crate::rules::outcome::Progress;
 use crate::{Backend, Observation};

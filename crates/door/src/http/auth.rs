@@ -2,7 +2,7 @@
 
 use http::Method;
 use ringfort_auth::{Accounts, Caller, Change, CredentialKind, ROOT, unix_seconds};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use serde_json::{Value, json};
 
 use super::call::Call;

@@ -1,7 +1,6 @@
 //! `POST /v1/batch`: many operations in one request.
 
-use ringfort_types::Refusal;
-use ringfort_types::request::{Batch, BatchResults, Done, OperationResult};
+use ringfort_request::{Batch, BatchResults, Done, OperationResult, Refusal};
 
 use super::call::Call;
 use super::head::Head;

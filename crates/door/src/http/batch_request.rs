@@ -11,9 +11,9 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
+use ringfort_request::{Code, Operation, Refusal};
+use ringfort_types::Key;
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
-use ringfort_types::request::Operation;
-use ringfort_types::{Code, Key, Refusal};
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 
 use super::member::Member;

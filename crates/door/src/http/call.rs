@@ -1,8 +1,8 @@
 //! One request under way.
 
 use http::request::Parts;
-use ringfort_types::request::Context;
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::{Code, Context, Refusal};
+use ringfort_types::Monotonic;
 
 use super::head::Head;
 use crate::Backend;

@@ -5,10 +5,11 @@
 use std::borrow::Cow;
 
 use http::{HeaderValue, Method, StatusCode};
-use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView, SettingsUpdate,
+use ringfort_request::{
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, Code, Refusal, SettingsUpdate,
 };
-use ringfort_types::{Code, NodeId, Outcome, Refusal};
+use ringfort_types::request::ClusterSettingsView;
+use ringfort_types::{NodeId, Outcome};
 use serde::Serialize;
 
 use super::call::Call;

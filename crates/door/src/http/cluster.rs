@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
+use ringfort_request::{Code, Refusal};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
-use ringfort_types::{Code, FeatureLevel, Key, NamespaceId, NodeId, Refusal, Version};
+use ringfort_types::{FeatureLevel, Key, NamespaceId, NodeId, Version};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -11,7 +11,7 @@ use http::header::{AUTHORIZATION, EXPECT};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use super::body::{Body, Outgoing};
 use super::call::Call;

@@ -13,7 +13,7 @@ use std::task::ready;
 use std::time::Duration;
 
 use http::HeaderValue;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 

@@ -8,8 +8,8 @@ use http::header::{
     TRANSFER_ENCODING,
 };
 use http::{HeaderMap, HeaderValue};
-use ringfort_types::request::{Condition, Identity, Trace};
-use ringfort_types::{Code, Refusal, SessionId};
+use ringfort_request::{Code, Condition, Identity, Refusal, Trace};
+use ringfort_types::SessionId;
 
 use super::tags::{Field, Tags};
 use super::{query, tags};

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use http::request::Parts;
 use http::{HeaderValue, Version, header};
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use super::options::Hosts;
 use super::query::shown;

@@ -11,7 +11,8 @@
 //! their names.
 
 use bytes::{Buf, Bytes};
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
 use serde::Deserialize;
 
 use super::head::Head;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use http::header::ACCEPT;
 use http::{Method, StatusCode};
-use ringfort_types::request::{Done, Found, Get, Got, Operation, Write};
-use ringfort_types::{Code, Key, Refusal, Version, parse_duration};
+use ringfort_request::{Code, Done, Found, Get, Got, Operation, Refusal, Write};
+use ringfort_types::{Key, Version, parse_duration};
 
 use super::body::Body;
 use super::call::Call;

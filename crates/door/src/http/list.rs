@@ -1,9 +1,8 @@
 //! `GET /v1/kv`: listings, page by page.
 
 use bytes::Bytes;
+use ringfort_request::{Code, Item, List, Refusal};
 use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
-use ringfort_types::request::{Item, List};
-use ringfort_types::{Code, Refusal};
 
 use super::call::Call;
 use super::head::Head;

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use super::query;

@@ -13,7 +13,7 @@
 //!                               └─ reply, problem ─► one place that writes responses
 //! ```
 //!
-//! A handler is given a [`call::Call`] and gives a [`reply::Reply`] or a [`ringfort_types::Refusal`]; neither knows of
+//! A handler is given a [`call::Call`] and gives a [`reply::Reply`] or a [`ringfort_request::Refusal`]; neither knows of
 //! hyper. What is said of the outcome of a refused write is completed in one place, [`crate::rules::outcome`].
 //!
 //! # Invariants

@@ -1,6 +1,6 @@
 //! Refusals as `application/problem+json` (RFC 9457).
 
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use super::json;
 use crate::OperationKind;

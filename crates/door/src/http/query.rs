@@ -5,8 +5,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use ringfort_types::request::Consistency;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Consistency, Refusal};
 
 use super::percent;
 

@@ -6,7 +6,8 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderName, Method, Request, Response, StatusCode, Uri};
-use ringfort_types::{Refusal, Version};
+use ringfort_request::Refusal;
+use ringfort_types::Version;
 
 use super::body::Body;
 use super::call::Call;

@@ -5,7 +5,8 @@ use http::header::{
     RETRY_AFTER, VARY, VIA, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version as HttpVersion};
-use ringfort_types::{Code, Outcome, Refusal, Version};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{Outcome, Version};
 
 use super::body::Body;
 use super::json::Digits;

@@ -1,8 +1,7 @@
 //! Routes other than those of one key: what they have in common, and the documents a node gives about itself.
 
 use http::Method;
-use ringfort_types::request::ReadyCheck;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
 use super::body::Body;

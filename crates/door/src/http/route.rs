@@ -4,7 +4,7 @@
 
 use http::Method;
 use ringfort_auth::Verb;
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use crate::OperationKind;
 use crate::access::Permission;

@@ -1,6 +1,6 @@
 //! `POST /v1/sessions`: opens a session.
 
-use ringfort_types::Refusal;
+use ringfort_request::Refusal;
 use ringfort_types::limits::RETRY_MEMORY_MS;
 
 use super::call::Call;

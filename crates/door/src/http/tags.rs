@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 
 use http::HeaderValue;
+use ringfort_request::{Code, Condition, Refusal};
+use ringfort_types::Version;
 use ringfort_types::limits::VERSION_MAX;
-use ringfort_types::request::Condition;
-use ringfort_types::{Code, Refusal, Version};
 
 /// One of the two headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

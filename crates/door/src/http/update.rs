@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use ringfort_types::{NodeId, Refusal};
+use ringfort_request::Refusal;
+use ringfort_types::NodeId;
 
 use super::call::Call;
 use super::change::{ChangeDocument, LIMIT, invalid, is_dry_run, node_of};

@@ -11,7 +11,8 @@ use http::header::EXPECT;
 use http::{HeaderMap, Version};
 use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
-use ringfort_types::{Code, Monotonic, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
 
 use super::ending::{ENDING_TIME_MAX, UPLOAD_TIME_MAX};
 use crate::Backend;

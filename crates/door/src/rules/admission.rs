@@ -1,6 +1,6 @@
 //! Admission of requests: the limit of a body's size, and the memory that it takes while it arrives.
 
-use ringfort_types::{Code, Refusal};
+use ringfort_request::{Code, Refusal};
 
 use crate::Backend;
 

@@ -1,8 +1,9 @@
 //! Batches: their size, the keys of an atomic one, and the outcome of each operation.
 
+use ringfort_request::{
+    Batch, BatchResults, Code, Context, Done, Operation, OperationResult, Refusal,
+};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
-use ringfort_types::request::{Batch, BatchResults, Context, Done, Operation, OperationResult};
-use ringfort_types::{Code, Refusal};
 
 use super::held;
 use super::outcome::outcome_of;

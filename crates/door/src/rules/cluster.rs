@@ -1,9 +1,8 @@
 //! Requests about the cluster: the nodes and shards that they name, and the audit of changes.
 
-use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterView, Context, SettingsUpdate, ShardView,
-};
-use ringfort_types::{Code, NodeId, Refusal, ShardId};
+use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
+use ringfort_types::request::{ClusterView, ShardView};
+use ringfort_types::{NodeId, ShardId};
 
 use crate::access::Access;
 use crate::{Backend, ClusterUpdate};

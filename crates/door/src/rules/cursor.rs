@@ -15,8 +15,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringfort_types::request::{Consistency, List};
-use ringfort_types::{Code, Key, Refusal};
+use ringfort_request::{Code, Consistency, List, Refusal};
+use ringfort_types::Key;
 use xxhash_rust::xxh3::Xxh3;
 
 const FORMAT: u8 = 1;

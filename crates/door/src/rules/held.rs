@@ -5,7 +5,7 @@
 //! 256 answers under way, 4 MiB of small ones.
 
 use bytes::Bytes;
-use ringfort_types::Refusal;
+use ringfort_request::Refusal;
 
 use crate::Backend;
 

@@ -1,9 +1,9 @@
 //! The identity of a write, by which its retries are applied once.
 
 use bytes::Bytes;
+use ringfort_request::{Code, Identity, Refusal};
+use ringfort_types::idempotency;
 use ringfort_types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
-use ringfort_types::request::Identity;
-use ringfort_types::{Code, Refusal, idempotency};
 
 /// The identity of an idempotency key as it is written, quotes included (see [`idempotency`]). `part` names it.
 pub(crate) fn of_key(written: &[u8], part: &str) -> Result<Identity, Refusal> {

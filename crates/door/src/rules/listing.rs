@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
+use ringfort_request::{Code, Page, Refusal};
+use ringfort_types::Key;
 use ringfort_types::limits::KEY_BYTES_MAX;
-use ringfort_types::request::Page;
-use ringfort_types::{Code, Key, Refusal};
 
 /// Refuses a prefix, start or end that is longer than a key. `part` names it.
 pub(crate) fn bound(bytes: Bytes, part: impl Display) -> Result<Bytes, Refusal> {

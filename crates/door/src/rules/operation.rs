@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_request::{Code, Condition, Refusal};
 use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
-use ringfort_types::request::Condition;
-use ringfort_types::{Code, KeyError, Refusal, Version};
+use ringfort_types::{KeyError, Version};
 
 /// The refusal of bytes that cannot be a key.
 pub(crate) fn refuse_key(error: &KeyError) -> Refusal {

@@ -2,7 +2,8 @@
 
 use std::cell::Cell;
 
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Outcome;
 
 use crate::OperationKind;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use ringfort_door::OperationKind;
 use ringfort_door::v1::operation_result::Response;
 use ringfort_door::v1::{self, PutRequest};
-use ringfort_types::request::{ClusterChange, ClusterSettingsChange};
-use ringfort_types::{Code, NodeId, Outcome, Refusal};
+use ringfort_request::{ClusterChange, ClusterSettingsChange, Code, Refusal};
+use ringfort_types::{NodeId, Outcome};
 
 use super::client::{Stub, get_op, info, put, put_op, summary};
 use crate::client::{House, run};

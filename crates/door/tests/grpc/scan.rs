@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringfort_door::ConnectionError;
 use ringfort_door::v1::ScanRequest;
-use ringfort_types::Refusal;
+use ringfort_request::Refusal;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -91,7 +91,7 @@ fn a_failed_page_or_a_stop_ends_the_scan_with_an_error() {
     run(async {
         let (house, mut stub) = ten_pages().await;
         let scan = stub.scan(ScanRequest::default()).await;
-        house.fake.set_mood(Mood::Refuse(Refusal::new(ringfort_types::Code::Overloaded, "busy")));
+        house.fake.set_mood(Mood::Refuse(Refusal::new(ringfort_request::Code::Overloaded, "busy")));
         let (items, end) = drain(scan).await;
         assert_eq!((items.len(), end), (1, Code::ResourceExhausted));
 

@@ -1,11 +1,9 @@
 //! Handles the answers of other nodes: delivers a result, or decides how the request continues.
 
 use ringfort_proto::ForwardResult;
+use ringfort_request::{BatchResults, Code, Page, Refusal, Request, RequestResult, Response};
 use ringfort_route::{Eligible, Failure, RetryState};
-use ringfort_types::request::{BatchResults, Page, Request};
-use ringfort_types::{
-    Code, Monotonic, NodeNumber, Refusal, ReplicaId, RequestResult, Response, ShardId, Term,
-};
+use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::{Entry, Forwardable, Forwarder, State};
 use crate::listing::merge_pages;

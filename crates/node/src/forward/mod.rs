@@ -22,11 +22,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ringfort_request::{Code, Page, Refusal, RequestResult};
 use ringfort_route::{BudgetConfig, Eligible, Failure, RetryPolicy, RetryState, Routes};
-use ringfort_types::request::Page;
-use ringfort_types::{
-    Code, Epoch, Monotonic, NodeNumber, Refusal, ReplicaId, RequestResult, ShardId, Term,
-};
+use ringfort_types::{Epoch, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use crate::outbox::Untaken;
 use table::{Table, Timers};
@@ -375,7 +373,7 @@ impl<W> Forwarder<W> {
         self.decide(now, request, &Failure::NotLeader { has_newer_leader });
     }
 
-    /// Divides shards by the nodes that are believed to lead them, as [`ringfort_types::request::Request::List`] needs them. A shard
+    /// Divides shards by the nodes that are believed to lead them, as [`ringfort_request::Request::List`] needs them. A shard
     /// without a known and reachable leader is a part of its own, which has to find its leader by itself.
     #[must_use]
     pub fn divide(&self, shards: &[ShardId]) -> Vec<(Option<NodeNumber>, Vec<ShardId>)> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::mem::size_of;
 
+use ringfort_request::{Consistency, Operation, Principal, Request, Trace};
 use ringfort_route::{Eligible, RetrySafety};
-use ringfort_types::request::{Consistency, Operation, Principal, Request, Trace};
 use ringfort_types::{Monotonic, ShardId};
 
 /// A request for another node.

@@ -13,7 +13,7 @@ use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, RecoveredGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{Machine, NewHistory};
-use ringfort_types::request::{Condition, Operation};
+use ringfort_request::{Condition, Operation};
 use ringfort_types::{
     Applied, Entry, FeatureLevel, GroupId, HardState, Index, Monotonic, NamespaceId, NodeNumber,
     ReplicaId, ShardTime, Version,

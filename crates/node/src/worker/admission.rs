@@ -8,7 +8,8 @@ use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::{Configuration, Guards, quorum_value};
-use ringfort_types::{Code, GroupId, Monotonic, NodeNumber};
+use ringfort_request::Code;
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::Worker;
 use super::eviction::Eviction;

@@ -12,9 +12,9 @@
 
 use std::collections::BTreeMap;
 
+use ringfort_request::{OperationResult, Page, Refusal, RequestResult, Response};
 use ringfort_route::RetryState;
-use ringfort_types::request::{OperationResult, Page};
-use ringfort_types::{NodeNumber, Outcome, Refusal, RequestResult, Response, ShardId};
+use ringfort_types::{NodeNumber, Outcome, ShardId};
 
 use super::Worker;
 use super::request_table::read_bytes;
@@ -240,7 +240,7 @@ fn each(parts: &[(usize, bool)], result: RequestResult) -> Vec<Result<OperationR
     let refusal = match result.and_then(Response::into_batch) {
         Ok(results) if results.len() == parts.len() => return results,
         Ok(_) => Refusal::unknown(
-            ringfort_types::Code::Internal,
+            ringfort_request::Code::Internal,
             "a batch was answered with another number of results",
         ),
         Err(refusal) => refusal,

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_replica::LargestPuts;
 use ringfort_replica::command::CommandIdentity;
-use ringfort_types::request::{Batch, Context, Identity, Operation, Request};
-use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, RequestResult, ShardId};
+use ringfort_request::{
+    Batch, Code, Context, Identity, Operation, Refusal, Request, RequestResult,
+};
+use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::large::Command;
 use super::requests::Place;

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use ringfort_raft::{Change, ChangeError, Learner, ReplicationState};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replica};
-use ringfort_types::request::{Context, Operation, Principal, Trace};
-use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, RequestResult, Version};
+use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Version};
 
 use super::large::Command;
 use super::replicas::{Quiet, Slot};

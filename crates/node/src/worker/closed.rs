@@ -4,7 +4,8 @@
 use ringfort_engine::Generation;
 use ringfort_raft::Configuration;
 use ringfort_replica::MachineError;
-use ringfort_types::{Code, GroupId, Refusal, ReplicaId};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{GroupId, ReplicaId};
 
 use super::replicas::Slot;
 use super::{Worker, describe, name_of};

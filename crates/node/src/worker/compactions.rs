@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 
 use ringfort_engine::{Backlog, StorageEngine, TableError};
-use ringfort_types::{Code, GroupId, Monotonic};
+use ringfort_request::Code;
+use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
 use crate::reclaim::{Allowance, Garbage, is_worth_writing};

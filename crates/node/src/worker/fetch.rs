@@ -14,8 +14,8 @@ use std::slice::from_ref;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{Fetcher, fetch_key};
-use ringfort_types::request::{Consistency, Context, Operation, Request};
-use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, ShardId};
+use ringfort_request::{Code, Consistency, Context, Operation, Refusal, Request};
+use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::requests::{Place, refused};
 use super::{Waiter, Worker};

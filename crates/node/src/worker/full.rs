@@ -1,6 +1,7 @@
 //! The explanations of writes that are refused for lack of room. Each names the node that is full. It owns no state.
 
-use ringfort_types::{Code, GroupId, NodeNumber, Refusal, ReplicaId, join_names};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{GroupId, NodeNumber, ReplicaId, join_names};
 
 use super::Worker;
 use super::admission::Full;

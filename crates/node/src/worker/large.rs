@@ -24,8 +24,8 @@ use std::time::Duration;
 use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
-use ringfort_types::request::{Batch, Context, Identity, Operation, Request, Write};
-use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal};
+use ringfort_request::{Batch, Code, Context, Identity, Operation, Refusal, Request, Write};
+use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::requests::{Place, growth_of, refused};
 use super::{Waiter, Worker};

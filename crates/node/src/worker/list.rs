@@ -9,12 +9,12 @@ use ringfort_proto::RequestId;
 use ringfort_replica::{
     ListPage, ListQuery, MachineError, ProbeOutcome, Ticket, fetch_key, fetch_list,
 };
-use ringfort_types::request::{
-    Consistency, Context, Found, Item, List, Page, Principal, Request, Trace,
+use ringfort_request::{
+    Code, Consistency, Context, Found, Item, List, Page, Principal, Refusal, Request,
+    RequestResult, Response, Trace,
 };
 use ringfort_types::{
-    Code, GroupId, Key, Monotonic, NamespaceId, NodeNumber, Refusal, RequestResult, Response,
-    ShardId, shard_of_token, token_of_prefix,
+    GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token, token_of_prefix,
 };
 
 use super::answers::Gathered;

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_raft::{Body, Configuration, Message};
 use ringfort_replica::command::{Action, Command, CommandOperation, PayloadReader};
-use ringfort_types::{Code, Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_request::Code;
+use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::Worker;
 use crate::memory::{Memory, MemoryReport, MemoryShare, memory_remedy};

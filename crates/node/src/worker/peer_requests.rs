@@ -1,12 +1,11 @@
 //! Requests between nodes: forwards this node's requests to the leaders of their shards, and serves those that other nodes forward here.
 
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
-use ringfort_types::request::{
-    Consistency, Context, Done, Got, Operation, OperationResult, Request,
+use ringfort_request::{
+    Code, Consistency, Context, Done, Got, Operation, OperationResult, Refusal, Request,
+    RequestResult, Response,
 };
-use ringfort_types::{
-    Code, Monotonic, NodeNumber, Refusal, ReplicaId, RequestResult, Response, ShardId, Term,
-};
+use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::{Waiter, Worker};
 use crate::control::ClusterMap;

@@ -3,7 +3,8 @@
 
 use ringfort_engine::{Generation, StorageEngine};
 use ringfort_replica::{Load, Replica};
-use ringfort_types::{Code, GroupId, Refusal, ReplicaId, ShardId};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{GroupId, ReplicaId, ShardId};
 
 use super::closed::{ClosedGroup, closed};
 use super::install::Installing;

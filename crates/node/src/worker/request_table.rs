@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_types::{GroupId, Key, RequestResult};
+use ringfort_request::RequestResult;
+use ringfort_types::{GroupId, Key};
 
 use super::answers::{Gatherings, Waiter};
 use crate::pending::Pending;
@@ -70,5 +71,5 @@ impl<W> RequestTable<W> {
 
 /// Bytes of the keys and values that a request read.
 pub(super) fn read_bytes(result: &RequestResult) -> usize {
-    result.as_ref().map_or(0, ringfort_types::Response::read_bytes)
+    result.as_ref().map_or(0, ringfort_request::Response::read_bytes)
 }

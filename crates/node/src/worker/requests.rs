@@ -5,12 +5,11 @@ use std::borrow::Cow;
 use ringfort_log::Headroom;
 use ringfort_replica::ReadResult;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_route::NO_LEADER;
-use ringfort_types::request::{Consistency, Context, Got, Operation, Request, Write};
-use ringfort_types::{
-    Code, GroupId, Key, Monotonic, NamespaceId, Refusal, RequestResult, Response, ShardId,
-    shard_of_token,
+use ringfort_request::{
+    Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Write,
 };
+use ringfort_route::NO_LEADER;
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
 
 use super::large::Command;
 use super::{Waiter, Worker};

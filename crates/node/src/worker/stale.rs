@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_replica::ProbeOutcome;
-use ringfort_types::request::{Context, Got};
-use ringfort_types::{Code, GroupId, Key, Monotonic, Refusal, RequestResult, Response, ShardId};
+use ringfort_request::{Code, Context, Got, Refusal, RequestResult, Response};
+use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::{Waiter, Worker};
 use crate::pending::Kind;

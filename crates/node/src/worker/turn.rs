@@ -6,8 +6,8 @@ use ringfort_env::{DiskCompletion, DiskRequest};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Ticket};
-use ringfort_types::request::{Got, Operation};
-use ringfort_types::{GroupId, Key, Monotonic, RequestResult, Response};
+use ringfort_request::{Got, Operation, RequestResult, Response};
+use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::flush::Record;
 use super::submissions::Writes;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_node::control::CreatedGroups;
+use ringfort_request::{Condition, Consistency, Get, Identity, Operation, Write};
 use ringfort_sim::SimNode;
-use ringfort_types::request::{Condition, Consistency, Get, Identity, Operation, Write};
 
 use crate::support::{Driver, Requests, context, key, options};
 

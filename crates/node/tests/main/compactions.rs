@@ -6,9 +6,9 @@ use std::time::Duration;
 use ringfort_engine::suite::ModelTables;
 use ringfort_node::control::CreatedGroups;
 use ringfort_node::host::{TableEngine, TableOptions, TableStore};
+use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
 use ringfort_sim::{SimDisk, SimNode};
-use ringfort_types::request::{Condition, Identity, Operation, Write};
-use ringfort_types::{Code, Key, Monotonic, Outcome, Refusal, ShardId};
+use ringfort_types::{Key, Monotonic, Outcome, ShardId};
 
 use crate::support::{Driver, Requests, context, key, options, shard_of};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringfort_node::EvictionState;
 use ringfort_node::host::Headroom;
-use ringfort_types::request::{Condition, Identity, Operation, Write};
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
+use ringfort_types::Outcome;
 
 use crate::support::{Driver, Requests, code, context, key};
 

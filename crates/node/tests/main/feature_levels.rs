@@ -11,8 +11,8 @@ use ringfort_node::control::{
     SettingsError,
 };
 use ringfort_placement::{DesiredNodes, ShardPlacement};
+use ringfort_request::{Condition, Identity, Operation, Write};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{Condition, Identity, Operation, Write};
 use ringfort_types::{
     BootId, Epoch, FeatureLevel, Levels, Monotonic, NodeNumber, ShardId, Version,
 };

@@ -6,9 +6,9 @@ use ringfort_env::Lane;
 
 use ringfort_node::Memory;
 use ringfort_node::control::CreatedGroups;
+use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Response, Write};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{Condition, Identity, Operation, Write};
-use ringfort_types::{Code, GroupId, Monotonic, Outcome, Refusal, Response, ShardId};
+use ringfort_types::{GroupId, Monotonic, Outcome, ShardId};
 
 use crate::support::{Driver, Requests, SHARDS, code, context, key, options, shard_of};
 
@@ -235,7 +235,7 @@ fn without_new_segments_puts_are_refused_then_all_writes_until_space_returns() {
         driver.node.settle().unwrap();
         let answered = driver.node.answers.pop().map(|(answered, _)| answered);
         assert_eq!(answered, Some(id), "an accepted write is answered at once");
-        Ok::<_, ringfort_types::Refusal>(())
+        Ok::<_, ringfort_request::Refusal>(())
     };
     try_write(&mut driver, &put(0)).unwrap();
     let used = driver.node.disk().used();

@@ -5,9 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_env::Disk;
 use ringfort_node::control::CreatedGroups;
+use ringfort_request::{
+    Code, Condition, Consistency, Identity, List, Operation, Page, RequestResult, Response, Write,
+};
 use ringfort_sim::{SimDisk, SimNode};
-use ringfort_types::request::{Condition, Consistency, Identity, List, Operation, Page, Write};
-use ringfort_types::{Code, Key, Monotonic, RequestResult, Response, ShardId};
+use ringfort_types::{Key, Monotonic, ShardId};
 
 use crate::support::{Driver, LISTING, Requests, SHARDS, code, context, list, options, shard_of};
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_node::control::CreatedGroups;
+use ringfort_request::{Condition, Done, Identity, Operation, OperationResult, Response, Write};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{Condition, Done, Identity, Operation, OperationResult, Write};
-use ringfort_types::{Monotonic, Response, ShardId};
+use ringfort_types::{Monotonic, ShardId};
 
 use crate::support::{Requests, context, key, options, shard_of};
 

@@ -8,13 +8,12 @@ use ringfort_node::control::CreatedGroups;
 use ringfort_node::{Untaken, WorkerLimits};
 use ringfort_proto::peer::{CoalescedHeartbeat, CoalescedHeartbeatAck, Frame};
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId};
+use ringfort_request::{
+    Code, Condition, Consistency, Done, Get, Got, Identity, Operation, Principal, Request,
+    RequestResult, Response, Trace, Write,
+};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{
-    Condition, Consistency, Done, Get, Got, Identity, Operation, Principal, Request, Trace, Write,
-};
-use ringfort_types::{
-    Code, Epoch, Key, Monotonic, NodeNumber, Outcome, RequestResult, Response, ShardId,
-};
+use ringfort_types::{Epoch, Key, Monotonic, NodeNumber, Outcome, ShardId};
 
 use crate::support::{SHARDS, key, options, shard_of};
 

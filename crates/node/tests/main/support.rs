@@ -10,14 +10,14 @@ use ringfort_node::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_node::host::Settings;
 use ringfort_node::{Worker, WorkerLimits};
 use ringfort_raft::Configuration;
-use ringfort_sim::{Random, SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{
-    Condition, Consistency, Context, Get, Identity, List, Operation, Page, Principal, Request,
-    Trace, Write,
+use ringfort_request::{
+    Condition, Consistency, Context, Get, Identity, List, Operation, Page, Principal, Refusal,
+    Request, RequestResult, Response, Trace, Write,
 };
+use ringfort_sim::{Random, SimDisk, SimNode, SimNodeOptions};
 use ringfort_types::{
-    FeatureLevel, GroupId, Key, Levels, Monotonic, NamespaceId, NodeNumber, Refusal, ReplicaId,
-    RequestResult, Response, ShardId, shard_of_token,
+    FeatureLevel, GroupId, Key, Levels, Monotonic, NamespaceId, NodeNumber, ReplicaId, ShardId,
+    shard_of_token,
 };
 
 pub(crate) const SHARDS: u32 = 4;

@@ -14,10 +14,10 @@ use ringfort_node::control::{
 use ringfort_node::host::{Headroom, Reads, Settings};
 use ringfort_node::{Member, MemberEffect, MemoryShare};
 use ringfort_proto::peer::Frame;
+use ringfort_request::{Code, Condition, Consistency, Get, Identity, Operation, Write};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{Condition, Consistency, Get, Identity, Operation, Write};
 use ringfort_types::{
-    BootId, Code, Epoch, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token,
+    BootId, Epoch, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token,
 };
 
 use crate::control::{SHARDS, formation};

@@ -20,13 +20,12 @@ use ringfort_proto::{
 use ringfort_raft::{
     Body, Configuration, Message, Position, ReadId, ReportedLoss, Round, SnapshotId, SnapshotMeta,
 };
-use ringfort_types::request::{
-    Batch, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
-    OperationResult, Page, Principal, Request, Trace, Write,
+use ringfort_request::{
+    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
+    OperationResult, Page, Principal, Refusal, Request, Response, Trace, Write,
 };
 use ringfort_types::{
-    Code, Entry, Epoch, GroupId, Index, Key, Outcome, Refusal, ReplicaId, Response, SessionId,
-    ShardId, Term, Version,
+    Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
 };
 
 const FRAME: &str = include_str!("../fixtures/frame-v1.hex");

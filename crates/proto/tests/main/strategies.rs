@@ -13,13 +13,12 @@ use ringfort_raft::{
     Body, Configuration, Learner, Message, Position, ReadId, ReportedLoss, Round, SnapshotId,
     SnapshotMeta,
 };
-use ringfort_types::request::{
-    Batch, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
-    OperationResult, Page, Principal, Request, Trace, Write,
+use ringfort_request::{
+    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
+    OperationResult, Page, Principal, Refusal, Request, Response, Trace, Write,
 };
 use ringfort_types::{
-    Code, Entry, Epoch, GroupId, Index, Key, Outcome, Refusal, ReplicaId, Response, SessionId,
-    ShardId, Term, Version,
+    Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
 };
 
 /// Any number, with a higher probability of small and extreme ones.

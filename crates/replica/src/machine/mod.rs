@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
-use ringfort_types::request::Done;
+use ringfort_request::Done;
 use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, ShardTime, Version};
 
 use crate::batches;

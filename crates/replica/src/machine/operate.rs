@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
+use ringfort_request::{Done, Found};
 use ringfort_types::limits::VERSION_MAX;
-use ringfort_types::request::{Done, Found};
 use ringfort_types::{ShardTime, Version};
 
 use super::{EntryContext, Machine, MachineError, Reply};

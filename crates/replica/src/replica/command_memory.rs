@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use ringfort_engine::StorageEngine;
+use ringfort_request::Operation;
 use ringfort_types::Key;
 use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
-use ringfort_types::request::Operation;
 
 use super::Replica;
 use crate::command::CommandIdentity;

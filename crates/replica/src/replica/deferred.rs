@@ -20,8 +20,8 @@ use std::mem::size_of;
 
 use ringfort_engine::StorageEngine;
 use ringfort_raft::ProposeError;
+use ringfort_request::{Condition, Operation};
 use ringfort_types::Monotonic;
-use ringfort_types::request::{Condition, Operation};
 
 use super::pending_deadlines::PendingDeadlines;
 use super::{CommandMemory, Replica};

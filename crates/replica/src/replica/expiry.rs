@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_types::request::Operation;
+use ringfort_request::Operation;
 use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::pending_deadlines::PendingDeadlines;

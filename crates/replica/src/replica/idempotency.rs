@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
+use ringfort_request::Operation;
 use ringfort_types::NamespaceId;
-use ringfort_types::request::Operation;
 
 use super::Replica;
 use crate::command::CommandIdentity;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringfort_types::request::Operation;
+use ringfort_request::Operation;
 use ringfort_types::{Index, ShardTime};
 
 /// Knows the earliest deadline of all pending puts.
@@ -52,8 +52,8 @@ impl PendingDeadlines {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use ringfort_request::Condition;
     use ringfort_types::Key;
-    use ringfort_types::request::Condition;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use ringfort_engine::StorageEngine;
 use ringfort_raft::ProposeError;
-use ringfort_types::request::Operation;
+use ringfort_request::Operation;
 use ringfort_types::{Applied, FeatureLevel, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_types::request::Found;
+use ringfort_request::Found;
 use ringfort_types::{Applied, Key, Monotonic, NamespaceId};
 
 use super::Replica;

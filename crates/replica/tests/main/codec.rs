@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use ringfort_replica::command::{
     Action, Command, CommandIdentity, DecodeError, PayloadBuilder, PayloadReader, SessionWrite,
 };
-use ringfort_types::request::{Condition, Operation};
+use ringfort_request::{Condition, Operation};
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
 const NEWEST: FeatureLevel = FeatureLevel::NEWEST;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder, SessionWrite};
 use ringfort_replica::{Answer, ApplyOutput};
+use ringfort_request::{Condition, Operation};
 use ringfort_types::limits::RETRY_MEMORY_MS;
-use ringfort_types::request::{Condition, Operation};
 use ringfort_types::{
     Entry, FeatureLevel, Index, Key, NamespaceId, SessionId, ShardTime, Term, Version,
 };

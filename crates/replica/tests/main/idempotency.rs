@@ -3,7 +3,7 @@
 
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{Answer, ApplyOutput, Reply, Ticket};
-use ringfort_types::request::Operation;
+use ringfort_request::Operation;
 use ringfort_types::{Entry, FeatureLevel, HardState, Levels, Monotonic, NamespaceId, ShardTime};
 
 use crate::replica::Host;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{Answer, Reply};
+use ringfort_request::{Condition, Done, Operation};
 use ringfort_types::limits::RETRY_MEMORY_MS;
-use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{ShardTime, Version};
 
 use crate::support::{Bench, delete, done_put, get, idempotent, key, put, put_if};

@@ -9,8 +9,8 @@ use ringfort_engine::{Generation, StorageEngine, TableEngine, TableOptions, Tabl
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, PayloadBuilder};
 use ringfort_replica::{ApplyOutput, Fetcher, Machine};
+use ringfort_request::{Condition, Operation};
 use ringfort_types::limits::RETRY_MEMORY_MS;
-use ringfort_types::request::{Condition, Operation};
 use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, ReplicaId, Term};
 
 use crate::support::{Bench, GROUP, delete, get, key, put};

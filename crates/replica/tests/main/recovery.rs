@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{NewHistory, Reply, stored_configuration};
-use ringfort_types::request::{Condition, Operation};
+use ringfort_request::{Condition, Operation};
 use ringfort_types::{Applied, Entry, FeatureLevel, Index, NamespaceId, ReplicaId, Term, Version};
 
 use crate::support::{Bench, GROUP, done_put, key, put, put_if};

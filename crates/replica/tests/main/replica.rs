@@ -11,7 +11,7 @@ use ringfort_replica::{
     Answer, ClockMark, ListPage, ListQuery, MachineError, Output, ReadResult, Replica,
     ReplicaConfig, Reply, Ticket,
 };
-use ringfort_types::request::{Condition, Done, Item, Operation};
+use ringfort_request::{Condition, Done, Item, Operation};
 use ringfort_types::{
     Entry, FeatureLevel, HardState, Levels, Monotonic, NamespaceId, ReplicaId, Term,
 };

@@ -5,8 +5,8 @@ use ringfort_engine::{MemoryEngine, MemoryOptions, StorageEngine};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, PayloadBuilder};
 use ringfort_replica::{Answer, ApplyOutput, Machine, Reply};
+use ringfort_request::{Condition, Done, Operation};
 use ringfort_types::ReplicaId;
-use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{
     Applied, Entry, FeatureLevel, GroupId, Index, Key, NamespaceId, ShardTime, Term, Version,
 };

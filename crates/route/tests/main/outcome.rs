@@ -1,7 +1,8 @@
 //! The reported outcome of a write is correct, even if the network loses requests or responses.
 
+use ringfort_request::{Code, Refusal};
 use ringfort_route::{BudgetConfig, Failure, RetryDecision, RetryPolicy, RetrySafety, RetryState};
-use ringfort_types::{Code, Outcome, Refusal, Version};
+use ringfort_types::{Outcome, Version};
 
 use crate::support::{Random, at, for_seeds};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ringfort_request::{Code, Refusal};
 use ringfort_route::{
     BACKOFF_MAX, BACKOFF_MIN, BudgetConfig, Failure, RETRY_MARGIN, RetryBudget, RetryDecision,
     RetryPolicy, RetrySafety, RetryState,
 };
-use ringfort_types::{Code, Refusal};
 
 use crate::support::{at, for_seeds};
 

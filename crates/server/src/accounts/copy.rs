@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfort_auth::{Accounts, Authenticator, Change, Password, PasswordHash, SigningKey, Trust};
 use ringfort_node::Member;
-use ringfort_types::request::ReadyCheck;
+use ringfort_request::ReadyCheck;
 use ringfort_types::{Monotonic, Version, text_file};
 
 use super::files;

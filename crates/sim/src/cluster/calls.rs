@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_check::{Condition, Operation, Outcome};
-use ringfort_types::request::{
-    self, Batch, Consistency, Done, Get, Identity, List, OperationResult, Write,
+use ringfort_request::{
+    self as request, Batch, Code, Consistency, Done, Get, Identity, List, OperationResult, Refusal,
+    Write,
 };
-use ringfort_types::{Code, Key, Refusal, Version};
+use ringfort_types::{Key, Version};
 
 use super::clients::Call;
 use super::listings::Listing;

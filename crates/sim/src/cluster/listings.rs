@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 
 use ringfort_check::{Event as Asking, Operation, Outcome};
-use ringfort_types::Code;
-use ringfort_types::request::Page;
+use ringfort_request::{Code, Page};
 
 use super::Run;
 use super::calls;
@@ -142,7 +141,7 @@ impl Run {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use ringfort_types::request::Item;
+    use ringfort_request::Item;
     use ringfort_types::{Key, Version};
 
     fn page(keys: &[&str], more: bool) -> Page {

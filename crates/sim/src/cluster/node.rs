@@ -32,8 +32,8 @@ use ringfort_node::{
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
-use ringfort_types::request::{Batch, Context, Get, List, OperationResult, Page, Request, Write};
-use ringfort_types::{Applied, BootId, GroupId, Index, Levels, Monotonic, NodeNumber, Refusal};
+use ringfort_request::{Batch, Context, Get, List, OperationResult, Page, Refusal, Request, Write};
+use ringfort_types::{Applied, BootId, GroupId, Index, Levels, Monotonic, NodeNumber};
 
 use super::disk_engines::EngineMaker;
 use super::engine_files::Deletions;

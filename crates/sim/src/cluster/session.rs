@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ringfort_request::Identity;
 use ringfort_types::SessionId;
-use ringfort_types::request::Identity;
 
 /// The session of one client.
 #[derive(Debug, Default)]

@@ -9,14 +9,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_node::{Forwarded, Forwarder, Untaken};
 use ringfort_proto::ForwardResult;
+use ringfort_request::{
+    Code, Consistency, Done, Got, Identity, OperationResult, Principal, Refusal, Request,
+    RequestResult, Response, Write,
+};
 use ringfort_sim::Random;
-use ringfort_types::request::{
-    Consistency, Done, Got, Identity, OperationResult, Principal, Request, Write,
-};
-use ringfort_types::{
-    Code, Epoch, Monotonic, NodeNumber, Outcome, Refusal, ReplicaId, RequestResult, Response,
-    ShardId, Term, Version,
-};
+use ringfort_types::{Epoch, Monotonic, NodeNumber, Outcome, ReplicaId, ShardId, Term, Version};
 
 use super::support::{OWN, at, config, get, on, put, request, shard};
 

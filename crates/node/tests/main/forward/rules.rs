@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use ringfort_node::{Forwarder, Untaken};
 use ringfort_proto::ForwardResult;
-use ringfort_types::request::{
-    Consistency, Done, Found, Got, Identity, Item, OperationResult, Page,
+use ringfort_request::{
+    Code, Consistency, Done, Found, Got, Identity, Item, OperationResult, Page, Refusal,
+    RequestResult, Response,
 };
 use ringfort_types::{
-    Code, Epoch, Key, Monotonic, NodeNumber, Outcome, Refusal, ReplicaId, RequestResult, Response,
-    ShardId, Term, Version,
+    Epoch, Key, Monotonic, NodeNumber, Outcome, ReplicaId, ShardId, Term, Version,
 };
 
 use super::support::{
@@ -32,7 +32,7 @@ fn sent(forwarder: &mut Forwarder<u32>, now: Monotonic) -> Vec<(u16, u64)> {
 }
 
 /// Starts and sends a request. Returns its id.
-fn send(forwarder: &mut Forwarder<u32>, ask: ringfort_types::request::Request) -> u64 {
+fn send(forwarder: &mut Forwarder<u32>, ask: ringfort_request::Request) -> u64 {
     forwarder.begin(at(0), request(ask, at(DEADLINE)), || 1).unwrap();
     let sent = sent(forwarder, at(0));
     assert_eq!(sent.len(), 1);

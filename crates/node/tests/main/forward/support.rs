@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_node::{ForwardConfig, Forwarded, Forwarder};
 use ringfort_placement::{DesiredNodes, Replica, Role, ShardPlacement};
-use ringfort_route::BudgetConfig;
-use ringfort_types::request::{
+use ringfort_request::{
     Condition, Consistency, Get, Identity, List, Operation, Principal, Request, Trace, Write,
 };
+use ringfort_route::BudgetConfig;
 use ringfort_types::{Epoch, Key, Monotonic, NodeId, NodeNumber, ReplicaId, ShardId};
 
 /// The node that forwards requests. Its worker is number 3.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_node::WorkerLimits;
 use ringfort_raft::Settings;
-use ringfort_types::request::{Condition, Done, Identity, Operation};
+use ringfort_request::{Condition, Done, Identity, Operation};
 use ringfort_types::{Key, Outcome};
 
 use super::{SHARDS, Trio, settings};

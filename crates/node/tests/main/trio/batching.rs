@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_types::request::{Condition, Identity, Operation, Write};
+use ringfort_request::{Condition, Identity, Operation, Write};
 use ringfort_types::{Index, Key};
 
 use super::{SHARDS, Trio};

@@ -8,9 +8,9 @@ use ringfort_node::control::CreatedGroups;
 use ringfort_node::host::Settings;
 use ringfort_node::{EvictionState, Memory, MemoryShare, NodeRoom, Space};
 use ringfort_proto::peer::{Consensus, consensus::Body};
+use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
 use ringfort_sim::{SimNode, SimNodeOptions};
-use ringfort_types::request::{Condition, Identity, Operation, Write};
-use ringfort_types::{Code, Key, NodeNumber, Outcome, Refusal};
+use ringfort_types::{Key, NodeNumber, Outcome};
 
 use super::listings::send_placements;
 use super::{SHARDS, Trio, node_options, settings};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_placement::{DesiredNodes, Replica, Role, ShardPlacement};
-use ringfort_types::request::{Consistency, Get, Identity, List, Operation, Write};
-use ringfort_types::{Epoch, Key, NodeId, NodeNumber, Response};
+use ringfort_request::{Consistency, Get, Identity, List, Operation, Response, Write};
+use ringfort_types::{Epoch, Key, NodeId, NodeNumber};
 
 use super::{SHARDS, Trio, replica};
 use crate::support::{Requests, context, list, shard_of};
@@ -35,7 +35,7 @@ fn a_waiting_listing_is_sent_to_the_new_leader() {
     let name = |number: u64| Key::new(format!("{{{number}}}a")).unwrap();
     let key = (0..).map(name).find(|key| shard_of(key) == SHARDS[0]).unwrap();
     let value = Bytes::from_static(b"value");
-    let condition = ringfort_types::request::Condition::Always;
+    let condition = ringfort_request::Condition::Always;
     let operation = Operation::Put { key: key.clone(), value, ttl: None, condition };
     let now = trio.now;
     let write = Write { operation, identity: Identity::None };
@@ -77,7 +77,7 @@ fn a_page_that_omits_an_expired_key_waits_for_a_quorum() {
     let name = |number: u64| Key::new(format!("{{{number}}}a")).unwrap();
     let key = (0..).map(name).find(|key| shard_of(key) == SHARDS[0]).unwrap();
     let value = Bytes::from_static(b"value");
-    let condition = ringfort_types::request::Condition::Always;
+    let condition = ringfort_request::Condition::Always;
     let ttl = Some(Duration::from_millis(100));
     let operation = Operation::Put { key: key.clone(), value, ttl, condition };
     let (now, write) = (trio.now, Write { operation, identity: Identity::None });

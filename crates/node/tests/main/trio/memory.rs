@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ringfort_node::{Memory, MemoryShare};
-use ringfort_types::request::{Condition, Operation};
-use ringfort_types::{Code, NodeNumber, Outcome};
+use ringfort_request::{Code, Condition, Operation};
+use ringfort_types::{NodeNumber, Outcome};
 
 use super::disk_space::{a_key, begin, put, refused, write};
 use super::{SHARDS, Trio};

@@ -27,11 +27,9 @@ use ringfort_node::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_node::host::Settings;
 use ringfort_proto::peer::{Frame, consensus::Body};
 use ringfort_raft::{Configuration, Reads};
+use ringfort_request::{Condition, Identity, Operation, RequestResult, Write};
 use ringfort_sim::{PowerLoss, SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::request::{Condition, Identity, Operation, Write};
-use ringfort_types::{
-    GroupId, Index, Key, Levels, Monotonic, NodeNumber, ReplicaId, RequestResult, ShardId,
-};
+use ringfort_types::{GroupId, Index, Key, Levels, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use crate::feature_levels::{NEW, OLD};
 use crate::support::{Requests, context, options, shard_of};

@@ -9,8 +9,8 @@ use ringfort_engine::suite::ModelTables;
 use ringfort_env::{Disk as _, DiskOperation, FileName};
 use ringfort_node::control::CreatedGroups;
 use ringfort_raft::{Change, Learner};
+use ringfort_request::{Consistency, Get};
 use ringfort_sim::{Random, SimDisk, SimNode};
-use ringfort_types::request::{Consistency, Get};
 use ringfort_types::{GroupId, NodeNumber, ShardId};
 
 use super::{SHARDS, Trio, node_options, promises, replica};

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_env::Lane;
 use ringfort_raft::{Change, Learner};
+use ringfort_request::{Condition, Consistency, Get, Identity, Operation, Response, Write};
 use ringfort_sim::{PowerLoss, Random};
-use ringfort_types::request::{Condition, Consistency, Get, Identity, Operation, Write};
-use ringfort_types::{GroupId, Key, NodeNumber, ReplicaId, Response, ShardId};
+use ringfort_types::{GroupId, Key, NodeNumber, ReplicaId, ShardId};
 
 use super::{SHARDS, Trio, replica};
 use crate::support::{Requests, context, seeds, shard_of};

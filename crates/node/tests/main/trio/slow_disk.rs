@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_env::{DiskOperation, Lane, OperationId};
+use ringfort_request::{Condition, Identity, Operation, Write};
 use ringfort_types::Key;
-use ringfort_types::request::{Condition, Identity, Operation, Write};
 
 use super::{SHARDS, Trio};
 use crate::support::{Requests, context, shard_of};

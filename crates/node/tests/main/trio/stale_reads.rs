@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_types::Response;
-use ringfort_types::request::{Consistency, Get, Got};
+use ringfort_request::{Consistency, Get, Got, Response};
 
 use super::{SHARDS, Trio};
 use crate::support::{Requests, context};

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use ringfort_request::{Condition, Context, Identity, Operation, Trace, Write};
 use ringfort_types::Key;
-use ringfort_types::request::{Condition, Context, Identity, Operation, Trace, Write};
 
 use super::listings::send_placements;
 use super::{SHARDS, Trio};

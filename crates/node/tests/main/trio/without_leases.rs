@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::Reads;
-use ringfort_types::request::{Condition, Consistency, Get, Identity, List, Operation, Write};
-use ringfort_types::{Code, Key, Refusal, Response};
+use ringfort_request::{
+    Code, Condition, Consistency, Get, Identity, List, Operation, Refusal, Response, Write,
+};
+use ringfort_types::Key;
 
 use super::{SHARDS, Trio};
 use crate::support::{Requests, context, list, shard_of};

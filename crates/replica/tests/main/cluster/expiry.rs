@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_raft::Settings;
 use ringfort_replica::ReadResult;
 use ringfort_replica::command::CommandIdentity;
-use ringfort_types::request::{Condition, Operation};
+use ringfort_request::{Condition, Operation};
 
 use super::node::Node;
 use super::{Asked, Cluster, End, key_of};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_raft::{Change, Configuration, Learner, Settings};
 use ringfort_replica::command::CommandIdentity;
+use ringfort_request::{Condition, Operation};
 use ringfort_types::ReplicaId;
-use ringfort_types::request::{Condition, Operation};
 
 use super::node::Node;
 use super::{Asked, Cluster, End, id, key_of};

@@ -10,7 +10,7 @@ use ringfort_node::{
     Connection, Holdings, Input, Memory, MemoryShare, NodeRoom, Space, Untaken, log_target,
 };
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_types::request::{Batch, Context, List, Operation, Principal, Request, Trace};
+use ringfort_request::{Batch, Context, List, Operation, Principal, Request, Trace};
 use ringfort_types::{GroupId, Monotonic, NamespaceId, NodeNumber, shard_of_token};
 
 use super::{

@@ -3,7 +3,8 @@
 use ringfort_env::{DiskOperation, DiskRequest, OperationId};
 use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
 use ringfort_node::{DiskOwner, Input, Output, WorkerMessage, merge_pages};
-use ringfort_types::{Monotonic, RequestResult, Response};
+use ringfort_request::{RequestResult, Response};
+use ringfort_types::Monotonic;
 
 use super::{
     ClusterNode, Intake, LogInput, OpenKind, OpenRequest, Outputs, Owner, Reply, Thread, Waiter,

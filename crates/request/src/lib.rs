@@ -1,0 +1,26 @@
+//! The requests, responses and refusals of the server, from the protocol modules to the replicas.
+//!
+//! These types are free to gain variants and fields. Those of the same names in `ringfort_types` are not: they are released, and programs
+//! match on them without a wildcard. A node never converts between the two. A router does, because it calls the client library.
+//!
+//! Types that need no change are the released ones, exported again. The server imports them from here, so that each can get a definition
+//! of its own later.
+//!
+//! Not included: encodings. The crate `ringfort_proto` has those between nodes, and `ringfort_replica` those in the log.
+
+mod code;
+mod operation;
+mod refusal;
+mod released;
+mod request;
+mod response;
+
+pub use code::Code;
+pub use operation::{Condition, Done, Operation, OperationResult};
+pub use refusal::Refusal;
+pub use request::{Batch, Context, Get, List, Request, Write};
+pub use response::{BatchResults, Page, RequestResult, Response};
+pub use ringfort_types::request::{
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got, Identity, Item,
+    Limits, Principal, ReadyCheck, SettingsUpdate, Trace,
+};

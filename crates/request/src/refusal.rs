@@ -1,0 +1,73 @@
+//! Refusals: why a request was not served, and the outcome of a write.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use ringfort_types::{Outcome, Version};
+
+use crate::Code;
+
+/// A request that was not served. This is the error type between protocol modules and nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The reason.
+    pub code: Code,
+    /// The explanation for people. It names the part at fault and the limit.
+    pub detail: Cow<'static, str>,
+    /// The outcome of the write. `None` for reads.
+    pub outcome: Option<Outcome>,
+    /// With [`Code::PreconditionFailed`]: the current version. 0: the key is absent.
+    pub current_version: Option<Version>,
+    /// For an atomic batch: the index of the operation at fault.
+    pub failed_op: Option<usize>,
+    /// This is the remembered response to an earlier request.
+    pub replayed: bool,
+}
+
+impl Refusal {
+    /// Creates a refusal without an outcome, for reads, or for writes whose outcome is added later.
+    #[must_use]
+    pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
+        let detail = detail.into();
+        Self {
+            code,
+            detail,
+            outcome: None,
+            current_version: None,
+            failed_op: None,
+            replayed: false,
+        }
+    }
+
+    /// Refuses a write that did not happen and never will.
+    #[must_use]
+    pub fn not_applied(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
+        Self { outcome: Some(Outcome::NotApplied), ..Self::new(code, detail) }
+    }
+
+    /// Refuses a write that may have happened.
+    #[must_use]
+    pub fn unknown(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
+        Self { outcome: Some(Outcome::Unknown), ..Self::new(code, detail) }
+    }
+
+    /// Refuses a write because its condition is not met by the current version.
+    #[must_use]
+    pub fn precondition(current: Version) -> Self {
+        let detail = if current == Version::ABSENT {
+            Cow::Borrowed("the condition does not hold: the key does not exist")
+        } else {
+            Cow::Owned(format!("the condition does not hold: the key is at version {current}"))
+        };
+        let refusal = Self::not_applied(Code::PreconditionFailed, detail);
+        Self { current_version: Some(current), ..refusal }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.code, self.detail)
+    }
+}
+
+impl std::error::Error for Refusal {}

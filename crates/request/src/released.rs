@@ -1,0 +1,144 @@
+//! Conversions for code that uses the client library: requests to the released types, and results from them.
+//!
+//! Keys and values are moved, not copied. No conversion has a wildcard, so a new variant or field of a request does not compile until
+//! it has a way through a router.
+
+use ringfort_types::{Code as ReleasedCode, Refusal as ReleasedRefusal, request as released};
+
+use crate::{
+    Batch, Code, Condition, Done, Get, List, Operation, OperationResult, Page, Refusal, Write,
+};
+
+impl From<Get> for released::Get {
+    fn from(Get { key, consistency }: Get) -> Self {
+        Self { key, consistency }
+    }
+}
+
+impl From<Write> for released::Write {
+    fn from(Write { operation, identity }: Write) -> Self {
+        Self { operation: operation.into(), identity }
+    }
+}
+
+impl From<Batch> for released::Batch {
+    fn from(Batch { operations, atomic, identity }: Batch) -> Self {
+        Self { operations: operations.into_iter().map(Into::into).collect(), atomic, identity }
+    }
+}
+
+impl From<List> for released::List {
+    fn from(list: List) -> Self {
+        let List { prefix, start, end, after, limit, bytes_max, keys_only, consistency } = list;
+        Self { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
+    }
+}
+
+impl From<Operation> for released::Operation {
+    fn from(operation: Operation) -> Self {
+        match operation {
+            Operation::Get { key } => Self::Get { key },
+            Operation::Put { key, value, ttl, condition } => {
+                Self::Put { key, value, ttl, condition: condition.into() }
+            }
+            Operation::Delete { key, condition } => {
+                Self::Delete { key, condition: condition.into() }
+            }
+        }
+    }
+}
+
+impl From<Condition> for released::Condition {
+    fn from(condition: Condition) -> Self {
+        match condition {
+            Condition::Always => Self::Always,
+            Condition::Exists => Self::Exists,
+            Condition::Absent => Self::Absent,
+            Condition::VersionIn(versions) => Self::VersionIn(versions),
+            Condition::VersionNotIn(versions) => Self::VersionNotIn(versions),
+        }
+    }
+}
+
+impl From<released::OperationResult> for OperationResult {
+    fn from(released::OperationResult { done, replayed }: released::OperationResult) -> Self {
+        let done = match done {
+            released::Done::Got(found) => Done::Got(found),
+            released::Done::Put(version) => Done::Put(version),
+            released::Done::Deleted(version) => Done::Deleted(version),
+        };
+        Self { done, replayed }
+    }
+}
+
+impl From<released::Page> for Page {
+    fn from(released::Page { items, more, staleness_ms }: released::Page) -> Self {
+        Self { items, more, staleness_ms }
+    }
+}
+
+impl From<ReleasedRefusal> for Refusal {
+    fn from(refusal: ReleasedRefusal) -> Self {
+        let ReleasedRefusal { code, detail, outcome, current_version, failed_op, replayed } =
+            refusal;
+        Self { code: code.into(), detail, outcome, current_version, failed_op, replayed }
+    }
+}
+
+impl From<ReleasedCode> for Code {
+    fn from(code: ReleasedCode) -> Self {
+        match code {
+            ReleasedCode::InvalidArgument => Self::InvalidArgument,
+            ReleasedCode::CrossShard => Self::CrossShard,
+            ReleasedCode::Unauthenticated => Self::Unauthenticated,
+            ReleasedCode::PermissionDenied => Self::PermissionDenied,
+            ReleasedCode::KeyNotFound => Self::KeyNotFound,
+            ReleasedCode::RouteNotFound => Self::RouteNotFound,
+            ReleasedCode::MethodNotAllowed => Self::MethodNotAllowed,
+            ReleasedCode::UnsupportedMediaType => Self::UnsupportedMediaType,
+            ReleasedCode::Misdirected => Self::Misdirected,
+            ReleasedCode::PreconditionFailed => Self::PreconditionFailed,
+            ReleasedCode::TooLarge => Self::TooLarge,
+            ReleasedCode::SessionExpired => Self::SessionExpired,
+            ReleasedCode::Conflict => Self::Conflict,
+            ReleasedCode::IdempotencyMismatch => Self::IdempotencyMismatch,
+            ReleasedCode::Overloaded => Self::Overloaded,
+            ReleasedCode::Internal => Self::Internal,
+            ReleasedCode::Unavailable => Self::Unavailable,
+            ReleasedCode::Timeout => Self::Timeout,
+            ReleasedCode::StorageFull => Self::StorageFull,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_types::Version;
+
+    use super::*;
+
+    #[test]
+    fn a_released_code_keeps_its_name_and_status() {
+        for released in ReleasedCode::ALL {
+            let code = Code::from(released);
+            assert_eq!((code.as_str(), code.status()), (released.as_str(), released.status()));
+        }
+    }
+
+    #[test]
+    fn a_condition_keeps_its_meaning() {
+        let versions = || Box::new([Version(1)]);
+        for condition in [
+            Condition::Always,
+            Condition::Exists,
+            Condition::Absent,
+            Condition::VersionIn(versions()),
+            Condition::VersionNotIn(versions()),
+        ] {
+            let released = released::Condition::from(condition.clone());
+            for current in (0..3).map(Version) {
+                assert_eq!(released.holds(current), condition.holds(current), "{condition:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Requests to a node, independent of any protocol.
+
+use bytes::Bytes;
+use ringfort_types::{Key, Monotonic, ShardId};
+
+use crate::{Consistency, Identity, Operation, Principal, Trace};
+
+/// The context of a request: its sender, its deadline and its trace.
+#[derive(Clone, Debug)]
+pub struct Context {
+    /// When the request arrived.
+    pub arrived: Monotonic,
+    /// The deadline. A node answers every request by then.
+    pub deadline: Monotonic,
+    /// The authenticated principal. Anonymous if authentication is off.
+    pub principal: Principal,
+    /// The trace context. Empty if there is none.
+    pub trace: Trace,
+}
+
+/// A read of one key.
+#[derive(Clone, Debug)]
+pub struct Get {
+    /// The key.
+    pub key: Key,
+    /// The consistency.
+    pub consistency: Consistency,
+}
+
+/// A write of one key. The operation is a put or a delete.
+#[derive(Clone, Debug)]
+pub struct Write {
+    /// The put or delete.
+    pub operation: Operation,
+    /// Identifies the write for retries.
+    pub identity: Identity,
+}
+
+/// Several operations in one request.
+#[derive(Clone, Debug)]
+pub struct Batch {
+    /// The operations: 1 to 1,000. Operations on one key take effect in order.
+    pub operations: Vec<Operation>,
+    /// All operations take effect at one point, or none does. The protocol module has checked that all keys share one hash tag.
+    pub atomic: bool,
+    /// Identifies each operation by its position, or an atomic batch as a whole.
+    pub identity: Identity,
+}
+
+/// An ordered listing over all shards.
+#[derive(Clone, Debug)]
+pub struct List {
+    /// Lists only keys with this prefix. Empty: all keys.
+    pub prefix: Bytes,
+    /// The first key, inclusive. Empty: from the beginning.
+    pub start: Bytes,
+    /// The end, exclusive. `None`: to the last key.
+    pub end: Option<Bytes>,
+    /// Lists only keys after this one, the last of the previous page.
+    pub after: Option<Key>,
+    /// The maximum number of items on the page: 1 to 10,000.
+    pub limit: usize,
+    /// The page ends when its keys and values reach this size in bytes. It has at least one item.
+    pub bytes_max: usize,
+    /// The page contains no values.
+    pub keys_only: bool,
+    /// The consistency.
+    pub consistency: Consistency,
+}
+
+/// A request to the replicas of one shard. A listing can concern several shards, which are served together.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// A read of one key.
+    Get(Get),
+    /// A write of one key.
+    Write(Write),
+    /// An atomic batch. The value of its field `atomic` is ignored.
+    Atomic(Batch),
+    /// Operations of a batch that is not atomic. Operations on one key take effect in order.
+    Operations {
+        /// The identity of the batch.
+        identity: Identity,
+        /// The operations in order, each with its position in the batch.
+        operations: Vec<(u16, Operation)>,
+    },
+    /// One page of the keys of some shards.
+    List {
+        /// The listing.
+        list: List,
+        /// The shards.
+        shards: Vec<ShardId>,
+    },
+}

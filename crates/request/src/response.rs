@@ -1,0 +1,172 @@
+//! Responses, from the replica that serves a request to the client's connection.
+
+use crate::{Code, Done, Got, Item, OperationResult, Refusal};
+
+/// The response to a request that was served. Otherwise the result is a [`Refusal`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The result of a read of one key.
+    Read(Got),
+    /// The result of a write of one key, or of one operation.
+    Operation(OperationResult),
+    /// The results of a batch.
+    Batch(BatchResults),
+    /// A page of a listing.
+    Page(Page),
+}
+
+/// The result of a request.
+pub type RequestResult = Result<Response, Refusal>;
+
+/// The results of a batch, in the order of its operations.
+pub type BatchResults = Vec<Result<OperationResult, Refusal>>;
+
+/// One page of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The items, in byte order of their keys.
+    pub items: Vec<Item>,
+    /// More items may follow.
+    pub more: bool,
+    /// For a stale listing: an upper bound of the age of every item, in milliseconds.
+    pub staleness_ms: Option<u64>,
+}
+
+impl Response {
+    /// The response to an operation that was executed for this request.
+    #[must_use]
+    pub fn done(done: Done) -> Self {
+        Self::Operation(OperationResult { done, replayed: false })
+    }
+
+    /// Returns the result of a read.
+    ///
+    /// # Errors
+    /// The response belongs to another kind of request.
+    pub fn into_read(self) -> Result<Got, Refusal> {
+        match self {
+            Self::Read(got) => Ok(got),
+            Self::Operation(OperationResult { done: Done::Got(found), .. }) => {
+                Ok(Got { found, staleness_ms: None })
+            }
+            Self::Operation(_) | Self::Batch(_) | Self::Page(_) => {
+                Err(Refusal { outcome: None, ..mismatch() })
+            }
+        }
+    }
+
+    /// Returns the result of an operation.
+    ///
+    /// # Errors
+    /// The response belongs to another kind of request.
+    pub fn into_operation(self) -> Result<OperationResult, Refusal> {
+        match self {
+            Self::Operation(result) => Ok(result),
+            Self::Read(got) => Ok(OperationResult { done: Done::Got(got.found), replayed: false }),
+            Self::Batch(_) | Self::Page(_) => Err(mismatch()),
+        }
+    }
+
+    /// Returns the results of a batch.
+    ///
+    /// # Errors
+    /// The response belongs to another kind of request.
+    pub fn into_batch(self) -> Result<BatchResults, Refusal> {
+        match self {
+            Self::Batch(results) => Ok(results),
+            Self::Read(_) | Self::Operation(_) | Self::Page(_) => Err(mismatch()),
+        }
+    }
+
+    /// Returns a page of a listing.
+    ///
+    /// # Errors
+    /// The response belongs to another kind of request.
+    pub fn into_page(self) -> Result<Page, Refusal> {
+        match self {
+            Self::Page(page) => Ok(page),
+            Self::Read(_) | Self::Operation(_) | Self::Batch(_) => {
+                Err(Refusal { outcome: None, ..mismatch() })
+            }
+        }
+    }
+
+    /// The size of the keys and values that were read, in bytes.
+    #[must_use]
+    pub fn read_bytes(&self) -> usize {
+        match self {
+            Self::Read(got) => got.found.as_ref().map_or(0, |found| found.value.len()),
+            Self::Operation(result) => result.read_bytes(),
+            Self::Batch(results) => results.iter().flatten().map(OperationResult::read_bytes).sum(),
+            Self::Page(page) => {
+                let bytes = |item: &Item| item.key.as_bytes().len() + item.value.len();
+                page.items.iter().map(bytes).sum()
+            }
+        }
+    }
+
+    /// Applies a memory limit to the values that were read. Of a batch, the results of writes remain, and reads that exceed the limit are
+    /// refused with `why`.
+    ///
+    /// # Errors
+    /// The whole request was a read, and exceeds the limit.
+    pub fn limit_values(self, bytes_max: usize, why: &Refusal) -> RequestResult {
+        let why = || Refusal { outcome: None, ..why.clone() };
+        match self {
+            Self::Batch(mut results) => {
+                let mut left = bytes_max;
+                for result in &mut results {
+                    let bytes = result.as_ref().map_or(0, OperationResult::read_bytes);
+                    match left.checked_sub(bytes) {
+                        Some(rest) => left = rest,
+                        None => *result = Err(why()),
+                    }
+                }
+                Ok(Self::Batch(results))
+            }
+            response if response.read_bytes() > bytes_max => Err(why()),
+            response => Ok(response),
+        }
+    }
+}
+
+fn mismatch() -> Refusal {
+    Refusal::unknown(Code::Internal, "the response belongs to another kind of request")
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use ringfort_types::Version;
+
+    use super::*;
+    use crate::Found;
+
+    fn found(value: &'static str) -> Option<Found> {
+        let value = Bytes::from_static(value.as_bytes());
+        Some(Found { version: Version(1), value, ttl_ms: None })
+    }
+
+    #[test]
+    fn a_read_is_one_whichever_way_it_went() {
+        let got = Got { found: found("v"), staleness_ms: None };
+        assert_eq!(Response::Read(got.clone()).into_read(), Ok(got.clone()));
+        assert_eq!(Response::done(Done::Got(found("v"))).into_read(), Ok(got));
+        assert!(Response::done(Done::Put(Version(1))).into_read().is_err());
+    }
+
+    #[test]
+    fn values_without_room_are_refused_and_writes_stay() {
+        let full = Refusal::not_applied(Code::Overloaded, "full");
+        let results = [Done::Put(Version(2)), Done::Got(found("value")), Done::Got(None)];
+        let results = results.map(|done| Ok(OperationResult { done, replayed: false }));
+        let batch = Response::Batch(results.to_vec());
+        assert_eq!(batch.read_bytes(), 5);
+        let left = batch.clone().limit_values(4, &full).unwrap().into_batch().unwrap();
+        assert_eq!((&left[0], &left[2]), (&results[0], &results[2]));
+        let refusal = left[1].as_ref().unwrap_err();
+        assert_eq!((refusal.code, refusal.outcome), (Code::Overloaded, None));
+        let read = Response::Read(Got { found: found("value"), staleness_ms: None });
+        assert!(read.limit_values(4, &full).is_err());
+    }
+}

@@ -25,7 +25,9 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token, Trust};
-use ringfort_door::{Backend, ClusterReport, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_door::{
+    Administration, ClusterReport, HttpDoor, HttpOptions, Keys, MetricsFormat, Observation, Serving,
+};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Done, Found, Get, Got,
     Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
@@ -56,18 +58,7 @@ impl Null {
     }
 }
 
-impl Backend for Null {
-    type Admission = ();
-
-    fn now(&self) -> Monotonic {
-        let nanos = self.epoch.elapsed().as_nanos();
-        Monotonic(u64::try_from(nanos).unwrap_or(u64::MAX))
-    }
-
-    fn limits(&self) -> Limits {
-        Limits::default()
-    }
-
+impl Keys for Null {
     async fn get(&self, _: &Context, get: Get) -> Result<Got, Refusal> {
         let values = self.values.borrow();
         let found = values.get(&get.key).map(|(version, value)| Found {
@@ -107,7 +98,9 @@ impl Backend for Null {
     async fn list(&self, _: &Context, _: List) -> Result<Page, Refusal> {
         Self::unsupported()
     }
+}
 
+impl Administration for Null {
     async fn cluster(&self, _: &Context) -> Result<ClusterReport, Refusal> {
         Self::unsupported()
     }
@@ -143,10 +136,6 @@ impl Backend for Null {
         Self::unsupported()
     }
 
-    fn authenticator(&self) -> &Authenticator {
-        &self.authenticator
-    }
-
     async fn change_accounts(
         &self,
         _: &Context,
@@ -158,6 +147,23 @@ impl Backend for Null {
 
     async fn issue_token(&self, _: &Context, _: &Caller) -> Result<Token, Refusal> {
         Self::unsupported()
+    }
+}
+
+impl Serving for Null {
+    type Admission = ();
+
+    fn now(&self) -> Monotonic {
+        let nanos = self.epoch.elapsed().as_nanos();
+        Monotonic(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::default()
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

@@ -18,7 +18,7 @@ use ringfort_request::{
 };
 use ringfort_types::{Monotonic, Outcome};
 
-use crate::Backend;
+use crate::{Keys, Serving};
 
 /// What a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl<'a> Access<'a> {
     }
 
     /// Finds the caller, and checks what its route requires.
-    pub(crate) async fn admit<B: Backend>(
+    pub(crate) async fn admit<B: Serving>(
         &self,
         backend: &B,
         permission: Permission,
@@ -70,7 +70,7 @@ impl<'a> Access<'a> {
         }
     }
 
-    async fn authenticate<B: Backend>(
+    async fn authenticate<B: Serving>(
         &self,
         backend: &B,
         refreshes: bool,
@@ -96,7 +96,7 @@ impl<'a> Access<'a> {
     }
 
     /// Has a node execute the request of a router, and once more if the node's accounts were newer.
-    async fn forward<B: Backend, T>(
+    async fn forward<B: Serving, T>(
         &self,
         backend: &B,
         context: &Context,
@@ -127,7 +127,7 @@ impl<'a> Access<'a> {
     }
 
     /// Repeats [`Self::admit`] if anything has changed since. Returns the principal for the backend.
-    pub(crate) async fn confirm<B: Backend>(
+    pub(crate) async fn confirm<B: Serving>(
         &self,
         backend: &B,
         deadline: Monotonic,
@@ -153,7 +153,7 @@ impl<'a> Access<'a> {
         self.admitted.borrow().clone().ok_or_else(missing)
     }
 
-    pub(crate) async fn get<B: Backend>(
+    pub(crate) async fn get<B: Keys>(
         &self,
         backend: &B,
         context: &Context,
@@ -167,7 +167,7 @@ impl<'a> Access<'a> {
         backend.get(context, get).await
     }
 
-    pub(crate) async fn write<B: Backend>(
+    pub(crate) async fn write<B: Keys>(
         &self,
         backend: &B,
         context: &Context,
@@ -182,7 +182,7 @@ impl<'a> Access<'a> {
     }
 
     /// Executes a batch if all of its operations are allowed.
-    pub(crate) async fn batch<B: Backend>(
+    pub(crate) async fn batch<B: Keys>(
         &self,
         backend: &B,
         context: &Context,
@@ -205,7 +205,7 @@ impl<'a> Access<'a> {
     }
 
     /// Lists the keys that the caller may read. Others are never looked at, so neither a cursor nor the size of a page reveals them.
-    pub(crate) async fn list<B: Backend>(
+    pub(crate) async fn list<B: Keys>(
         &self,
         backend: &B,
         context: &Context,
@@ -247,7 +247,7 @@ impl<'a> Access<'a> {
 
     /// Reads a page of a stream whose previous page was read for `earlier`. Fails if the caller has lost the right to any key that may
     /// still come, also while the page was read: otherwise the stream would look complete without those keys.
-    pub(crate) async fn continue_list<B: Backend>(
+    pub(crate) async fn continue_list<B: Keys>(
         &self,
         backend: &B,
         context: &Context,
@@ -280,7 +280,7 @@ impl<'a> Access<'a> {
     }
 
     /// Writes a refusal to the audit log, if it belongs there.
-    pub(crate) fn audit_refusal<B: Backend>(
+    pub(crate) fn audit_refusal<B: Serving>(
         &self,
         backend: &B,
         refusal: &Refusal,

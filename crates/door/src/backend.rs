@@ -1,4 +1,4 @@
-//! The request trait: what every door calls, and what a node (or a gateway) implements.
+//! The traits that the door calls, and that a node or a router implements. A handler requires only the one that it uses.
 
 use std::future::Future;
 use std::time::Duration;
@@ -132,21 +132,12 @@ pub struct Observation {
 ///
 /// Every call answers by its context's deadline, with a refusal whose outcome is true; a future
 /// that is dropped (the client went away) changes nothing about a write that is under way.
-pub trait Backend: 'static {
-    /// Memory reserved for a request's body, or a large answer; dropping it gives the memory back.
-    type Admission: Send + 'static;
+pub trait Backend: Keys + Administration {}
 
-    /// The monotonic clock that contexts are made of.
-    fn now(&self) -> Monotonic;
+impl<B: Keys + Administration> Backend for B {}
 
-    /// Limits that the door enforces before it buffers.
-    fn limits(&self) -> Limits;
-
-    /// The nodes behind this backend, if it is a router.
-    fn upstream(&self) -> Option<&dyn Upstream> {
-        None
-    }
-
+/// The requests of applications: reading and writing keys.
+pub trait Keys: Serving {
     /// Reads one key.
     fn get(&self, context: &Context, get: Get) -> impl Future<Output = Result<Got, Refusal>>;
 
@@ -172,7 +163,10 @@ pub trait Backend: 'static {
 
     /// Lists keys in order.
     fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;
+}
 
+/// The requests of operators: the state of the cluster, its changes, and users and roles.
+pub trait Administration: Serving {
     /// The cluster as this node knows it.
     fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterReport, Refusal>>;
 
@@ -187,7 +181,7 @@ pub trait Backend: 'static {
     }
 
     /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the nodes show the change; its progress
-    /// is in [`Backend::cluster`]. A dry run changes nothing and answers the same.
+    /// is in [`Administration::cluster`]. A dry run changes nothing and answers the same.
     ///
     /// # Errors
     /// `conflict`: the state of the cluster forbids the change. `invalid_argument`: an unknown node or a value out of range.
@@ -202,7 +196,7 @@ pub trait Backend: 'static {
     /// Changes settings.
     ///
     /// # Errors
-    /// As for [`Backend::change_cluster`].
+    /// As for [`Administration::change_cluster`].
     fn change_settings(
         &self,
         context: &Context,
@@ -213,7 +207,7 @@ pub trait Backend: 'static {
     /// Changes a node, or finishes an upgrade.
     ///
     /// # Errors
-    /// As for [`Backend::change_cluster`].
+    /// As for [`Administration::change_cluster`].
     fn update_cluster(
         &self,
         context: &Context,
@@ -226,9 +220,6 @@ pub trait Backend: 'static {
     /// # Errors
     /// The node has a cluster already, or too few nodes agreed by the deadline (they may yet).
     fn init_cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterId, Refusal>>;
-
-    /// Finds the callers of requests. The door checks their permissions before it calls any other method with a context.
-    fn authenticator(&self) -> &Authenticator;
 
     /// Changes users, roles or signing keys. The answer comes when every reachable node enforces the change. The accounts that are changed
     /// have to [confirm](ringfort_auth::Accounts::confirm) the caller.
@@ -245,6 +236,26 @@ pub trait Backend: 'static {
         context: &Context,
         caller: &Caller,
     ) -> impl Future<Output = Result<Token, Refusal>>;
+}
+
+/// What the door needs to serve any request: clock, limits, callers, admission, health and metrics.
+pub trait Serving: 'static {
+    /// Memory reserved for a request's body, or a large answer; dropping it gives the memory back.
+    type Admission: Send + 'static;
+
+    /// The monotonic clock that contexts are made of.
+    fn now(&self) -> Monotonic;
+
+    /// Limits that the door enforces before it buffers.
+    fn limits(&self) -> Limits;
+
+    /// The nodes behind this backend, if it is a router.
+    fn upstream(&self) -> Option<&dyn Upstream> {
+        None
+    }
+
+    /// Finds the callers of requests. The door checks their permissions before it calls any other method with a context.
+    fn authenticator(&self) -> &Authenticator;
 
     /// Whether the node can serve, check by check.
     fn readiness(&self) -> impl Future<Output = Vec<ReadyCheck>>;

@@ -1,5 +1,5 @@
-//! Doors: what speaks HTTP and gRPC to clients, over one [`Backend`] trait. A door knows its protocol and nothing of storage; what
-//! stands behind the trait knows no protocol.
+//! Doors: what speaks HTTP and gRPC to clients, over a [`Backend`]: the traits [`Keys`], [`Administration`] and [`Serving`]. A door
+//! knows its protocol and nothing of storage; a backend knows no protocol.
 
 mod access;
 mod backend;
@@ -10,8 +10,8 @@ mod upstream;
 
 pub use access::Permission;
 pub use backend::{
-    Backend, ClusterReport, ClusterUpdate, MetricsFormat, Observation, OperationKind, RecoveryView,
-    UpgradeView,
+    Administration, Backend, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation,
+    OperationKind, RecoveryView, Serving, UpgradeView,
 };
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::{

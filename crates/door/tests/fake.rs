@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
-use ringfort_door::{Backend, ClusterReport, MetricsFormat, Observation};
+use ringfort_door::{Administration, ClusterReport, Keys, MetricsFormat, Observation, Serving};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, Done, Found, Get,
     Got, Identity, Item, Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal,
@@ -233,17 +233,7 @@ fn id_of(identity: &Identity) -> Option<Bytes> {
     }
 }
 
-impl Backend for Fake {
-    type Admission = Admission;
-
-    fn now(&self) -> Monotonic {
-        Monotonic(u64::try_from(self.origin.elapsed().as_nanos()).unwrap())
-    }
-
-    fn limits(&self) -> Limits {
-        self.limits.get()
-    }
-
+impl Keys for Fake {
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
         self.begin(context).await?;
         let found = self.stored.borrow().get(get.key.as_bytes()).map(Self::found);
@@ -316,7 +306,9 @@ impl Backend for Fake {
         }
         Ok(page)
     }
+}
 
+impl Administration for Fake {
     async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
         self.begin(context).await?;
         let id = NodeId::parse("a").unwrap();
@@ -422,10 +414,6 @@ impl Backend for Fake {
         Ok(ClusterId(0xabc))
     }
 
-    fn authenticator(&self) -> &Authenticator {
-        &self.authenticator
-    }
-
     async fn change_accounts(
         &self,
         context: &Context,
@@ -442,6 +430,22 @@ impl Backend for Fake {
         let key = SigningKey::generate("a", std::time::Duration::from_secs(900))?;
         self.apply(&Change::AddKey(key.public().clone()))?;
         Ok(key.sign(&self.authenticator.accounts(), caller)?.unwrap())
+    }
+}
+
+impl Serving for Fake {
+    type Admission = Admission;
+
+    fn now(&self) -> Monotonic {
+        Monotonic(u64::try_from(self.origin.elapsed().as_nanos()).unwrap())
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits.get()
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

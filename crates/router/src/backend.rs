@@ -11,7 +11,8 @@ use ringfort_auth::{
 };
 use ringfort_client::{Envelope, Gateway};
 use ringfort_door::{
-    Backend, CLUSTER_FOR_ROUTERS, ClusterReport, LocalFuture, MetricsFormat, Observation, Upstream,
+    Administration, CLUSTER_FOR_ROUTERS, ClusterReport, Keys, LocalFuture, MetricsFormat,
+    Observation, Serving, Upstream,
 };
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
@@ -72,21 +73,7 @@ impl RouterBackend {
     }
 }
 
-impl Backend for RouterBackend {
-    type Admission = BytesInFlight;
-
-    fn now(&self) -> Monotonic {
-        clock::now()
-    }
-
-    fn limits(&self) -> Limits {
-        self.shared.options.limits
-    }
-
-    fn upstream(&self) -> Option<&dyn Upstream> {
-        Some(self)
-    }
-
+impl Keys for RouterBackend {
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
         self.forward(context, async |nodes, envelope| nodes.get(envelope, &get.into()).await).await
     }
@@ -113,7 +100,9 @@ impl Backend for RouterBackend {
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
         self.forward(context, async |nodes, envelope| nodes.open_session(envelope).await).await
     }
+}
 
+impl Administration for RouterBackend {
     async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
         // The door needs the whole view also for a user who may see only nodes and shards.
         let path = if context.principal.0.is_some() { CLUSTER_FOR_ROUTERS } else { "/v1/cluster" };
@@ -158,10 +147,6 @@ impl Backend for RouterBackend {
         Err(only_relayed())
     }
 
-    fn authenticator(&self) -> &Authenticator {
-        &self.shared.accounts.authenticator
-    }
-
     async fn change_accounts(
         &self,
         _: &Context,
@@ -173,6 +158,26 @@ impl Backend for RouterBackend {
 
     async fn issue_token(&self, _: &Context, _: &Caller) -> Result<Token, Refusal> {
         Err(only_relayed())
+    }
+}
+
+impl Serving for RouterBackend {
+    type Admission = BytesInFlight;
+
+    fn now(&self) -> Monotonic {
+        clock::now()
+    }
+
+    fn limits(&self) -> Limits {
+        self.shared.options.limits
+    }
+
+    fn upstream(&self) -> Option<&dyn Upstream> {
+        Some(self)
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.shared.accounts.authenticator
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{
-    Backend, ClusterReport, ClusterUpdate, MetricsFormat, Observation, RecoveryView, UpgradeView,
+    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, RecoveryView,
+    Serving, UpgradeView,
 };
 use ringfort_node::{merge_pages, shards_of_worker};
 use ringfort_request::{
@@ -150,17 +151,7 @@ impl NodeBackend {
     }
 }
 
-impl Backend for NodeBackend {
-    type Admission = BytesInFlight;
-
-    fn now(&self) -> Monotonic {
-        clock::now()
-    }
-
-    fn limits(&self) -> Limits {
-        self.host.shared.limits
-    }
-
+impl Keys for NodeBackend {
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
         let shard = self.host.shard_of(&get.key);
         let got = self.execute_whole(shard, context, Request::Get(get)).await;
@@ -197,7 +188,9 @@ impl Backend for NodeBackend {
         let page = self.list_of(context, list).await;
         page.map_err(|refusal| explained_listing(&self.host, refusal))
     }
+}
 
+impl Administration for NodeBackend {
     async fn cluster(&self, _context: &Context) -> Result<ClusterReport, Refusal> {
         view::cluster(&self.host).await
     }
@@ -241,10 +234,6 @@ impl Backend for NodeBackend {
         Err(view::refuse_init(&self.host))
     }
 
-    fn authenticator(&self) -> &Authenticator {
-        &self.host.shared.accounts.authenticator
-    }
-
     async fn change_accounts(
         &self,
         context: &Context,
@@ -256,6 +245,22 @@ impl Backend for NodeBackend {
 
     async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {
         account_changes::issue_token(&self.host, context.deadline, caller).await
+    }
+}
+
+impl Serving for NodeBackend {
+    type Admission = BytesInFlight;
+
+    fn now(&self) -> Monotonic {
+        clock::now()
+    }
+
+    fn limits(&self) -> Limits {
+        self.host.shared.limits
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.host.shared.accounts.authenticator
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

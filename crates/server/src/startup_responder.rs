@@ -21,7 +21,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{Backend, ClusterReport, HttpDoor, HttpOptions, MetricsFormat, Observation};
+use ringfort_door::{
+    Administration, ClusterReport, HttpDoor, HttpOptions, Keys, MetricsFormat, Observation, Serving,
+};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
     OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
@@ -216,17 +218,7 @@ impl StartingBackend {
     }
 }
 
-impl Backend for StartingBackend {
-    type Admission = ();
-
-    fn now(&self) -> Monotonic {
-        clock::now()
-    }
-
-    fn limits(&self) -> Limits {
-        self.limits
-    }
-
+impl Keys for StartingBackend {
     async fn get(&self, _: &Context, _: Get) -> Result<Got, Refusal> {
         Err(self.not_yet())
     }
@@ -246,7 +238,9 @@ impl Backend for StartingBackend {
     async fn list(&self, _: &Context, _: List) -> Result<Page, Refusal> {
         Err(self.not_yet())
     }
+}
 
+impl Administration for StartingBackend {
     async fn cluster(&self, _: &Context) -> Result<ClusterReport, Refusal> {
         Err(self.not_yet())
     }
@@ -298,10 +292,6 @@ impl Backend for StartingBackend {
         }
     }
 
-    fn authenticator(&self) -> &Authenticator {
-        self.founder.as_ref().filter(|_| self.is_forming()).unwrap_or(&self.accounts.authenticator)
-    }
-
     async fn change_accounts(
         &self,
         _: &Context,
@@ -313,6 +303,22 @@ impl Backend for StartingBackend {
 
     async fn issue_token(&self, _: &Context, _: &Caller) -> Result<Token, Refusal> {
         Err(self.not_applied())
+    }
+}
+
+impl Serving for StartingBackend {
+    type Admission = ();
+
+    fn now(&self) -> Monotonic {
+        clock::now()
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        self.founder.as_ref().filter(|_| self.is_forming()).unwrap_or(&self.accounts.authenticator)
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {

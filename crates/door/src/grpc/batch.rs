@@ -11,10 +11,10 @@ use super::inbox::decode;
 use super::v1::operation::Op;
 use super::v1::operation_result::Response;
 use super::{fields, status, v1};
-use crate::Backend;
+use crate::Keys;
 use crate::rules::batch;
 
-pub(super) async fn serve<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let limits = call.backend.limits();
     let request = parse(call.request_bytes().await?, limits)?;
     let context = call.hand_over().await?;

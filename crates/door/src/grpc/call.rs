@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::fields::duration;
 use super::inbox::{Inbox, decode};
 use super::outbox::{Outbox, encode};
-use crate::Backend;
+use crate::Serving;
 use crate::access::Access;
 use crate::http::head::Head;
 use crate::http::link::Link;
@@ -20,7 +20,7 @@ use crate::rules::held;
 use crate::rules::outcome::Progress;
 
 /// A call whose caller is known.
-pub(super) struct Call<'a, B: Backend> {
+pub(super) struct Call<'a, B: Serving> {
     pub(super) backend: &'a B,
     pub(super) access: &'a Access<'a>,
     pub(super) link: &'a Link,
@@ -49,7 +49,7 @@ impl Timing {
     }
 }
 
-impl<B: Backend> Call<'_, B> {
+impl<B: Serving> Call<'_, B> {
     /// Reads and decodes the only message of the request.
     pub(super) async fn request<M: Message + Default>(&mut self) -> Result<M, Refusal> {
         decode(self.request_bytes().await?)

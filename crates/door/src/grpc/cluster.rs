@@ -9,23 +9,23 @@ use ringfort_types::{NamespaceId, NodeId};
 use super::call::Call;
 use super::fields::{self, invalid};
 use super::{v1, view};
-use crate::Backend;
+use crate::Administration;
 use crate::rules::cluster::{change_settings, execute, parse_node, shard_in};
 
-pub(super) async fn get_status<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn get_status<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::GetStatusRequest {} = call.request().await?;
     let cluster = call.backend.cluster(&call.hand_over().await?).await?;
     call.answer_read(&view::status(&cluster))
 }
 
-pub(super) async fn list_nodes<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn list_nodes<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::ListNodesRequest {} = call.request().await?;
     let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
     let nodes = cluster.nodes.iter().map(view::node).collect();
     call.answer_read(&v1::ListNodesResponse { epoch: cluster.epoch.0, nodes })
 }
 
-pub(super) async fn list_shards<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn list_shards<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::ListShardsRequest { node } = call.request().await?;
     let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
     if !node.is_empty() && cluster.nodes.iter().all(|known| known.id.as_str() != node) {
@@ -38,7 +38,7 @@ pub(super) async fn list_shards<B: Backend>(call: &mut Call<'_, B>) -> Result<()
     call.answer_read(&v1::ListShardsResponse { epoch: cluster.epoch.0, shards: shards.collect() })
 }
 
-pub(super) async fn route<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn route<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::RouteRequest { key } = call.request().await?;
     let key = fields::key(key)?;
     let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
@@ -48,7 +48,7 @@ pub(super) async fn route<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refu
 }
 
 /// Serves a method that changes one node.
-pub(super) async fn change_node<B: Backend>(
+pub(super) async fn change_node<B: Administration>(
     call: &mut Call<'_, B>,
     change_of: fn(NodeId) -> ClusterChange,
 ) -> Result<(), Refusal> {
@@ -58,7 +58,9 @@ pub(super) async fn change_node<B: Backend>(
     answer(call, execute(call.backend, call.access, &context, change, dry_run).await?)
 }
 
-pub(super) async fn update_settings<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn update_settings<B: Administration>(
+    call: &mut Call<'_, B>,
+) -> Result<(), Refusal> {
     let v1::UpdateSettingsRequest { settings, dry_run } = call.request().await?;
     let v1::Settings {
         replication_factor,
@@ -81,7 +83,7 @@ pub(super) async fn update_settings<B: Backend>(call: &mut Call<'_, B>) -> Resul
     answer(call, change_settings(call.backend, call.access, &context, update, dry_run).await?)
 }
 
-fn answer<B: Backend>(call: &Call<'_, B>, outcome: ChangeOutcome) -> Result<(), Refusal> {
+fn answer<B: Administration>(call: &Call<'_, B>, outcome: ChangeOutcome) -> Result<(), Refusal> {
     let under_replicated = outcome.under_replicated.iter().map(|shard| shard.0).collect();
     call.answer(&v1::ChangeResponse { detail: outcome.detail, under_replicated }, None)
 }

@@ -10,7 +10,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::call::{Call, closing};
 use super::method;
-use crate::{Backend, HttpOptions};
+use crate::{HttpOptions, Serving};
 
 /// How often a watch looks at the readiness.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const SHARED_FOR: Duration = Duration::from_millis(100);
 pub(crate) struct Readiness(Mutex<Option<(Monotonic, ServingStatus)>>);
 
 impl Readiness {
-    async fn recent<B: Backend>(&self, backend: &B) -> ServingStatus {
+    async fn recent<B: Serving>(&self, backend: &B) -> ServingStatus {
         let mut latest = self.0.lock().await;
         if let Some((_, status)) = latest.filter(|(at, _)| backend.now().since(*at) < SHARED_FOR) {
             return status;
@@ -33,7 +33,7 @@ impl Readiness {
     }
 }
 
-pub(super) async fn check<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn check<B: Serving>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let HealthCheckRequest { service } = call.request().await?;
     if !is_known(&service) {
         return Err(Refusal::new(Code::KeyNotFound, format!("there is no service {service:?}")));
@@ -42,7 +42,7 @@ pub(super) async fn check<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refu
 }
 
 /// Sends the status and each change of it, until the connection closes.
-pub(super) async fn watch<B: Backend>(
+pub(super) async fn watch<B: Serving>(
     call: &mut Call<'_, B>,
     readiness: &Readiness,
     options: &HttpOptions,
@@ -74,7 +74,7 @@ fn is_known(service: &str) -> bool {
     service.is_empty() || method::services().contains(&service)
 }
 
-async fn status_of<B: Backend>(backend: &B) -> ServingStatus {
+async fn status_of<B: Serving>(backend: &B) -> ServingStatus {
     let is_ready = backend.readiness().await.iter().all(|check| check.ok || !check.decides());
     if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

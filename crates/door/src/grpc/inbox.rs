@@ -14,7 +14,7 @@ use ringfort_request::Refusal;
 use super::compression::Compression;
 use super::fields::invalid;
 use super::method::Method;
-use crate::Backend;
+use crate::Serving;
 use crate::http::upload::Arriving;
 use crate::rules::admission::Reservation;
 
@@ -22,7 +22,7 @@ use crate::rules::admission::Reservation;
 pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Reads the messages of one call. Its functions wait without a limit: their callers have the deadline.
-pub(super) struct Inbox<'a, B: Backend> {
+pub(super) struct Inbox<'a, B: Serving> {
     backend: &'a B,
     method: Method,
     compression: &'a Compression,
@@ -32,7 +32,7 @@ pub(super) struct Inbox<'a, B: Backend> {
     reservation: Reservation<B::Admission>,
 }
 
-impl<'a, B: Backend> Inbox<'a, B> {
+impl<'a, B: Serving> Inbox<'a, B> {
     pub(super) fn new(
         backend: &'a B,
         method: Method,

@@ -5,10 +5,10 @@ use ringfort_types::limits::RETRY_MEMORY_MS;
 
 use super::call::Call;
 use super::{fields, v1};
-use crate::Backend;
+use crate::Keys;
 use crate::rules::outcome::mixed_up;
 
-pub(super) async fn get<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn get<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::GetRequest { key, consistency } = call.request().await?;
     let get = Get { key: fields::key(key)?, consistency: fields::consistency(consistency)? };
     let context = call.hand_over().await?;
@@ -17,7 +17,7 @@ pub(super) async fn get<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusa
     call.answer_read(&v1::GetResponse { staleness, ..fields::got(got.found) })
 }
 
-pub(super) async fn put<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn put<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::PutRequest {
         key,
         value,
@@ -37,7 +37,7 @@ pub(super) async fn put<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusa
     call.answer(&v1::PutResponse { version: version.0, replayed: result.replayed }, None)
 }
 
-pub(super) async fn delete<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn delete<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::DeleteRequest { key, if_version, idempotency_key, session, sequence, lowest_open } =
         call.request().await?;
     let operation = fields::delete(key, if_version)?;
@@ -48,7 +48,7 @@ pub(super) async fn delete<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Ref
     call.answer(&fields::deleted(version, result.replayed), None)
 }
 
-pub(super) async fn open_session<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn open_session<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::OpenSessionRequest {} = call.request().await?;
     let session = call.backend.open_session(&call.hand_over().await?).await?;
     let expires_in = Some(fields::duration(RETRY_MEMORY_MS));

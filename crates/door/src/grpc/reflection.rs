@@ -13,11 +13,11 @@ use super::call::{Call, closing};
 use super::fields::invalid;
 use super::inbox::decode;
 use super::{descriptors, method};
-use crate::Backend;
+use crate::Serving;
 use crate::rules::deadline::TIMEOUT_MAX;
 
 /// Answers questions one by one, until the client ends its stream.
-pub(super) async fn serve<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn serve<B: Serving>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     // Some clients wait for the headers before they ask.
     call.outbox.open();
     loop {

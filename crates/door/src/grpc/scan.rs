@@ -4,14 +4,14 @@ use ringfort_request::{Item, List, Refusal};
 
 use super::call::{Call, closing};
 use super::{fields, v1};
-use crate::Backend;
+use crate::Keys;
 use crate::rules::listing::{bound, continues_after};
 
 const PAGE_ITEMS_MAX: usize = 1000;
 /// A page ends at this size: far below the 4 MiB that clients accept by default, and all that a slow client keeps in memory.
 const PAGE_BYTES_MAX: usize = 256 << 10;
 
-pub(super) async fn serve<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let request: v1::ScanRequest = call.request().await?;
     let mut wanted =
         usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);

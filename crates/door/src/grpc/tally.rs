@@ -10,13 +10,13 @@ use ringfort_request::{Code, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
 use crate::rules::outcome::Progress;
-use crate::{Backend, Observation};
+use crate::{Observation, Serving};
 
 /// The status of a call that was cancelled before its response. Clients cancel at their deadline, so most timeouts end this way.
 const CANCELLED: u16 = 499;
 
 /// Reports its call to the backend when it is dropped.
-pub(super) struct Tally<B: Backend> {
+pub(super) struct Tally<B: Serving> {
     pub(super) arrived: Monotonic,
     pub(super) progress: Progress,
     backend: Rc<B>,
@@ -24,7 +24,7 @@ pub(super) struct Tally<B: Backend> {
     refused: Cell<Option<(Code, Option<Outcome>)>>,
 }
 
-impl<B: Backend> Tally<B> {
+impl<B: Serving> Tally<B> {
     pub(super) fn new(backend: Rc<B>, progress: Progress) -> Self {
         Self {
             arrived: backend.now(),
@@ -44,7 +44,7 @@ impl<B: Backend> Tally<B> {
     }
 }
 
-impl<B: Backend> Drop for Tally<B> {
+impl<B: Serving> Drop for Tally<B> {
     fn drop(&mut self) {
         let may_have_written = self.progress.may_write && self.progress.handed_over.get();
         let (status, outcome) = match (self.refused.get(), self.responded.get()) {

@@ -12,13 +12,13 @@ use super::reply::Reply;
 use super::route::AuthRoute;
 use super::upload::Arriving;
 use super::{auth_json, json_body, percent, query};
-use crate::Backend;
+use crate::Administration;
 use crate::rules::admission::Limit;
 
 const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
 
 /// Answers a request.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     route: AuthRoute<'_>,
@@ -67,7 +67,7 @@ fn check_login(caller: &Caller) -> Result<(), Refusal> {
     }
 }
 
-async fn change_with_body<B: Backend>(
+async fn change_with_body<B: Administration>(
     backend: &B,
     route: AuthRoute<'_>,
     body: &bytes::Bytes,

@@ -10,12 +10,12 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
 use super::{batch_request, json_body, problem};
-use crate::Backend;
+use crate::Keys;
 use crate::rules::admission::Limit;
 use crate::rules::batch::{admit_values, execute};
 
 /// Answers a batch.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     parameters: &[&'static str],

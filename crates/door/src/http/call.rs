@@ -5,7 +5,7 @@ use ringfort_request::{Code, Context, Refusal};
 use ringfort_types::Monotonic;
 
 use super::head::Head;
-use crate::Backend;
+use crate::Serving;
 use crate::access::Access;
 use crate::rules::deadline;
 use crate::rules::outcome::Progress;
@@ -46,7 +46,7 @@ impl Call<'_> {
     }
 
     /// Confirms the caller. Returns the request's context for the backend, which has it from here on.
-    pub(crate) async fn hand_over<B: Backend>(
+    pub(crate) async fn hand_over<B: Serving>(
         &self,
         backend: &B,
         head: &Head<'_>,

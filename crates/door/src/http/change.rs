@@ -21,7 +21,7 @@ use super::query::Query;
 use super::reply::Reply;
 use super::upload::Arriving;
 use super::{json_body, percent};
-use crate::Backend;
+use crate::Administration;
 use crate::rules::admission::Limit;
 use crate::rules::cluster::{change_settings, execute, parse_node};
 
@@ -29,7 +29,7 @@ use crate::rules::cluster::{change_settings, execute, parse_node};
 const BODY_BYTES_MAX: usize = 1024;
 
 /// Serves a request that drains a node, ends its drain, or removes it. `raw_node` is the node as written in the path.
-pub(crate) async fn node<B: Backend>(
+pub(crate) async fn node<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     (raw_node, is_drain): (&str, bool),
@@ -70,7 +70,7 @@ pub(crate) async fn node<B: Backend>(
 }
 
 /// Serves a request that changes settings. The answer has all settings as they are after the change.
-pub(crate) async fn settings<B: Backend>(
+pub(crate) async fn settings<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     query: &Query,
@@ -102,7 +102,7 @@ pub(crate) async fn settings<B: Backend>(
 }
 
 /// Serves a request to form a cluster.
-pub(crate) async fn init<B: Backend>(
+pub(crate) async fn init<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     head: &Head<'_>,
@@ -167,7 +167,7 @@ pub(super) fn node_of(raw: &str) -> Result<NodeId, Refusal> {
 
 pub(super) const LIMIT: Limit = Limit { part: "body", bytes_max: BODY_BYTES_MAX, setting: "fixed" };
 
-async fn read_settings<B: Backend>(
+async fn read_settings<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     head: &Head<'_>,

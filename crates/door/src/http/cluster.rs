@@ -22,10 +22,10 @@ use super::route::Route;
 use super::{json, query};
 use crate::rules::cluster::{parse_node, shard_in};
 use crate::rules::operation::refuse_key;
-use crate::{Backend, ClusterReport, RecoveryView, UpgradeView};
+use crate::{Administration, ClusterReport, RecoveryView, UpgradeView};
 
 /// Answers a request that reads about the cluster.
-pub(crate) async fn read<B: Backend>(
+pub(crate) async fn read<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     route: Route<'_>,
@@ -441,7 +441,7 @@ fn shards_document(view: &ClusterView, node: Option<&NodeId>) -> Result<Vec<u8>,
 }
 
 /// `{"epoch":…,"key":…,"token":…, and the members of the shard}`.
-fn route_document<B: Backend>(
+fn route_document<B: Administration>(
     backend: &B,
     view: &ClusterView,
     key: &Key,

@@ -18,11 +18,11 @@ use serde::Deserialize;
 use super::head::Head;
 use super::object::Object;
 use super::upload::{Arriving, Upload};
-use crate::Backend;
+use crate::Serving;
 use crate::rules::admission::Limit;
 
 /// Reads the body of a request that takes JSON. The limit holds for the body as it is sent and as UTF-8.
-pub(crate) async fn read<B: Backend>(
+pub(crate) async fn read<B: Serving>(
     backend: &B,
     head: &Head<'_>,
     body: &mut Arriving,
@@ -52,7 +52,7 @@ pub(crate) async fn read<B: Backend>(
 }
 
 /// Reads the body of a POST that takes nothing, or an empty object.
-pub(crate) async fn expect_empty<B: Backend>(
+pub(crate) async fn expect_empty<B: Serving>(
     backend: &B,
     head: &Head<'_>,
     body: &mut Arriving,

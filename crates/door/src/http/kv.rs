@@ -17,14 +17,14 @@ use super::percent;
 use super::query::Query;
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
-use crate::Backend;
+use crate::Keys;
 use crate::rules::admission::Limit;
 use crate::rules::held;
 use crate::rules::operation::{check_ttl, refuse_key};
 use crate::rules::outcome::mixed_up;
 
 /// Answers a request for one key, with the key as it stands in the path.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     raw_key: &str,
@@ -42,7 +42,7 @@ pub(crate) async fn serve<B: Backend>(
     }
 }
 
-async fn get<B: Backend>(
+async fn get<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     head: &Head<'_>,
@@ -61,11 +61,7 @@ async fn get<B: Backend>(
 }
 
 /// The answer to a read, by what stands and what the conditions ask.
-fn reading<B: Backend>(
-    backend: &B,
-    found: Option<Found>,
-    head: &Head<'_>,
-) -> Result<Reply, Refusal> {
+fn reading<B: Keys>(backend: &B, found: Option<Found>, head: &Head<'_>) -> Result<Reply, Refusal> {
     let Some(found) = found else {
         return Ok(Reply::refusal(&Refusal::new(Code::KeyNotFound, "the key is absent"), b""));
     };
@@ -82,7 +78,7 @@ fn reading<B: Backend>(
     Ok(Reply { etag: Some(found.version), ttl_ms: found.ttl_ms, ..reply })
 }
 
-async fn put<B: Backend>(
+async fn put<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     mut head: Head<'_>,
@@ -120,7 +116,7 @@ async fn put<B: Backend>(
     Ok(Reply { etag: Some(version), replayed: answered.replayed, ..reply })
 }
 
-async fn delete<B: Backend>(
+async fn delete<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     mut head: Head<'_>,

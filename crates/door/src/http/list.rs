@@ -11,11 +11,11 @@ use super::pieces::{self, Document, Step};
 use super::query::{self, Query};
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
-use crate::Backend;
+use crate::Keys;
 use crate::rules::{cursor, held, listing};
 
 /// Answers a request for a listing.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     parameters: &[&'static str],

@@ -16,7 +16,7 @@ use super::query::without_plus;
 use super::reply::{Content, Reply};
 use super::route::{AuthRoute, Route};
 use super::upload::Arriving;
-use crate::Backend;
+use crate::Serving;
 use crate::rules::admission::Limit;
 use crate::upstream::{Upstream, refusal_of};
 
@@ -28,7 +28,7 @@ const PASSED_ON: [HeaderName; 5] =
     [CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, ORIGIN];
 
 /// Answers a request with the answer of a node.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: Serving>(
     backend: &B,
     upstream: &dyn Upstream,
     call: &Call<'_>,

@@ -8,10 +8,10 @@ use super::head::Head;
 use super::json_body;
 use super::reply::Reply;
 use super::upload::Arriving;
-use crate::Backend;
+use crate::Keys;
 
 /// Answers with the id as a string, because JSON numbers do not hold 64 bits in every language.
-pub(crate) async fn open<B: Backend>(
+pub(crate) async fn open<B: Keys>(
     backend: &B,
     call: &Call<'_>,
     head: &Head<'_>,

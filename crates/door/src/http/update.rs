@@ -15,13 +15,13 @@ use super::query::{self, Query};
 use super::reply::Reply;
 use super::upload::Arriving;
 use crate::rules::cluster::update_cluster;
-use crate::{Backend, ClusterUpdate};
+use crate::{Administration, ClusterUpdate};
 
 /// As for the setting `node.capacity`.
 const CAPACITIES: RangeInclusive<f64> = 0.01..=1000.0;
 
 /// Serves a request that changes a node. `raw_node` is the node as written in the path.
-pub(crate) async fn node<B: Backend>(
+pub(crate) async fn node<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     raw_node: &str,
@@ -57,7 +57,7 @@ pub(crate) async fn node<B: Backend>(
 }
 
 /// Serves a request that finishes an upgrade.
-pub(crate) async fn finish_upgrade<B: Backend>(
+pub(crate) async fn finish_upgrade<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     query: &Query,
@@ -70,7 +70,7 @@ pub(crate) async fn finish_upgrade<B: Backend>(
     answer(backend, call, head, ClusterUpdate::FinishUpgrade, dry_run).await
 }
 
-async fn answer<B: Backend>(
+async fn answer<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     head: &Head<'_>,

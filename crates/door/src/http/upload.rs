@@ -15,7 +15,7 @@ use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 
 use super::ending::{ENDING_TIME_MAX, UPLOAD_TIME_MAX};
-use crate::Backend;
+use crate::Serving;
 use crate::rules::admission::{Limit, Reservation};
 
 /// Once so much of a body of known length is here, its buffer gets its whole length.
@@ -54,7 +54,7 @@ impl Arriving {
     }
 
     /// Reads it all.
-    pub(crate) async fn read<B: Backend>(
+    pub(crate) async fn read<B: Serving>(
         &mut self,
         backend: &B,
         limit: Limit,
@@ -107,7 +107,7 @@ impl Arriving {
     }
 
     /// Reads what is not here yet; `bytes_max` is as much as can be of it all.
-    async fn read_rest<B: Backend>(
+    async fn read_rest<B: Serving>(
         &mut self,
         first: Bytes,
         reservation: &mut Reservation<B::Admission>,
@@ -177,7 +177,7 @@ impl Arriving {
     }
 
     /// Refuses a body where the route takes none.
-    pub(crate) async fn expect_none<B: Backend>(
+    pub(crate) async fn expect_none<B: Serving>(
         &mut self,
         backend: &B,
         deadline: Monotonic,

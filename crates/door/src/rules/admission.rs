@@ -2,7 +2,7 @@
 
 use ringfort_request::{Code, Refusal};
 
-use crate::Backend;
+use crate::Serving;
 
 /// A body that is not here as a whole is admitted in steps that double, beginning with this many bytes.
 const FIRST_STEP_BYTES: usize = 64 << 10;
@@ -49,7 +49,7 @@ impl<A> Reservation<A> {
     }
 
     /// Takes the next step for a body of at most `bytes_max` bytes, of which `arrived` are here.
-    pub(crate) fn grow_for<B: Backend<Admission = A>>(
+    pub(crate) fn grow_for<B: Serving<Admission = A>>(
         &mut self,
         arrived: usize,
         bytes_max: usize,
@@ -61,7 +61,7 @@ impl<A> Reservation<A> {
 
     /// Reserves so many bytes in all. The earlier reservation is given back first: a request must not be refused because of its
     /// own.
-    pub(crate) fn grow_to<B: Backend<Admission = A>>(
+    pub(crate) fn grow_to<B: Serving<Admission = A>>(
         &mut self,
         bytes: usize,
         backend: &B,

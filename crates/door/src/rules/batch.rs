@@ -7,8 +7,8 @@ use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 
 use super::held;
 use super::outcome::outcome_of;
-use crate::Backend;
 use crate::access::Access;
+use crate::{Keys, Serving};
 
 /// Refuses a batch without operations, or with too many.
 pub(crate) fn check_count(operations: usize) -> Result<(), Refusal> {
@@ -41,7 +41,7 @@ pub(crate) fn one_hash_tag(operations: &[Operation]) -> Result<(), Refusal> {
 }
 
 /// Executes a batch. Every operation gets a result, and every refused write an outcome.
-pub(crate) async fn execute<B: Backend>(
+pub(crate) async fn execute<B: Keys>(
     backend: &B,
     access: &Access<'_>,
     context: &Context,
@@ -62,7 +62,7 @@ pub(crate) async fn execute<B: Backend>(
 }
 
 /// Reserves memory for the values that the batch read. If the limit is reached, each value is refused by itself: the writes are done.
-pub(crate) fn admit_values<B: Backend>(
+pub(crate) fn admit_values<B: Serving>(
     backend: &B,
     results: &mut BatchResults,
 ) -> Option<B::Admission> {

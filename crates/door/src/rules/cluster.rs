@@ -5,7 +5,7 @@ use ringfort_types::request::{ClusterView, ShardView};
 use ringfort_types::{NodeId, ShardId};
 
 use crate::access::Access;
-use crate::{Backend, ClusterUpdate};
+use crate::{Administration, ClusterUpdate};
 
 /// Parses the id of a node.
 pub(crate) fn parse_node(text: &str) -> Result<NodeId, Refusal> {
@@ -21,7 +21,7 @@ pub(crate) fn shard_in(view: &ClusterView, shard: ShardId) -> Result<&ShardView,
 }
 
 /// Executes a change, and writes it to the audit log.
-pub(crate) async fn execute<B: Backend>(
+pub(crate) async fn execute<B: Administration>(
     backend: &B,
     access: &Access<'_>,
     context: &Context,
@@ -36,7 +36,7 @@ pub(crate) async fn execute<B: Backend>(
 }
 
 /// Changes settings, and writes that to the audit log.
-pub(crate) async fn change_settings<B: Backend>(
+pub(crate) async fn change_settings<B: Administration>(
     backend: &B,
     access: &Access<'_>,
     context: &Context,
@@ -51,7 +51,7 @@ pub(crate) async fn change_settings<B: Backend>(
 }
 
 /// Changes a node or finishes an upgrade, and writes that to the audit log.
-pub(crate) async fn update_cluster<B: Backend>(
+pub(crate) async fn update_cluster<B: Administration>(
     backend: &B,
     access: &Access<'_>,
     context: &Context,

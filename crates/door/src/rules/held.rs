@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use ringfort_request::Refusal;
 
-use crate::Backend;
+use crate::Serving;
 
 /// Answers with fewer bytes of values are not counted.
 const COUNTED_BYTES_MIN: usize = 16 << 10;
@@ -16,7 +16,7 @@ const COUNTED_BYTES_MIN: usize = 16 << 10;
 ///
 /// # Errors
 /// The limit is reached.
-pub(crate) fn admit<B: Backend>(
+pub(crate) fn admit<B: Serving>(
     backend: &B,
     bytes: usize,
 ) -> Result<Option<B::Admission>, Refusal> {

@@ -8,51 +8,10 @@ use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
     OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
-use ringfort_types::request::ClusterView;
-use ringfort_types::{
-    ClusterId, FeatureLevel, Key, Monotonic, NodeCondition, NodeId, Outcome, SessionId, ShardId,
-};
+use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, SessionId, ShardId};
 
+use crate::report::{ClusterReport, RecoveryView, UpgradeView};
 use crate::upstream::Upstream;
-
-/// The cluster as a node knows it.
-#[derive(Clone, Debug)]
-pub struct ClusterReport {
-    /// Nodes, shards, tasks and most settings.
-    pub view: ClusterView,
-    /// The condition of each member, and of the latest nodes that have left. Empty if a node of an earlier version has answered.
-    pub conditions: Vec<NodeCondition>,
-    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: a node of an earlier version has answered.
-    pub repair_after_ms: Option<u64>,
-}
-
-/// A recovery from a lost majority.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecoveryView {
-    /// The recovery number, from 1.
-    pub number: u32,
-    /// When it was decided, in seconds since 1970.
-    pub unix_seconds: u64,
-    /// The nodes whose data it kept.
-    pub survivors: Vec<NodeId>,
-    /// The nodes that it removed.
-    pub lost: Vec<NodeId>,
-    /// Shards that may have lost their latest writes.
-    pub rebuilt: Vec<ShardId>,
-    /// Shards that lost all keys.
-    pub emptied: Vec<ShardId>,
-}
-
-/// How far an upgrade is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UpgradeView {
-    /// The active feature level.
-    pub level: FeatureLevel,
-    /// The nodes that keep the level from rising until the upgrade is finished.
-    pub held_by: Vec<NodeId>,
-    /// The nodes that run an earlier version, or do not run, while the level can still rise.
-    pub waits_for: Vec<NodeId>,
-}
 
 /// A change of the cluster that [`ClusterChange`] lacks. Repeating it has no further effect.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,7 +126,7 @@ pub trait Keys: Serving {
 
 /// The requests of operators: the state of the cluster, its changes, and users and roles.
 pub trait Administration: Serving {
-    /// The cluster as this node knows it.
+    /// The cluster as this node knows it. Recoveries and upgrade may be missing: the door adds them for the one route that shows them.
     fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterReport, Refusal>>;
 
     /// The recoveries of the cluster, the oldest first.
@@ -275,5 +234,5 @@ pub trait Serving: 'static {
     fn observe(&self, observation: Observation);
 
     /// The shard of a key, for routes that explain.
-    fn shard_of(&self, key: &Key) -> ringfort_types::ShardId;
+    fn shard_of(&self, key: &Key) -> ShardId;
 }

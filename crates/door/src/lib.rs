@@ -5,16 +5,21 @@ mod access;
 mod backend;
 mod grpc;
 mod http;
+mod report;
 mod rules;
 mod upstream;
 
 pub use access::Permission;
 pub use backend::{
-    Administration, Backend, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation,
-    OperationKind, RecoveryView, Serving, UpgradeView,
+    Administration, Backend, ClusterUpdate, Keys, MetricsFormat, Observation, OperationKind,
+    Serving,
 };
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpDoor, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
+};
+pub use report::{
+    ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView, RecoveryView,
+    ReplicaView, ShardView, TablesView, TaskView, UpgradeView,
 };
 pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};

@@ -1,9 +1,9 @@
 //! Changes of a cluster.
 
 use ringfort_door::ClusterUpdate;
+use ringfort_door::TaskView;
 use ringfort_request::{ClusterChange, ClusterSettingsChange, Code, Refusal};
 use ringfort_types::NodeId;
-use ringfort_types::request::TaskView;
 use serde_json::json;
 
 use crate::client::{Answer, House, run};
@@ -186,9 +186,9 @@ fn tasks_are_part_of_the_cluster() {
         let house = House::new();
         house.fake.seen.set(|view| {
             let drain = TaskView {
-                kind: "drain",
-                node: Some(node("b")),
-                state: "waiting",
+                kind: "drain".to_owned(),
+                node: Some("b".to_owned()),
+                state: "waiting".to_owned(),
                 replicas_done: 3,
                 replicas_total: 12,
                 bytes_done: 100,
@@ -197,8 +197,12 @@ fn tasks_are_part_of_the_cluster() {
                 cause: "The disk of c is slow.".to_owned(),
                 remedy: "Check the disk of c.".to_owned(),
             };
-            let balance =
-                TaskView { kind: "balance", node: None, remaining_ms: None, ..drain.clone() };
+            let balance = TaskView {
+                kind: "balance".to_owned(),
+                node: None,
+                remaining_ms: None,
+                ..drain.clone()
+            };
             view.tasks = vec![drain, balance];
         });
         let tasks = house.get("/v1/cluster").await.json()["tasks"].take();

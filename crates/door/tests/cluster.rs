@@ -1,8 +1,8 @@
 //! `/v1/cluster…`.
 
+use ringfort_door::{ClusterReport, NodeView, ReplicaView};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::request::{NodeView, ReplicaView};
-use ringfort_types::{Epoch, Key, NamespaceId, NodeId, ReplicaId, Term, shard_of_token};
+use ringfort_types::{Key, NamespaceId, NodeId, shard_of_token};
 use serde_json::json;
 
 use crate::client::{House, run};
@@ -85,18 +85,18 @@ fn what_is_known_of_nodes_and_replicas_is_shown_and_nothing_else() {
         house.fake.seen.set(|view| {
             view.quorum = Some(true);
             view.replication_factor = 2;
-            let node = |id: &str, state| NodeView {
-                id: NodeId::parse(id).unwrap(),
-                state,
+            let node = |id: &str, state: &str| NodeView {
+                id: id.to_owned(),
+                state: state.to_owned(),
                 heard_ms: Some(70),
-                epoch: Some(Epoch(2)),
+                epoch: Some(2),
                 ..view.nodes[0].clone()
             };
             view.nodes = vec![node("a", "active"), node("b", "suspect"), node("c", "down")];
-            let replica = |id, node: &str, role| ReplicaView {
-                id: ReplicaId(id),
-                node: NodeId::parse(node).unwrap(),
-                role,
+            let replica = |id, node: &str, role: &str| ReplicaView {
+                id,
+                node: node.to_owned(),
+                role: role.to_owned(),
                 ..view.shards[0].replicas[0].clone()
             };
             let replicas = [
@@ -109,7 +109,7 @@ fn what_is_known_of_nodes_and_replicas_is_shown_and_nothing_else() {
                 shard.replicas = replicas;
             }
             let shard = &mut view.shards[3];
-            shard.term = Some(Term(7));
+            shard.term = Some(7);
             (shard.keys, shard.bytes) = (None, None);
             shard.replicas[0].apply_lag = Some(0);
             shard.replicas[1].commit_lag = Some(12);
@@ -158,7 +158,7 @@ fn the_map_holds_what_a_client_routes_by() {
             map["shards"][1],
             json!({"shard": 1, "leader": "a", "replicas": [{"id": 1, "node": "a", "role": "leader"}]})
         );
-        house.fake.seen.set(|view| view.shards[1].term = Some(Term(7)));
+        house.fake.seen.set(|view| view.shards[1].term = Some(7));
         assert_eq!(house.get("/v1/cluster/map").await.json()["shards"][1]["term"], 7);
     });
 }
@@ -190,7 +190,7 @@ fn a_document_that_has_not_changed_is_not_sent_again() {
             }
             let malformed = house.ask("GET", target, "If-None-Match: 17\r\n", b"").await;
             assert_eq!(malformed.status, 400);
-            house.fake.seen.set(|view| view.epoch = Epoch(4));
+            house.fake.seen.set(|view| view.epoch = 4);
             let answer = house.ask("GET", target, &format!("If-None-Match: {tag}\r\n"), b"").await;
             assert_eq!((answer.status, &answer.json()["epoch"]), (200, &json!(4)));
             assert_ne!(answer.header("etag"), Some(&*tag));
@@ -213,11 +213,11 @@ fn a_tag_changes_with_what_the_document_says_and_the_maps_with_nothing_else() {
         let now = (tag(&house, map).await, tag(&house, shards).await);
         assert!(now.0 == before.0 && now.1 != before.1, "{before:?} {now:?}");
         before = now;
-        let changes: [fn(&mut ringfort_types::request::ClusterView); 4] = [
+        let changes: [fn(&mut ClusterReport); 4] = [
             |view| view.shards[2].leader = None,
-            |view| view.shards[2].term = Some(Term(8)),
-            |view| view.shards[2].replicas[0].role = "learner",
-            |view| view.shards[2].replicas[0].id = ReplicaId(9),
+            |view| view.shards[2].term = Some(8),
+            |view| view.shards[2].replicas[0].role = "learner".to_owned(),
+            |view| view.shards[2].replicas[0].id = 9,
         ];
         for change in changes {
             house.fake.seen.set(change);

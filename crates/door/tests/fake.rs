@@ -10,18 +10,18 @@ use bytes::Bytes;
 use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
-use ringfort_door::{Administration, ClusterReport, Keys, MetricsFormat, Observation, Serving};
+use ringfort_door::{
+    Administration, ClusterReport, ClusterSettingsView, Keys, MetricsFormat, NodeView, Observation,
+    ReplicaView, Serving, ShardView, TablesView,
+};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, Done, Found, Get,
     Got, Identity, Item, Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal,
     SettingsUpdate, Write,
 };
-use ringfort_types::request::{
-    ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView,
-};
 use ringfort_types::{
-    ClusterId, Epoch, Key, Monotonic, NamespaceId, NodeId, ReplicaId, SessionId, ShardId, Version,
-    shard_of_token, token_range_of_shard,
+    ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, Version, shard_of_token,
+    token_range_of_shard,
 };
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ pub(crate) struct Fake {
     pub(crate) conditions: RefCell<Vec<ringfort_types::NodeCondition>>,
     pub(crate) repair_after_ms: Cell<Option<u64>>,
     /// What becomes of the view of the cluster before it is given.
-    pub(crate) seen: Cell<fn(&mut ClusterView)>,
+    pub(crate) seen: Cell<fn(&mut ClusterReport)>,
 }
 
 impl Fake {
@@ -311,52 +311,48 @@ impl Keys for Fake {
 impl Administration for Fake {
     async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
         self.begin(context).await?;
-        let id = NodeId::parse("a").unwrap();
         let shard = |number| ShardView {
-            shard: ShardId(number),
-            tokens: token_range_of_shard(ShardId(number), SHARDS),
-            state: "serving",
-            reason: String::new(),
+            shard: number,
+            first_token: token_range_of_shard(ShardId(number), SHARDS).first,
+            last_token: token_range_of_shard(ShardId(number), SHARDS).last,
+            state: "serving".to_owned(),
             replicas: vec![ReplicaView {
-                id: ReplicaId(1),
-                node: NodeId::parse("a").unwrap(),
-                role: "leader",
-                reason: String::new(),
-                commit_lag: None,
-                apply_lag: None,
+                id: 1,
+                node: "a".to_owned(),
+                role: "leader".to_owned(),
+                ..ReplicaView::default()
             }],
-            leader: Some(NodeId::parse("a").unwrap()),
-            term: None,
+            leader: Some("a".to_owned()),
             keys: Some(0),
             bytes: Some(0),
+            ..ShardView::default()
         };
-        let mut view = ClusterView {
-            cluster_id: ClusterId(0xabc),
-            epoch: Epoch(3),
+        let mut view = ClusterReport {
+            cluster_id: ClusterId(0xabc).to_string(),
+            epoch: 3,
             replication_factor: 3,
-            answered_by: id.clone(),
-            quorum: None,
+            answered_by: "a".to_owned(),
             nodes: vec![NodeView {
-                id,
-                state: "active",
+                id: "a".to_owned(),
+                state: "active".to_owned(),
                 client: "127.0.0.1:7400".to_owned(),
                 peer: "127.0.0.1:7401".to_owned(),
                 zone: "rack-1".to_owned(),
                 capacity: 1.0,
                 version: "0.1.0".to_owned(),
-                engine: "lsm".to_owned(),
-                heard_ms: None,
-                epoch: None,
+                ..NodeView::default()
             }],
             shards: (0..SHARDS).map(shard).collect(),
             warnings: vec!["fewer nodes than the replication factor".to_owned()],
-            tasks: Vec::new(),
             settings: ClusterSettingsView {
                 replication_factor: 3,
-                balancer: "on",
+                balancer: "on".to_owned(),
                 move_bytes_per_second: 0,
                 moves_max: 4,
+                repair_after_ms: self.repair_after_ms.get(),
             },
+            conditions: self.conditions.borrow().iter().cloned().map(Into::into).collect(),
+            engines: [("a".to_owned(), "lsm".to_owned())].into(),
             tables: Some(TablesView {
                 buffer_bytes: 1,
                 cache_bytes: 2,
@@ -366,13 +362,10 @@ impl Administration for Fake {
                 files: vec![6, 0],
                 compactions: 7,
             }),
+            ..ClusterReport::default()
         };
         self.seen.get()(&mut view);
-        Ok(ClusterReport {
-            view,
-            conditions: self.conditions.borrow().clone(),
-            repair_after_ms: self.repair_after_ms.get(),
-        })
+        Ok(view.with_counts())
     }
 
     async fn change_cluster(

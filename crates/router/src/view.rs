@@ -1,29 +1,13 @@
-//! The cluster as a node describes it, in the types of the door. gRPC needs them; over HTTP the node's answer is passed on.
+//! The cluster as a node describes it. gRPC needs the parsed document; over HTTP the node's answer is passed on.
 
-use std::collections::BTreeSet;
 use std::error::Error;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use http::{Method, Request, Uri};
-use ringfort_client::{
-    ClusterOverview, ClusterTask, EngineTables, Envelope, Gateway, NodeStatus, ReplicaStatus,
-    ShardStatus,
-};
+use ringfort_client::{Envelope, Gateway};
 use ringfort_door::{ClusterReport, refusal_of};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::request::{
-    ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
-};
-use ringfort_types::{
-    Epoch, NodeCondition, NodeId, NodeNumber, ReplicaId, ShardId, Term, Token, TokenRange,
-};
-
-/// Bounds on the names of states and roles that are kept.
-const WORDS_MAX: usize = 256;
-const WORD_BYTES_MAX: usize = 64;
-
-type Parsed<T> = Result<T, Box<dyn Error>>;
+use ringfort_types::ClusterId;
 
 /// Reads the document of the cluster from any node.
 pub(crate) async fn fetch(
@@ -50,118 +34,72 @@ pub(crate) fn request(method: Method, path: &'static str) -> Request<Bytes> {
     request
 }
 
-fn parse(document: &[u8]) -> Parsed<ClusterReport> {
-    let ClusterOverview { cluster, tasks, settings, mut engines, tables, conditions, .. } =
-        serde_json::from_slice(document)?;
-    let settings = settings.unwrap_or_default();
-    let nodes = cluster.nodes.into_iter().map(|one| node(engines.remove(&one.id), one));
-    let view = ClusterView {
-        cluster_id: cluster.cluster_id.parse()?,
-        epoch: Epoch(cluster.epoch),
-        replication_factor: cluster.replication_factor,
-        answered_by: NodeId::parse(&cluster.answered_by)?,
-        quorum: cluster.quorum,
-        nodes: nodes.collect::<Parsed<_>>()?,
-        shards: cluster.shards.into_iter().map(shard).collect::<Parsed<_>>()?,
-        warnings: cluster.warnings,
-        tasks: tasks.into_iter().map(task).collect::<Parsed<_>>()?,
-        settings: ClusterSettingsView {
-            replication_factor: settings.replication_factor,
-            balancer: word(settings.balancer),
-            move_bytes_per_second: settings.move_bytes_per_second,
-            moves_max: settings.moves_max,
-        },
-        tables: tables.map(engine_tables),
-    };
-    let conditions = conditions.into_iter().map(condition).collect::<Parsed<_>>()?;
-    Ok(ClusterReport { view, conditions, repair_after_ms: settings.repair_after_ms })
+fn parse(document: &[u8]) -> Result<ClusterReport, Box<dyn Error>> {
+    let report: ClusterReport = serde_json::from_slice(document)?;
+    // All members have defaults, so any other object would pass as an empty cluster.
+    report.cluster_id.parse::<ClusterId>()?;
+    Ok(report)
 }
 
-fn condition(known: ringfort_client::NodeCondition) -> Parsed<NodeCondition> {
-    let mut condition =
-        NodeCondition::new(node_name(&known.node)?, word(known.state), known.reason);
-    let problems = known.problems.into_iter();
-    condition.problems = problems.map(|problem| (word(problem.kind), problem.detail)).collect();
-    condition.since_unix_ms = known.since_unix_ms;
-    condition.requests_per_second = known.requests_per_second;
-    condition.disk_free_bytes = known.disk_free_bytes;
-    Ok(condition)
-}
+#[cfg(test)]
+mod tests {
+    use ringfort_client::ClusterOverview;
+    use serde_json::Value;
 
-/// Parses the id of a node, or the name of one that was removed, such as `b~3`.
-fn node_name(text: &str) -> Parsed<NodeId> {
-    Ok(match text.split_once('~') {
-        Some((id, number)) => NodeId::parse(id)?.removed(NodeNumber(number.parse()?)),
-        None => NodeId::parse(text)?,
-    })
-}
+    use super::*;
 
-fn node(engine: Option<String>, node: NodeStatus) -> Parsed<NodeView> {
-    let NodeStatus { id, state, client, peer, zone, capacity, version, heard_ms, epoch, .. } = node;
-    let (id, state) = (NodeId::parse(&id)?, word(state));
-    let (engine, epoch) = (engine.unwrap_or_default(), epoch.map(Epoch));
-    Ok(NodeView { id, state, client, peer, zone, capacity, version, engine, heard_ms, epoch })
-}
+    /// A document with every member, in the order in which nodes write them.
+    const DOCUMENT: &str = r#"{
+        "cluster_id":"00000000000000000000000000000abc","epoch":3,"replication_factor":3,"answered_by":"a","quorum":true,
+        "nodes":[{"id":"a","state":"active","client":"a:7400","peer":"a:7401","zone":"z","capacity":1.0,"version":"0.1.0",
+            "heard_ms":70,"epoch":2,"replicas":1,"leaders":1}],
+        "shards":[{"shard":0,"first_token":"0000000000000000","last_token":"ffffffffffffffff","state":"closed","reason":"damage",
+            "leader":"a","term":7,"under_replicated":true,
+            "replicas":[{"id":4096,"node":"b~3","role":"unheard_of","reason":"damage","commit_lag":1,"apply_lag":2}],"keys":5,"bytes":6}],
+        "warnings":["few"],
+        "tasks":[{"kind":"drain","node":"a","state":"waiting","replicas_done":1,"replicas_total":2,"bytes_done":3,"bytes_total":4,
+            "remaining_ms":5,"cause":"full","remedy":"delete"}],
+        "settings":{"replication_factor":3,"balancer":"on","move_bytes_per_second":1,"moves_max":4,"repair_after_ms":9},
+        "conditions":[{"node":"a","state":"active","reason":"answers","since_unix_ms":5,
+            "problems":[{"kind":"slow_disk","detail":"slow"}],"requests_per_second":6,"disk_free_bytes":7}],
+        "engines":{"a":"lsm"},
+        "tables":{"buffer_bytes":1,"cache_bytes":2,"cache_hits":3,"cache_misses":4,"bytes":5,"files":[6,0],"compactions":7},
+        "recoveries":[{"number":1,"unix_seconds":2,"survivors":["a"],"lost_nodes":["b"],"rebuilt_shards":[0],"emptied_shards":[1]}],
+        "upgrade":{"feature_level":4,"newest_feature_level":5,"held_by":["a"],"waits_for":["c"]}
+    }"#;
 
-fn shard(shard: ShardStatus) -> Parsed<ShardView> {
-    let token = |text: &str| u64::from_str_radix(text, 16).map(Token);
-    Ok(ShardView {
-        shard: ShardId(shard.shard),
-        tokens: TokenRange { first: token(&shard.first_token)?, last: token(&shard.last_token)? },
-        state: word(shard.state),
-        reason: shard.reason,
-        replicas: shard.replicas.into_iter().map(replica).collect::<Parsed<_>>()?,
-        leader: shard.leader.as_deref().map(NodeId::parse).transpose()?,
-        term: shard.term.map(Term),
-        keys: shard.keys,
-        bytes: shard.bytes,
-    })
-}
-
-fn replica(replica: ReplicaStatus) -> Parsed<ReplicaView> {
-    let ReplicaStatus { id, node, role, reason, commit_lag, apply_lag } = replica;
-    let (id, node, role) = (ReplicaId(id), node_name(&node)?, word(role));
-    Ok(ReplicaView { id, node, role, reason, commit_lag, apply_lag })
-}
-
-fn task(task: ClusterTask) -> Parsed<TaskView> {
-    Ok(TaskView {
-        kind: word(task.kind),
-        node: task.node.as_deref().map(node_name).transpose()?,
-        state: word(task.state),
-        replicas_done: task.replicas_done,
-        replicas_total: task.replicas_total,
-        bytes_done: task.bytes_done,
-        bytes_total: task.bytes_total,
-        remaining_ms: task.remaining_ms,
-        cause: task.cause,
-        remedy: task.remedy,
-    })
-}
-
-fn engine_tables(tables: EngineTables) -> TablesView {
-    TablesView {
-        buffer_bytes: tables.buffer_bytes,
-        cache_bytes: tables.cache_bytes,
-        cache_hits: tables.cache_hits,
-        cache_misses: tables.cache_misses,
-        bytes: tables.bytes,
-        files: tables.files,
-        compactions: tables.compactions,
+    #[test]
+    fn a_document_is_written_as_it_was_read() {
+        let written = serde_json::to_string(&parse(DOCUMENT.as_bytes()).unwrap()).unwrap();
+        assert_eq!(written, DOCUMENT.split_whitespace().collect::<String>());
     }
-}
 
-/// Interns the name of a state or a role. A fixed list would hide the names that newer nodes add.
-fn word(text: String) -> &'static str {
-    static WORDS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-    let mut words = WORDS.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = words.get(text.as_str()) {
-        return known;
+    #[test]
+    fn the_client_library_reads_every_member() {
+        let written = serde_json::to_value(parse(DOCUMENT.as_bytes()).unwrap()).unwrap();
+        let overview: ClusterOverview = serde_json::from_value(written.clone()).unwrap();
+        assert_eq!(serde_json::to_value(overview).unwrap(), written);
     }
-    if words.len() == WORDS_MAX || text.len() > WORD_BYTES_MAX {
-        return "unknown";
+
+    #[test]
+    fn documents_of_other_versions_are_read() {
+        let mut document: Value = serde_json::from_str(DOCUMENT).unwrap();
+        let members = document.as_object_mut().unwrap();
+        for newer in ["tasks", "settings", "conditions", "engines", "tables", "upgrade"] {
+            members.remove(newer).unwrap();
+        }
+        members.insert("unheard_of".to_owned(), Value::Bool(true));
+        let report = parse(document.to_string().as_bytes()).unwrap();
+        assert_eq!(
+            (report.shards[0].last_token.0, report.settings.repair_after_ms),
+            (u64::MAX, None)
+        );
     }
-    let word = text.leak();
-    words.insert(word);
-    word
+
+    #[test]
+    fn other_documents_are_refused() {
+        for document in ["", "{}", r#"{"status":"ok"}"#, &DOCUMENT.replace("ffff", "zzzz")] {
+            assert!(parse(document.as_bytes()).is_err(), "{document}");
+        }
+    }
 }

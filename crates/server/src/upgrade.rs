@@ -3,6 +3,7 @@
 use ringfort_door::UpgradeView;
 use ringfort_node::control::{ClusterMap, ControlPlane, UpgradeState};
 use ringfort_serving::clock;
+use ringfort_types::{FeatureLevel, NodeId};
 
 use crate::host::Host;
 
@@ -10,7 +11,12 @@ use crate::host::Host;
 pub(crate) fn view(host: &Host) -> Option<UpgradeView> {
     let UpgradeState { level, held_by, waits_for } =
         host.with_driver(|driver| Some(driver.member()?.upgrade(clock::now())))?;
-    Some(UpgradeView { level, held_by, waits_for })
+    Some(UpgradeView {
+        feature_level: level.0,
+        newest_feature_level: FeatureLevel::NEWEST.0,
+        held_by: held_by.iter().map(NodeId::to_string).collect(),
+        waits_for: waits_for.iter().map(NodeId::to_string).collect(),
+    })
 }
 
 /// Logs that this node holds the upgrade, if it does.

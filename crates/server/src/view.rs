@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_door::ClusterReport;
+use ringfort_door::{
+    ClusterReport, ClusterSettingsView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
+};
 use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
 use ringfort_node::{ShardLead, ShardSummary};
 use ringfort_request::{Code, Refusal};
 use ringfort_serving::clock;
-use ringfort_types::request::{
-    ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
-};
 use ringfort_types::{
     Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeCondition, NodeNumber, ReplicaId,
     ShardId, Term, token_range_of_shard,
@@ -65,36 +64,39 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
         .extend(without_memory.map(|of| FullMemory { node: of.info.name.id.as_str() }.to_string()));
     let alive = catalog.iter().filter(|voter| !voter.quarantined && is_up(voter.id.node())).count();
     let quorum = alive * 2 > catalog.len() && led != Some(false);
-    let replication_factor =
-        u32::try_from(map.settings().replication_factor.get()).unwrap_or(u32::MAX);
-    let balancer = map.settings().balancer;
-    let view = ClusterView {
-        cluster_id: info.cluster_id,
-        epoch: map.epoch(),
-        replication_factor,
-        answered_by: info.node_id.clone(),
+    let settings = settings(&map);
+    let report = ClusterReport {
+        cluster_id: info.cluster_id.to_string(),
+        epoch: map.epoch().0,
+        replication_factor: settings.replication_factor,
+        answered_by: info.node_id.to_string(),
         quorum: (catalog.len() > 1).then_some(quorum),
         nodes: map.members().map(|member| node_view(host, member, &others, &conditions)).collect(),
         shards,
         warnings,
         tasks: tasks(host, &map).await?,
-        settings: ClusterSettingsView {
-            replication_factor,
-            balancer: if balancer.is_paused { "paused" } else { "on" },
-            move_bytes_per_second: balancer.bytes_per_second,
-            moves_max: match balancer.moves_max {
-                0 => u32::try_from(MOVES_MAX).unwrap_or(u32::MAX),
-                moves => moves,
-            },
-        },
+        settings,
+        conditions: conditions.into_iter().map(Into::into).collect(),
+        engines: map.members().filter_map(|member| engine(host, member, &others)).collect(),
         tables: tables(host).await?,
+        ..ClusterReport::default()
     };
-    let repair_after = balancer.repair_after().unwrap_or_default();
-    Ok(ClusterReport {
-        view,
-        conditions,
-        repair_after_ms: repair_after.as_millis().try_into().ok(),
-    })
+    Ok(report.with_counts())
+}
+
+fn settings(map: &ClusterMap) -> ClusterSettingsView {
+    let balancer = map.settings().balancer;
+    ClusterSettingsView {
+        replication_factor: u32::try_from(map.settings().replication_factor.get())
+            .unwrap_or(u32::MAX),
+        balancer: if balancer.is_paused { "paused" } else { "on" }.to_owned(),
+        move_bytes_per_second: balancer.bytes_per_second,
+        moves_max: match balancer.moves_max {
+            0 => u32::try_from(MOVES_MAX).unwrap_or(u32::MAX),
+            moves => moves,
+        },
+        repair_after_ms: balancer.repair_after().unwrap_or_default().as_millis().try_into().ok(),
+    }
 }
 
 /// Figures of this node's engine, if it has tables on disk.
@@ -129,9 +131,9 @@ pub(crate) async fn tasks(host: &Host, map: &ClusterMap) -> Result<Vec<TaskView>
         })
     });
     let view = |task: Task| TaskView {
-        kind: task.kind.as_str(),
-        node: task.node.and_then(|number| map.name_of(number)),
-        state: task.state.as_str(),
+        kind: task.kind.as_str().to_owned(),
+        node: task.node.and_then(|number| map.name_of(number)).map(|id| id.to_string()),
+        state: task.state.as_str().to_owned(),
         replicas_done: task.replicas_done,
         replicas_total: task.replicas_total,
         bytes_done: task.bytes_done,
@@ -245,20 +247,30 @@ fn node_view(
     // The conditions are a moment newer than the map.
     let state = condition.map_or("left", |condition| condition.state);
     let own_epoch = || Some(host.shared.map().epoch());
-    let own_engine = || host.shared.info.engine.name().to_owned();
     let own_version = || crate::VERSION.to_owned();
     NodeView {
-        id: member.info.name.id.clone(),
-        state,
+        id: member.info.name.id.to_string(),
+        state: state.to_owned(),
         client: member.info.client.clone(),
         peer: member.info.peer.clone(),
         zone: member.info.zone.0.to_string(),
         capacity: f64::from(member.info.capacity.hundredths()) / 100.0,
         version: other.map_or_else(own_version, |other| other.version.clone()),
-        engine: other.map_or_else(own_engine, |other| other.engine.clone()),
         heard_ms: other.and_then(|other| other.heard_ms),
-        epoch: other.map_or_else(own_epoch, |other| other.epoch),
+        epoch: other.map_or_else(own_epoch, |other| other.epoch).map(|epoch| epoch.0),
+        ..NodeView::default()
     }
+}
+
+/// The id of a node with its storage engine, if that is known.
+fn engine(
+    host: &Host,
+    member: &MapMember,
+    others: &BTreeMap<NodeNumber, Other>,
+) -> Option<(String, String)> {
+    let other = others.get(&member.number);
+    let engine = other.map_or(host.shared.info.engine.name(), |other| &other.engine);
+    (!engine.is_empty()).then(|| (member.info.name.id.to_string(), engine.to_owned()))
 }
 
 fn shard_view(
@@ -278,7 +290,8 @@ fn shard_view(
         (_, Some(_)) => "serving",
         (_, None) => "no_leader",
     };
-    let node_of = |id: ReplicaId| map.member(id.node()).map(|member| member.info.name.id.clone());
+    let node_of =
+        |id: ReplicaId| map.member(id.node()).map(|member| member.info.name.id.to_string());
     let behind = |index: Index, commit: Index| commit.0.saturating_sub(index.0);
     let replica = |replica: &Replica| {
         let is_here = summary.is_some_and(|summary| summary.replica == replica.id);
@@ -291,30 +304,35 @@ fn shard_view(
         };
         let quarantined = replica.quarantined || (is_here && closed.is_some() && !alone);
         ReplicaView {
-            id: replica.id,
-            node: replica.node.clone(),
+            id: replica.id.0,
+            node: replica.node.to_string(),
             role: match replica.role {
                 _ if is_here && closed.is_some() && alone => "closed",
                 _ if quarantined => "quarantined",
                 _ if leader == Some(replica.id) => "leader",
                 ReplicaRole::Voter => "follower",
                 ReplicaRole::Learner { .. } => "learner",
-            },
+            }
+            .to_owned(),
             reason: closed.clone().filter(|_| is_here).unwrap_or_default(),
             commit_lag,
             apply_lag: here.map(|raft| behind(raft.applied, raft.commit)),
         }
     };
+    let tokens = token_range_of_shard(shard, host.shared.shards);
+    let term = raft.map(|raft| raft.term).or(Some(hint.term).filter(|term| *term > Term(0)));
     ShardView {
-        shard,
-        tokens: token_range_of_shard(shard, host.shared.shards),
-        state,
-        term: raft.map(|raft| raft.term).or(Some(hint.term).filter(|term| *term > Term(0))),
+        shard: shard.0,
+        first_token: tokens.first,
+        last_token: tokens.last,
+        state: state.to_owned(),
+        term: term.map(|term| term.0),
         reason: closed.clone().filter(|_| alone).unwrap_or_default(),
         replicas: placement.replicas().iter().map(replica).collect(),
         leader: leader.and_then(node_of),
         keys: size.map(|size| size.keys),
         bytes: size.map(|size| size.bytes),
+        ..ShardView::default()
     }
 }
 

@@ -3,14 +3,13 @@
 use ringfort_request::{
     ChangeOutcome, ClusterChange, ClusterSettingsChange, Refusal, SettingsUpdate,
 };
-use ringfort_types::request::ShardView;
 use ringfort_types::{NamespaceId, NodeId};
 
 use super::call::Call;
 use super::fields::{self, invalid};
 use super::{v1, view};
-use crate::Administration;
 use crate::rules::cluster::{change_settings, execute, parse_node, shard_in};
+use crate::{Administration, ShardView};
 
 pub(super) async fn get_status<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::GetStatusRequest {} = call.request().await?;
@@ -20,31 +19,31 @@ pub(super) async fn get_status<B: Administration>(call: &mut Call<'_, B>) -> Res
 
 pub(super) async fn list_nodes<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::ListNodesRequest {} = call.request().await?;
-    let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
     let nodes = cluster.nodes.iter().map(view::node).collect();
-    call.answer_read(&v1::ListNodesResponse { epoch: cluster.epoch.0, nodes })
+    call.answer_read(&v1::ListNodesResponse { epoch: cluster.epoch, nodes })
 }
 
 pub(super) async fn list_shards<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::ListShardsRequest { node } = call.request().await?;
-    let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
-    if !node.is_empty() && cluster.nodes.iter().all(|known| known.id.as_str() != node) {
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    if !node.is_empty() && cluster.nodes.iter().all(|known| known.id != node) {
         return Err(invalid(format!("{} is not a node of this cluster", parse_node(&node)?)));
     }
     let is_asked = |shard: &&ShardView| {
-        node.is_empty() || shard.replicas.iter().any(|replica| replica.node.as_str() == node)
+        node.is_empty() || shard.replicas.iter().any(|replica| replica.node == node)
     };
-    let shards = cluster.shards.iter().filter(is_asked).map(|shard| view::shard(&cluster, shard));
-    call.answer_read(&v1::ListShardsResponse { epoch: cluster.epoch.0, shards: shards.collect() })
+    let shards = cluster.shards.iter().filter(is_asked).map(view::shard);
+    call.answer_read(&v1::ListShardsResponse { epoch: cluster.epoch, shards: shards.collect() })
 }
 
 pub(super) async fn route<B: Administration>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let v1::RouteRequest { key } = call.request().await?;
     let key = fields::key(key)?;
-    let cluster = call.backend.cluster(&call.hand_over().await?).await?.view;
-    let shard = Some(view::shard(&cluster, shard_in(&cluster, call.backend.shard_of(&key))?));
+    let cluster = call.backend.cluster(&call.hand_over().await?).await?;
+    let shard = Some(view::shard(shard_in(&cluster, call.backend.shard_of(&key))?));
     let token = key.token(NamespaceId::default()).0;
-    call.answer_read(&v1::RouteResponse { epoch: cluster.epoch.0, token, shard })
+    call.answer_read(&v1::RouteResponse { epoch: cluster.epoch, token, shard })
 }
 
 /// Serves a method that changes one node.

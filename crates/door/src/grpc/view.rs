@@ -1,20 +1,18 @@
 //! The view of a cluster as messages.
 
-use ringfort_types::request::{ClusterView, NodeView, ReplicaView, ShardView, TaskView};
-use ringfort_types::{NodeCondition, NodeId};
-
 use super::{fields, v1};
-use crate::ClusterReport;
+use crate::{
+    ClusterReport, ConditionView, NodeView, ProblemView, ReplicaView, ShardView, TaskView,
+};
 
-pub(super) fn status(report: &ClusterReport) -> v1::GetStatusResponse {
-    let cluster = &report.view;
+pub(super) fn status(cluster: &ClusterReport) -> v1::GetStatusResponse {
     v1::GetStatusResponse {
-        cluster_id: cluster.cluster_id.to_string(),
-        epoch: cluster.epoch.0,
-        answered_by: cluster.answered_by.to_string(),
+        cluster_id: cluster.cluster_id.clone(),
+        epoch: cluster.epoch,
+        answered_by: cluster.answered_by.clone(),
         quorum: cluster.quorum,
         nodes: cluster.nodes.iter().map(node).collect(),
-        shards: cluster.shards.iter().map(|one| shard(cluster, one)).collect(),
+        shards: cluster.shards.iter().map(shard).collect(),
         warnings: cluster.warnings.clone(),
         tasks: cluster.tasks.iter().map(task).collect(),
         settings: Some(v1::Settings {
@@ -22,20 +20,20 @@ pub(super) fn status(report: &ClusterReport) -> v1::GetStatusResponse {
             balancer_paused: Some(cluster.settings.balancer == "paused"),
             move_bytes_per_second: Some(cluster.settings.move_bytes_per_second),
             moves_max: Some(cluster.settings.moves_max),
-            repair_after_ms: report.repair_after_ms,
+            repair_after_ms: cluster.settings.repair_after_ms,
         }),
-        conditions: report.conditions.iter().map(condition).collect(),
+        conditions: cluster.conditions.iter().map(condition).collect(),
     }
 }
 
-fn condition(condition: &NodeCondition) -> v1::NodeCondition {
-    let problem = |(kind, detail): &(&str, String)| v1::NodeProblem {
-        kind: (*kind).to_owned(),
+fn condition(condition: &ConditionView) -> v1::NodeCondition {
+    let problem = |ProblemView { kind, detail }: &ProblemView| v1::NodeProblem {
+        kind: kind.clone(),
         detail: detail.clone(),
     };
     v1::NodeCondition {
-        node: condition.node.to_string(),
-        state: condition.state.to_owned(),
+        node: condition.node.clone(),
+        state: condition.state.clone(),
         reason: condition.reason.clone(),
         since_unix_ms: condition.since_unix_ms,
         problems: condition.problems.iter().map(problem).collect(),
@@ -46,8 +44,8 @@ fn condition(condition: &NodeCondition) -> v1::NodeCondition {
 
 pub(super) fn node(node: &NodeView) -> v1::Node {
     v1::Node {
-        id: node.id.to_string(),
-        state: node.state.to_owned(),
+        id: node.id.clone(),
+        state: node.state.clone(),
         client: node.client.clone(),
         peer: node.peer.clone(),
         zone: node.zone.clone(),
@@ -56,16 +54,16 @@ pub(super) fn node(node: &NodeView) -> v1::Node {
     }
 }
 
-pub(super) fn shard(cluster: &ClusterView, shard: &ShardView) -> v1::Shard {
+pub(super) fn shard(shard: &ShardView) -> v1::Shard {
     v1::Shard {
-        id: shard.shard.0,
-        first_token: shard.tokens.first.0,
-        last_token: shard.tokens.last.0,
-        state: shard.state.to_owned(),
+        id: shard.shard,
+        first_token: shard.first_token.0,
+        last_token: shard.last_token.0,
+        state: shard.state.clone(),
         reason: shard.reason.clone(),
-        leader: shard.leader.as_ref().map(NodeId::to_string).unwrap_or_default(),
-        term: shard.term.map(|term| term.0),
-        under_replicated: cluster.is_under_replicated(shard),
+        leader: shard.leader.clone().unwrap_or_default(),
+        term: shard.term,
+        under_replicated: shard.under_replicated,
         replicas: shard.replicas.iter().map(replica).collect(),
         key_count: shard.keys,
         size_bytes: shard.bytes,
@@ -74,9 +72,9 @@ pub(super) fn shard(cluster: &ClusterView, shard: &ShardView) -> v1::Shard {
 
 fn replica(replica: &ReplicaView) -> v1::Replica {
     v1::Replica {
-        id: replica.id.0,
-        node: replica.node.to_string(),
-        role: replica.role.to_owned(),
+        id: replica.id,
+        node: replica.node.clone(),
+        role: replica.role.clone(),
         reason: replica.reason.clone(),
         commit_lag: replica.commit_lag,
         apply_lag: replica.apply_lag,
@@ -85,9 +83,9 @@ fn replica(replica: &ReplicaView) -> v1::Replica {
 
 fn task(task: &TaskView) -> v1::Task {
     v1::Task {
-        kind: task.kind.to_owned(),
-        node: task.node.as_ref().map(NodeId::to_string).unwrap_or_default(),
-        state: task.state.to_owned(),
+        kind: task.kind.clone(),
+        node: task.node.clone().unwrap_or_default(),
+        state: task.state.clone(),
         replicas_done: task.replicas_done,
         replicas_total: task.replicas_total,
         bytes_done: task.bytes_done,

@@ -8,12 +8,11 @@ use http::{HeaderValue, Method, StatusCode};
 use ringfort_request::{
     ChangeOutcome, ClusterChange, ClusterSettingsChange, Code, Refusal, SettingsUpdate,
 };
-use ringfort_types::request::ClusterSettingsView;
 use ringfort_types::{NodeId, Outcome};
 use serde::Serialize;
 
 use super::call::Call;
-use super::cluster::{SettingsDocument, render};
+use super::cluster::render;
 use super::head::Head;
 use super::member::Member;
 use super::object::Object;
@@ -21,9 +20,9 @@ use super::query::Query;
 use super::reply::Reply;
 use super::upload::Arriving;
 use super::{json_body, percent};
-use crate::Administration;
 use crate::rules::admission::Limit;
 use crate::rules::cluster::{change_settings, execute, parse_node};
+use crate::{Administration, ClusterSettingsView};
 
 /// The maximum size of a body. All settings take less than half of it.
 const BODY_BYTES_MAX: usize = 1024;
@@ -91,14 +90,8 @@ pub(crate) async fn settings<B: Administration>(
         return Ok(Reply::json(render(&ChangeDocument::from(&outcome))));
     }
     // A later change must not show in this answer.
-    let settings = changed(&before.view.settings, &change.placement);
-    Ok(Reply::json(render(&ChangedSettings {
-        settings: SettingsDocument::new(
-            &settings,
-            change.repair_after_ms.or(before.repair_after_ms),
-        ),
-        change: (&outcome).into(),
-    })))
+    let settings = changed(before.settings, &change);
+    Ok(Reply::json(render(&ChangedSettings { settings, change: (&outcome).into() })))
 }
 
 /// Serves a request to form a cluster.
@@ -140,18 +133,20 @@ impl<'a> From<&'a ChangeOutcome> for ChangeDocument<'a> {
 #[derive(Serialize)]
 struct ChangedSettings<'a> {
     #[serde(flatten)]
-    settings: SettingsDocument<'a>,
+    settings: ClusterSettingsView,
     #[serde(flatten)]
     change: ChangeDocument<'a>,
 }
 
-fn changed(before: &ClusterSettingsView, change: &ClusterSettingsChange) -> ClusterSettingsView {
+fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSettingsView {
+    let change = &update.placement;
     let balancer = change.balancer_paused.map(|paused| if paused { "paused" } else { "on" });
     ClusterSettingsView {
         replication_factor: change.replication_factor.unwrap_or(before.replication_factor),
-        balancer: balancer.unwrap_or(before.balancer),
+        balancer: balancer.map_or(before.balancer, str::to_owned),
         move_bytes_per_second: change.move_bytes_per_second.unwrap_or(before.move_bytes_per_second),
         moves_max: change.moves_max.unwrap_or(before.moves_max),
+        repair_after_ms: update.repair_after_ms.or(before.repair_after_ms),
     }
 }
 

@@ -41,7 +41,6 @@ pub(crate) mod body;
 mod call;
 mod change;
 mod cluster;
-mod condition;
 mod connection;
 mod cors;
 mod door;

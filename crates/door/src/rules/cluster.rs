@@ -1,11 +1,10 @@
 //! Requests about the cluster: the nodes and shards that they name, and the audit of changes.
 
 use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
-use ringfort_types::request::{ClusterView, ShardView};
 use ringfort_types::{NodeId, ShardId};
 
 use crate::access::Access;
-use crate::{Administration, ClusterUpdate};
+use crate::{Administration, ClusterReport, ClusterUpdate, ShardView};
 
 /// Parses the id of a node.
 pub(crate) fn parse_node(text: &str) -> Result<NodeId, Refusal> {
@@ -13,8 +12,8 @@ pub(crate) fn parse_node(text: &str) -> Result<NodeId, Refusal> {
 }
 
 /// Finds a shard in a view.
-pub(crate) fn shard_in(view: &ClusterView, shard: ShardId) -> Result<&ShardView, Refusal> {
-    view.shards.iter().find(|known| known.shard == shard).ok_or_else(|| {
+pub(crate) fn shard_in(view: &ClusterReport, shard: ShardId) -> Result<&ShardView, Refusal> {
+    view.shards.iter().find(|known| known.shard == shard.0).ok_or_else(|| {
         let detail = format!("this node's map of the cluster has no shard {shard}");
         Refusal::new(Code::Unavailable, detail)
     })

@@ -18,12 +18,13 @@ pub(crate) fn recoveries(host: &Host) -> Vec<RecoveryView> {
 }
 
 fn view(catalog: &CatalogCopy, record: &RecoveryRecord) -> RecoveryView {
+    let names = |nodes| ids(catalog, nodes).iter().map(ToString::to_string).collect();
     RecoveryView {
         number: record.id.number,
         unix_seconds: record.unix_seconds,
-        survivors: ids(catalog, &record.survivors),
-        lost: ids(catalog, &record.lost),
-        rebuilt: record.rebuilt.clone(),
-        emptied: record.emptied.clone(),
+        survivors: names(&record.survivors),
+        lost_nodes: names(&record.lost),
+        rebuilt_shards: record.rebuilt.iter().map(|shard| shard.0).collect(),
+        emptied_shards: record.emptied.iter().map(|shard| shard.0).collect(),
     }
 }

@@ -3,8 +3,8 @@
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_door::TaskView;
 use ringfort_serving::metrics::encoding::Encoded;
-use ringfort_types::request::TaskView;
 
 type Left = fn(&TaskView) -> u64;
 
@@ -25,8 +25,9 @@ pub(super) fn encode(tasks: &[TaskView], encoder: &mut DescriptorEncoder<'_>) ->
     ] {
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for task in tasks {
-            let node = task.node.as_ref().map_or("", |node| node.as_str());
-            let labels = [("kind", task.kind), ("node", node), ("state", task.state)];
+            let node = task.node.as_deref().unwrap_or_default();
+            let labels =
+                [("kind", task.kind.as_str()), ("node", node), ("state", task.state.as_str())];
             ConstGauge::new(left(task)).encode(metric.encode_family(&labels)?)?;
         }
     }

@@ -9,6 +9,7 @@ mod fake;
 mod gateway;
 mod keys;
 mod nodes;
+mod released;
 mod retries;
 mod routes;
 mod scan;

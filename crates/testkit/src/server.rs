@@ -331,15 +331,24 @@ impl Server {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
+    /// Checks that the process runs.
+    ///
+    /// # Errors
+    /// The server does not run, or has ended by itself.
+    pub fn require_running(&mut self) -> Result<()> {
+        if let Some(status) = self.process()?.poll()? {
+            let log = self.process()?.log_tail();
+            bail!("the server had ended by itself with {status}:\n{log}");
+        }
+        Ok(())
+    }
+
     /// Kills the process with SIGKILL.
     ///
     /// # Errors
     /// The server does not run, or has ended by itself.
     pub fn kill(&mut self) -> Result<()> {
-        if let Some(status) = self.process()?.poll()? {
-            let log = self.process()?.log_tail();
-            bail!("the server had ended by itself with {status}:\n{log}");
-        }
+        self.require_running()?;
         self.process()?.kill()?;
         self.process = None;
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ringfort_node::control::{Identity, RecoveryId};
 use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_testkit::{Cluster, Process, Server, ServerOptions, Shim, ShimOptions, wait_until};
@@ -47,12 +47,21 @@ fn interrupt_start(server: &mut Server, syncs: u64, end: &str) -> Result<bool> {
         if server.log_text()[logged..].contains(end) {
             return Ok(Some(true));
         }
+        server.require_running()?;
         let done = server.shim_stats().map_or(0, |stats| stats.syncs + stats.directory_syncs);
         Ok(if done >= syncs { Some(false) } else { server.let_syncs_go().map(|_| None)? })
-    })?;
+    });
+    let log = || format!("after {syncs} syncs; the log:\n{}", &server.log_text()[logged..]);
+    let has_ended = has_ended.with_context(log)?;
     server.kill()?;
     server.set_options(|options| options.shim(ShimOptions::default()));
     Ok(has_ended)
+}
+
+/// Puts a saved directory back. The power loss of the last process comes first: it would bring files of that process into the saved state.
+fn restore(server: &mut Server, saved: &Path) -> Result<()> {
+    server.lose_names()?;
+    copy_directory(saved, server.data_dir())
 }
 
 #[test]
@@ -133,6 +142,7 @@ fn cluster_with_plan(engine: &str) -> Result<Cluster> {
     }
     put(cluster.node(0), "logged", "2")?;
     cluster.kill_all()?;
+    cluster.node_mut(0).lose_names()?;
     recover(&[cluster.node(0).data_dir()], &["--yes"])?.expect(0, "")?;
     Ok(cluster)
 }
@@ -155,7 +165,7 @@ fn interrupt_the_first_start(engine: &str) -> Result<()> {
             ensure!(syncs > 10);
             return Ok(());
         }
-        copy_directory(&saved, server.data_dir())?;
+        restore(server, &saved)?;
     }
     Ok(())
 }
@@ -214,7 +224,7 @@ fn a_lost_node_sets_all_its_data_aside_in_spite_of_power_losses() -> Result<()> 
             ensure!(syncs > 5);
             break;
         }
-        copy_directory(&saved, &data_dir)?;
+        restore(&mut server, &saved)?;
     }
     Ok(())
 }

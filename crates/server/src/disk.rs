@@ -77,7 +77,7 @@ impl FileDisk {
                 give_way(read.len());
                 return Ok(DiskAnswer::Read(read));
             }
-            DiskOperation::SyncData(file) => self.sync(file)?,
+            DiskOperation::SyncData(file) => self.for_sync(file)?.sync_data()?,
             DiskOperation::SyncDirectory => self.directory.handle.sync_all()?,
             DiskOperation::Rename { from, to } => self.rename(from, to)?,
             DiskOperation::Truncate { file, len } => self.for_write(file)?.set_len(*len)?,
@@ -100,17 +100,6 @@ impl FileDisk {
         std::fs::rename(self.path(from), self.path(to))?;
         self.handles().renamed(from, to, written_on);
         Ok(())
-    }
-
-    #[cfg(not(feature = "mutant-skip-sync"))]
-    fn sync(&self, file: &FileName) -> io::Result<()> {
-        self.for_sync(file)?.sync_data()
-    }
-
-    /// The mutant that the crash tests must catch: it says that data is durable when it is not.
-    #[cfg(feature = "mutant-skip-sync")]
-    fn sync(&self, file: &FileName) -> io::Result<()> {
-        self.for_sync(file).map(drop)
     }
 
     fn list_files(&self) -> io::Result<Vec<(FileName, u64)>> {

@@ -8,7 +8,7 @@
 //! - `RINGFORT_ROUTER_SECONDS`: length of the faults with two routers; default: each fault once.
 //! - `RINGFORT_INCREMENTS`: of a counter whose answers are lost; default 300. `RINGFORT_COUNTERS`: how many run at once; default 1.
 //! - `RINGFORT_SEED`: of all choices; default another each time, printed.
-//! - `RINGFORT_TEST_BINARY`, `RINGFORT_TEST_MUTANT`: executables to take instead of building them.
+//! - `RINGFORT_TEST_BINARY`: an executable to take instead of building one.
 //! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
 //! - `RINGFORT_TEST_ROCKSDB`: the engine on disk is `rocksdb`, which `RINGFORT_TEST_BINARY` must have.
 //! - `RINGFORT_TEST_REQUIRE_ALL`: a test that cannot run here, for want of `strace` or of root, fails instead of being

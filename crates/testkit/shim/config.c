@@ -68,6 +68,7 @@ __attribute__((constructor)) static void configure(void) {
     const char *thread = getenv("RINGFORT_SHIM_FAIL_THREAD");
     shim_config.fail_thread = thread && *thread ? thread : NULL;
     shim_config.sync_delay_us = number("RINGFORT_SHIM_SYNC_DELAY_US");
+    shim_config.skip_syncs = number("RINGFORT_SHIM_SKIP_SYNCS");
     shim_config.leak_percent = number("RINGFORT_SHIM_LEAK");
     const char *hold = getenv("RINGFORT_SHIM_HOLD_SYNCS");
     shim_config.hold_syncs = hold && *hold ? hold : NULL;

@@ -309,6 +309,7 @@ static int is_over_quota(struct held_file *file) {
 
 int held_sync(struct held_file *file) {
     static _Atomic uint64_t syncs_asked;
+    if (shim_config.skip_syncs) return 0;
     uint64_t count = atomic_fetch_add(&syncs_asked, 1) + 1;
     hold();
     delay();

@@ -35,6 +35,7 @@
  *   RINGFORT_SHIM_SYNC_DELAY_US  every sync takes this much longer
  *   RINGFORT_SHIM_HOLD_SYNCS     path of a named pipe: every sync waits until the pipe is opened for writing; once it is
  *                                deleted, none waits
+ *   RINGFORT_SHIM_SKIP_SYNCS     1: the sync of a file succeeds and does nothing
  *   RINGFORT_SHIM_LEAK           percentage of written sectors that reach the kernel before any sync
  *   RINGFORT_SHIM_SEED           seed of that choice
  */
@@ -76,6 +77,7 @@ struct shim_config {
     uint64_t sync_delay_us;
     const char *hold_syncs; /* NULL: no sync waits */
     const char *quota;      /* NULL: there is no quota */
+    uint64_t skip_syncs;
     uint64_t leak_percent;
 };
 

@@ -1,9 +1,8 @@
-//! The executables under test.
+//! The executable under test.
 //!
-//! Cargo tells only the package that defines an executable where it is. The tests of other packages therefore build it
-//! themselves: once in each process, with the same cargo and target directory that built the test. Cargo's lock
-//! separates concurrent test processes, and a repeated build takes a fraction of a second. `RINGFORT_TEST_BINARY` and
-//! `RINGFORT_TEST_MUTANT` select existing executables instead.
+//! Cargo tells only the package that defines an executable where it is. The tests of other packages therefore ask cargo for
+//! it: once in each process, with the target directory and the features of `cargo test --workspace`. Within that command it is
+//! built already. `RINGFORT_TEST_BINARY` selects an existing executable instead.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -58,53 +57,35 @@ pub fn workspace_dir() -> Result<PathBuf> {
 /// The build failed.
 pub fn ringfort() -> Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&BUILT, || {
-        if let Some(path) = std::env::var_os("RINGFORT_TEST_BINARY") {
-            return Ok(path.into());
-        }
-        let place = place()?;
-        build(&place.target, &place.profile, &[])
-    })
-}
-
-/// A `ringfort` whose log acknowledges writes without a sync: the negative control of the crash tests. It has its own
-/// target directory, so that it cannot be confused with the correct one.
-///
-/// # Errors
-/// The build failed.
-pub fn ringfort_that_skips_syncs() -> Result<PathBuf> {
-    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&BUILT, || {
-        if let Some(path) = std::env::var_os("RINGFORT_TEST_MUTANT") {
-            return Ok(path.into());
-        }
-        let target = place()?.target.join("mutants");
-        build(&target, "debug".as_ref(), &["ringfort-server/mutant-skip-sync"])
-    })
-}
-
-fn once(
-    built: &OnceLock<Result<PathBuf, String>>,
-    build: impl FnOnce() -> Result<PathBuf>,
-) -> Result<PathBuf> {
-    let result = built.get_or_init(|| build().map_err(|error| format!("{error:#}")));
+    if let Some(path) = std::env::var_os("RINGFORT_TEST_BINARY") {
+        return Ok(path.into());
+    }
+    let result = BUILT.get_or_init(|| build().map_err(|error| format!("{error:#}")));
     result.clone().map_err(|error| anyhow!("{error}"))
 }
 
-fn build(target: &Path, profile_dir: &std::ffi::OsStr, features: &[&str]) -> Result<PathBuf> {
+fn build() -> Result<PathBuf> {
+    let Place { target, profile: profile_dir } = place()?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    // The profile `dev` uses the directory `debug`. All others use their own name.
-    let profile = if profile_dir == "debug" { "dev".as_ref() } else { profile_dir };
+    // The profile `test` uses the directory `debug`. All others use their own name.
+    let profile = if profile_dir == "debug" { "test".as_ref() } else { profile_dir.as_os_str() };
     let mut command = Command::new(cargo);
     command
         .current_dir(workspace_dir()?)
-        .args(["build", "--quiet", "--package", "ringfort", "--bin", "ringfort"])
+        // `cargo build` would leave out the features that only tests need, and compile most dependencies again.
+        .args(["test", "--quiet", "--no-run", "--workspace", "--test", "command_line"])
         .arg("--profile")
         .arg(profile)
         .arg("--target-dir")
-        .arg(target);
-    if !features.is_empty() {
-        command.arg("--features").arg(features.join(","));
+        .arg(&target);
+    // Cargo sets these for this test, and some build scripts run again when they change.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+            .iter()
+            .any(|own| name.to_string_lossy().starts_with(own))
+        {
+            command.env_remove(name);
+        }
     }
     let output = command.output().with_context(|| format!("{command:?}"))?;
     ensure!(

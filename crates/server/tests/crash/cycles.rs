@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::BufWriter;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -20,10 +19,9 @@ const WRITES_MAX: u64 = 600;
 const JITTER_US_MAX: u64 = 3_000;
 
 pub(crate) struct Plan {
-    pub(crate) binary: PathBuf,
     pub(crate) cycles: u64,
     pub(crate) seed: u64,
-    /// The server is the mutant that skips syncs: the shim is to see none, and nothing leaks early, since a part that
+    /// The shim turns the server into one that skips its syncs. Nothing leaks early then, since a part that
     /// survives would let the log find out by itself what is missing.
     pub(crate) skips_syncs: bool,
     /// The storage engine.
@@ -32,7 +30,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     fn options(&self) -> ServerOptions {
-        ServerOptions::new().binary(self.binary.clone()).set("storage.engine", self.engine)
+        ServerOptions::new().set("storage.engine", self.engine)
     }
 }
 
@@ -80,6 +78,7 @@ impl Crashes {
                 false => [0, 10, 50][usize::try_from(random.below(3))?],
             },
             sync_delay_us: [0, 0, 400, 2_000][usize::try_from(random.below(4))?],
+            skip_syncs: self.plan.skips_syncs,
             seed: random.next(),
             ..ShimOptions::default()
         };

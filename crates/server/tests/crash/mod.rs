@@ -8,7 +8,7 @@ mod cycles;
 
 use anyhow::{Result, ensure};
 use ringfort_check::Rule;
-use ringfort_testkit::{binary, seed_from_environment};
+use ringfort_testkit::seed_from_environment;
 
 use cycles::{Crashes, Plan};
 
@@ -29,7 +29,6 @@ fn no_acknowledged_write_in_tables_is_lost_to_kill_9() -> Result<()> {
 
 fn lose_nothing(engine: &'static str) -> Result<()> {
     let plan = Plan {
-        binary: binary::ringfort()?,
         cycles: cycles_from_environment()?,
         seed: seed_from_environment()?,
         skips_syncs: false,
@@ -59,7 +58,6 @@ fn lose_nothing(engine: &'static str) -> Result<()> {
 fn a_server_that_skips_syncs_is_found_out() -> Result<()> {
     const CYCLES_MAX: u64 = 10;
     let plan = Plan {
-        binary: binary::ringfort_that_skips_syncs()?,
         cycles: CYCLES_MAX,
         seed: seed_from_environment()?,
         skips_syncs: true,

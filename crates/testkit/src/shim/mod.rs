@@ -47,6 +47,8 @@ pub struct ShimOptions {
     pub sync_delay_us: u64,
     /// Every sync waits until [`Shim::let_syncs_go`] or [`Shim::release_syncs`]. Default false.
     pub hold_syncs: bool,
+    /// The sync of a file succeeds and does nothing, as if the process had left it out. Default false.
+    pub skip_syncs: bool,
     /// The percentage of sectors that reach the kernel before any sync, as under memory pressure. A kill then leaves
     /// torn writes. Default 0.
     pub leak_percent: u64,
@@ -114,6 +116,7 @@ impl Shim {
             .env("RINGFORT_SHIM_FAIL_WRITE", options.fail_write.to_string())
             .env("RINGFORT_SHIM_FAIL_THREAD", options.fail_thread)
             .env("RINGFORT_SHIM_SYNC_DELAY_US", options.sync_delay_us.to_string())
+            .env("RINGFORT_SHIM_SKIP_SYNCS", u8::from(options.skip_syncs).to_string())
             .env("RINGFORT_SHIM_LEAK", options.leak_percent.to_string())
             .env("RINGFORT_SHIM_SEED", options.seed.to_string());
         Ok(())

@@ -46,6 +46,16 @@ impl Situation<'_> {
         }
     }
 
+    /// Whether the feature level rises without this member: all others are upgraded, and none of them holds the upgrade.
+    pub(super) fn is_last_to_keep_level(&self, id: &NodeId) -> bool {
+        let others = self.map.members().filter(|member| member.info.name.id != *id);
+        self.map.settings().feature_level < FeatureLevel::NEWEST
+            && self.map.member_by_id(id).is_some()
+            && others
+                .map(|member| (self.nodes)(member.number).level)
+                .all(|level| level >= Some(FeatureLevel::NEWEST))
+    }
+
     /// The refusal if one of these nodes runs an earlier version.
     pub(super) fn check_versions(
         &self,

@@ -2,6 +2,10 @@
 
 use ringfort_types::NodeId;
 
+/// The end of the description if the last node goes that keeps the feature level from rising.
+pub(super) const LEVEL_RISES: &str =
+    ". Without that node the feature level rises, and no node can return to an earlier version";
+
 /// The removal of a node with replicas of this many shards. `has_spare`: enough nodes remain for all copies.
 pub(super) fn removal(id: &NodeId, shards: usize, has_spare: bool, is_dry_run: bool) -> String {
     let (is, held) = if is_dry_run { ("will be", "holds") } else { ("is", "held") };

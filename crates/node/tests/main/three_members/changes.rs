@@ -112,6 +112,23 @@ fn an_upgrade_is_not_finished_while_a_node_is_down() {
 }
 
 #[test]
+fn the_removal_of_the_last_holder_says_that_the_way_back_closes() {
+    for (holders, closes) in [(&[3][..], true), (&[1, 3], false)] {
+        let mut members = Members::with(4, Settings::default(), |options, control| {
+            options.levels.active = FeatureLevel::FIRST;
+            if holders.contains(&options.node.0) {
+                control.hold_upgrade(true);
+            }
+        });
+        members.pass_seconds(15);
+        members.stopped = Some(BEHIND);
+        members.pass_seconds(15);
+        let plan = members.command(Command::Remove(id(3)), true).unwrap().detail;
+        assert_eq!(plan.ends_with("no node can return to an earlier version"), closes, "{plan}");
+    }
+}
+
+#[test]
 fn new_commands_are_refused_at_once_while_the_previous_release_may_lead_the_catalog() {
     let now = Monotonic(1);
     let mut control = ControlPlane::new(NodeNumber(0), formation(3), None).unwrap();

@@ -35,8 +35,10 @@ pub(super) fn text(upgrade: &ClusterUpgrade) -> String {
         "feature level {feature_level} of {newest_feature_level}: nodes can still return to the earlier version\n"
     );
     if !waits_for.is_empty() {
-        text +=
-            &format!("  the upgrade waits for the new version on {}\n", output::list(waits_for));
+        text += &format!(
+            "  the upgrade waits for {} to run, with the new version\n",
+            output::list(waits_for)
+        );
     }
     if !held_by.is_empty() {
         text += &format!(
@@ -62,7 +64,7 @@ mod tests {
             text(&upgrade).lines().collect::<Vec<_>>(),
             [
                 "feature level 4 of 5: nodes can still return to the earlier version",
-                "  the upgrade waits for the new version on c",
+                "  the upgrade waits for c to run, with the new version",
                 "  held by a until `ringfort cluster upgrade finish`",
             ]
         );

@@ -1,10 +1,13 @@
-//! Warnings about the disk of a data directory.
+//! Warnings about a data directory and its disk.
 
 use std::path::Path;
 
+use ringfort_node::control::{Identity, IdentityContent};
 use ringfort_node::log_takes;
 
-use crate::{disk, disk_cow, nested_data};
+use crate::disk::{self, FileDisk};
+use crate::lineage_files::read_refusal;
+use crate::{disk_cow, identity, nested_data};
 
 /// Warnings about a data directory and its disk, for segments of this size: the risk, and what helps. The
 /// directory need not exist yet.
@@ -15,7 +18,16 @@ pub fn data_dir_warnings(data_dir: &Path, segment_bytes: u64) -> Vec<String> {
     let total = disk::space(found).map_or(u64::MAX, |(_, total)| total);
     let cow = disk_cow::warning(data_dir, found);
     let small = small_disk(data_dir, total, segment_bytes);
-    cow.into_iter().chain(small).chain(nested_data::warning(data_dir)).collect()
+    [refusal(data_dir), cow, small, nested_data::warning(data_dir)].into_iter().flatten().collect()
+}
+
+/// Why no node starts on the directory, if it is refused.
+fn refusal(data_dir: &Path) -> Option<String> {
+    let Identity::Current(IdentityContent { name, .. }) = identity::peek(data_dir)? else {
+        return None;
+    };
+    let refusal = read_refusal(&mut FileDisk::new(data_dir).ok()?, name.incarnation).ok()??;
+    Some(refusal.explain(&name.id, data_dir))
 }
 
 /// The directory, or its closest existing parent.

@@ -71,15 +71,20 @@ pub(crate) fn read(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityErro
 /// The node that a data directory belongs to, if that can be read. Does not disturb a node that runs there.
 #[must_use]
 pub fn node_id_of(data_dir: &Path) -> Option<NodeId> {
+    match peek(data_dir)? {
+        Identity::Current(content) => Some(content.name.id),
+        Identity::Earlier(node) => Some(node.node_id),
+    }
+}
+
+/// The identity of a data directory, if it can be read. Needs no lock.
+pub(crate) fn peek(data_dir: &Path) -> Option<Identity> {
     let path = data_dir.join(FILE);
     let mut bytes = Vec::new();
     // Checked first: opening a pipe would wait for its writer.
     path.metadata().ok().filter(std::fs::Metadata::is_file)?;
     File::open(path).ok()?.take(BYTES_MAX as u64).read_to_end(&mut bytes).ok()?;
-    match Identity::decode(&bytes).ok()? {
-        Identity::Current(content) => Some(content.name.id),
-        Identity::Earlier(node) => Some(node.node_id),
-    }
+    Identity::decode(&bytes).ok()
 }
 
 /// Writes the identity atomically and durably.

@@ -323,7 +323,9 @@ impl Backend for StartingBackend {
         let (replayed, joined) = match *self.phases.borrow() {
             Phase::Forming => {
                 let mut sentences = vec!["the cluster is not formed yet".to_owned()];
-                sentences.extend(self.status.borrow().seed_problems.first().cloned());
+                let status = self.status.borrow();
+                sentences.extend(status.seed_problems.first().cloned());
+                sentences.extend(Some(status.waiting_for.clone()).filter(|text| !text.is_empty()));
                 progress = sentences.join(". ");
                 ("waits for the cluster", progress.as_str())
             }

@@ -94,6 +94,8 @@ fn a_copy_that_appears_while_its_node_is_down_is_refused_until_that_is_lifted() 
     await_warning(cluster.node(0), "a copy of the data directory of n2 was refused")?;
 
     is_refused(&mut copy, &["cannot start", "is refused as an outdated copy"])?;
+    let warnings = ringfort_server::data_dir_warnings(&directory, 1 << 20).concat();
+    ensure!(warnings.contains("is refused as an outdated copy"), "{warnings}");
     lift(&directory, &[], 2, "may be lost")?;
     lift(&directory, &["--dry-run"], 0, "nothing was changed")?;
     cluster.kill(2)?;

@@ -127,6 +127,9 @@ fn a_second_node_of_the_same_id_is_refused() -> Result<()> {
     second.spawn()?;
     await_said(&second, &["n0", "a second node has node.id"])?;
     ensure!(!is_ready(&second), "a second n0 says that it is ready");
+    wait_until("`/readyz` to name the remedy", Duration::from_secs(60), || {
+        Ok(second.client().get("/readyz")?.text().contains("--replace n0").then_some(()))
+    })?;
     serves(&cluster, &[0, 1, 2])?;
     ensure!(cluster.await_agreement()? == before || was_slow(&cluster), "leaders changed");
     Ok(())

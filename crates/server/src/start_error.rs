@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use ringfort_env::{DiskError, DiskErrorKind};
 use ringfort_node::OpenError;
 use ringfort_node::host::LogError;
 use ringfort_serving::listeners::ListenError;
@@ -21,7 +22,13 @@ pub enum StartError {
     Identity(#[from] IdentityError),
     /// The log cannot be recovered.
     #[error("the log cannot be recovered: {0}")]
-    Log(#[from] LogError),
+    Log(#[source] LogError),
+    /// The disk has no space for the beginning of a log segment, which every start writes.
+    #[error(
+        "the disk of the data directory is full ({0}). Its data is intact: free a little more than a sixteenth of storage.segment_bytes there, \
+         without deleting any of the node's files, and start it again"
+    )]
+    DiskFull(#[source] DiskError),
     /// The node cannot be opened.
     #[error("the node cannot be opened: {0}")]
     Open(#[from] OpenError),
@@ -79,6 +86,15 @@ impl StartError {
                 Some("storage.segment_bytes")
             }
             _ => None,
+        }
+    }
+}
+
+impl From<LogError> for StartError {
+    fn from(error: LogError) -> Self {
+        match error {
+            LogError::Disk(error) if error.kind == DiskErrorKind::Full => Self::DiskFull(error),
+            error => Self::Log(error),
         }
     }
 }

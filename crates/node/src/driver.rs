@@ -264,6 +264,9 @@ impl<W> Driver<W> {
             Input::FromWorker(message) => self.handle_worker_message(now, message),
             Input::Tick => {
                 worker.handle_tick(now);
+                if worker.has_full_log() {
+                    self.meter.handle_full_log();
+                }
                 self.meter.handle_tick(self.now);
                 self.tick_member(now);
             }

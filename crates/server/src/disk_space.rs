@@ -147,8 +147,8 @@ impl State {
 fn refused(full: Fullness) -> &'static str {
     match full {
         Fullness::HasSpace => "nothing is refused",
-        Fullness::NoPuts => "puts are refused, reads and deletes go on",
-        Fullness::Nothing => "puts and deletes are refused, reads go on",
+        Fullness::NoPuts => "puts that need this disk are refused, reads and deletes go on",
+        Fullness::Nothing => "puts and deletes that need this disk are refused",
     }
 }
 
@@ -174,13 +174,12 @@ mod tests {
         disk.handle_worker(0, &space, true);
         let check = disk.check();
         assert!(!check.ok && !check.decides() && disk.is_full());
-        let said =
-            "puts are refused, reads and deletes go on: 300 MiB are free, and 256 MiB are kept";
+        let said = "puts that need this disk are refused, reads and deletes go on: 300 MiB are free, and 256 MiB are kept";
         assert!(check.detail.starts_with(said), "{}", check.detail);
         let error = DiskOperation::List.error(DiskErrorKind::Full, "no space left on device");
         disk.handle_headroom(Headroom::Exhausted, Some(&error));
         let detail = disk.check().detail;
-        assert!(detail.starts_with("puts and deletes are refused"), "{detail}");
+        assert!(detail.starts_with("puts and deletes that need"), "{detail}");
         assert!(detail.contains("no space left on device") && detail.ends_with(HELP), "{detail}");
         let error = DiskOperation::List.error(DiskErrorKind::Other, "too many open files");
         disk.handle_headroom(Headroom::Exhausted, Some(&error));

@@ -8,18 +8,18 @@ use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use ringfort_node::control::{ClusterMap, Configured};
 use ringfort_node::host::TableStore;
-use ringfort_node::{Driver, Input, Worker};
+use ringfort_node::{Driver, Input, Laggards, Worker};
 use ringfort_serving::certificates::Certificates;
 use ringfort_serving::clock;
 use ringfort_serving::connections::OpenConnections;
 use ringfort_serving::inflight::InFlight;
 use ringfort_types::request::{Context, Limits, Request};
 use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, NamespaceId, NodeId, NodeNumber, Refusal, ShardId,
+    ClusterId, Code, Key, Lagging, Monotonic, NamespaceId, NodeId, NodeNumber, Refusal, ShardId,
     shard_of_token,
 };
 use tokio::sync::{oneshot, watch};
@@ -90,6 +90,7 @@ pub(crate) struct Shared {
     pub(crate) accounts: Arc<AccountsCopy>,
     pub(crate) certificates: Certificates,
     pub(crate) refusals: Refusals,
+    pub(crate) laggards: Mutex<Laggards>,
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryWatch,
     pub(crate) formation: watch::Receiver<FormationStatus>,
@@ -106,11 +107,20 @@ impl Shared {
         let mut warnings = self.certificates.warnings();
         warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend(self.info.failed_compactions.warning());
+        let (map, lagging) = (self.map(), self.laggards().nodes());
+        let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
+        warnings.extend(lagging.map(|id| Lagging::new(id.as_str()).to_string()));
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings
+    }
+
+    /// The nodes that lag behind the leaders here.
+    pub(crate) fn laggards(&self) -> MutexGuard<'_, Laggards> {
+        // Changed by single calls: valid even after a panic.
+        self.laggards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The newest map that this node knows.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
 
 use ringfort_node::control::{CreatedGroups, IdentityContent};
@@ -104,6 +104,7 @@ impl Server {
             info,
             accounts,
             refusals,
+            laggards: Mutex::default(),
             certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });

@@ -110,6 +110,8 @@ impl Turns {
 
     /// Passes the slowest recent sync of the log, the wall clock and the warnings to the node's part in the catalog, which announces them.
     fn announce_status(&self) {
+        let shards = self.host.with_worker(|worker| worker.shards());
+        self.host.shared.laggards().handle_shards(self.host.number, &shards);
         let slowest = self.host.shared.log_stats.slowest_sync(clock::now());
         self.host.with_driver(|driver| {
             if let Some(member) = driver.member_mut() {

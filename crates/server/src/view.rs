@@ -11,8 +11,8 @@ use ringfort_types::request::{
     ClusterSettingsView, ClusterView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
 use ringfort_types::{
-    Code, Epoch, FullDisk, FullMemory, GroupId, Index, Monotonic, NodeCondition, NodeNumber,
-    Refusal, ReplicaId, ShardId, Term, token_range_of_shard,
+    Code, Epoch, FullDisk, FullMemory, GroupId, Index, Lagging, Monotonic, NodeCondition,
+    NodeNumber, Refusal, ReplicaId, ShardId, Term, token_range_of_shard,
 };
 
 use crate::host::{Host, NodeWorker};
@@ -221,15 +221,25 @@ fn warnings_of_nodes(
     others: &BTreeMap<NodeNumber, Other>,
 ) -> Vec<String> {
     let own = host.shared.warnings();
-    let warnings = map.members().flat_map(|member| {
+    let (mut warnings, mut lagging) = (Vec::new(), BTreeSet::new());
+    for member in map.members() {
         let lines = match others.get(&member.number) {
             None => &own[..],
             Some(other) if other.is_up() => &other.warnings,
             Some(_) => &[],
         };
-        lines.iter().map(|line| format!("{}: {line}", member.info.name.id))
-    });
-    warnings.collect()
+        for line in lines {
+            match Lagging::parse(line) {
+                Some(Lagging { node, .. }) => drop(lagging.insert(node)),
+                None => warnings.push(format!("{}: {line}", member.info.name.id)),
+            }
+        }
+    }
+    // All leaders name a lagging node, also while it is down.
+    let up = map.members().filter(|member| others.get(&member.number).is_none_or(Other::is_up));
+    let lagging = up.map(|member| member.info.name.id.as_str()).filter(|id| lagging.contains(id));
+    warnings.extend(lagging.map(|id| Lagging::new(id).to_string()));
+    warnings
 }
 
 fn node_view(

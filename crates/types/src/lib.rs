@@ -37,4 +37,4 @@ pub use refusal::{Code, Outcome, Refusal};
 pub use response::{RequestResult, Response};
 pub use sentence::join_names;
 pub use time::{Monotonic, ShardTime};
-pub use warning::{FullDisk, FullMemory};
+pub use warning::{FullDisk, FullMemory, Lagging};

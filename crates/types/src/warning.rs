@@ -29,8 +29,7 @@ impl fmt::Display for FullDisk<'_> {
         let node = self.node;
         write!(
             f,
-            "{BEFORE_NODE}{node}{AFTER_NODE}the node refuses puts, and reads and deletes continue; free space on the disk, enlarge \
-             it, or delete keys"
+            "{BEFORE_NODE}{node}{AFTER_NODE}puts that need this disk are refused; free space on it, enlarge it, or delete keys"
         )
     }
 }
@@ -64,9 +63,54 @@ impl fmt::Display for FullMemory<'_> {
     }
 }
 
+/// The warning that a node has voters which need a snapshot before they count for a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lagging<'a> {
+    /// The node's id.
+    pub node: &'a str,
+}
+
+const BEFORE_LAGGING_NODE: &str = "replicas on ";
+const AFTER_LAGGING_NODE: &str = " are far behind: ";
+
+impl<'a> Lagging<'a> {
+    /// The warning about a node.
+    #[must_use]
+    pub fn new(node: &'a str) -> Self {
+        Self { node }
+    }
+
+    /// Parses a warning. Returns `None` if it is another one.
+    #[must_use]
+    pub fn parse(warning: &'a str) -> Option<Self> {
+        let (node, _) =
+            warning.strip_prefix(BEFORE_LAGGING_NODE)?.split_once(AFTER_LAGGING_NODE)?;
+        Some(Self { node })
+    }
+}
+
+impl fmt::Display for Lagging<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let node = self.node;
+        write!(
+            f,
+            "{BEFORE_LAGGING_NODE}{node}{AFTER_LAGGING_NODE}they count for no quorum until they have received snapshots; stop no other \
+             node until then. limits.snapshot_bytes_per_second sets the pace"
+        )
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lagging_node_is_read_back() {
+        let text = Lagging::new("node-1.a").to_string();
+        assert_eq!(Lagging::parse(&text), Some(Lagging::new("node-1.a")));
+        assert_eq!(Lagging::parse(&FullDisk { node: "n0" }.to_string()), None);
+    }
 
     #[test]
     fn full_memory_is_no_full_disk() {

@@ -80,6 +80,11 @@ impl Meter {
         }
     }
 
+    /// The log takes no entries for lack of space. The time that writes have waited so far says nothing about the speed of the disk.
+    pub(crate) fn handle_full_log(&mut self) {
+        self.under_way.iter_mut().for_each(|(_, submitted)| *submitted = self.time);
+    }
+
     /// Takes what was measured since the last call.
     pub(crate) fn take(&mut self, has_full_disk: bool) -> Vitals {
         Vitals { has_full_disk, ..std::mem::take(&mut self.vitals) }
@@ -158,6 +163,18 @@ mod tests {
             bench.run(20);
             assert_eq!(bench.found(), (true, false), "before the write has ended");
         });
+    }
+
+    #[test]
+    fn a_full_disk_is_not_slow() {
+        let mut bench = Bench::default();
+        bench.write(|bench| {
+            for _ in 0..100 {
+                bench.meter.handle_full_log();
+                bench.run(20);
+            }
+        });
+        assert_eq!(bench.found(), (false, false));
     }
 
     #[test]

@@ -280,6 +280,11 @@ impl<W> Worker<W> {
         self.disk.is_full(self.now)
     }
 
+    /// Whether this node's log takes no more entries.
+    pub(crate) fn has_full_log(&self) -> bool {
+        self.disk.is_exhausted()
+    }
+
     /// Nodes whose disks count as full as far as this worker knows, including this one. See [`Worker::is_full`].
     #[must_use]
     pub fn full_nodes(&self) -> Vec<NodeNumber> {

@@ -8,6 +8,8 @@ use super::memory::FullMemory;
 use crate::pending::Kind;
 
 const REMEDY: &str = "free space there, or delete keys; deletes and reads go on";
+/// The remedy if no majority of the logs takes entries.
+const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are down; until then deletes fail too, and reads may";
 
 impl<W> Worker<W> {
     /// Why a group may not grow by `growth` bytes, and what helps.
@@ -18,8 +20,10 @@ impl<W> Worker<W> {
                 "the disk is full on node {own}: only its reserve is left, or the log gets no more room; {REMEDY}"
             ),
             Full::QuorumOfDisks => {
-                let nodes = self.explain_disks(group, growth);
-                format!("too few of the shard's nodes have disk space: {nodes}; {REMEDY}")
+                format!(
+                    "too few of the shard's nodes have disk space: {}",
+                    self.explain_disks(group, growth)
+                )
             }
             Full::Memory(full @ FullMemory::Other(node)) => {
                 self.disk.memory.detail(full, &self.node_name(node))
@@ -41,19 +45,25 @@ impl<W> Worker<W> {
         }
     }
 
-    /// What is wrong with each voter that cannot take a growth.
+    /// What is wrong with each voter that cannot take a growth, and what helps.
     fn explain_disks(&self, group: GroupId, growth: u64) -> String {
         let peers = &self.disk.peers;
         let voters = self.configuration(group).into_iter().flat_map(|configuration| {
             configuration.members().into_iter().filter(|id| configuration.is_voter(*id))
         });
-        let nodes = voters.map(ReplicaId::node).filter(|node| peers.of(*node, group) < growth);
+        let voters: Vec<_> = voters.map(ReplicaId::node).collect();
+        let logs =
+            |node: &&NodeNumber| !peers.is_silent(**node) && !self.disk.rooms.has_full_log(**node);
+        let takes_deletes = voters.iter().filter(logs).count() * 2 > voters.len();
+        let remedy = if takes_deletes { REMEDY } else { REMEDY_WITHOUT_LOGS };
+        let nodes = voters.into_iter().filter(|node| peers.of(*node, group) < growth);
         let explain = |node| match peers.is_silent(node) {
             true => format!("node {} does not answer", self.node_name(node)),
             false => format!("node {} is full", self.node_name(node)),
         };
         let reasons: Vec<_> = nodes.map(explain).collect();
-        join_names(&reasons.iter().map(String::as_str).collect::<Vec<_>>(), "and")
+        let reasons: Vec<_> = reasons.iter().map(String::as_str).collect();
+        format!("{}; {remedy}", join_names(&reasons, "and"))
     }
 
     /// The id of a node, or its number while no map is known.

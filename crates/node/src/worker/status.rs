@@ -95,7 +95,12 @@ impl<W> Worker<W> {
                 configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
             let (up, down): (Vec<_>, Vec<_>) =
                 voters.partition(|voter| voter.node() == self.config.node || is_up(voter.node()));
-            match is_led(&open.replica) {
+            // A leader serves once a majority has an entry of its term, which a full log does not take.
+            let holds_up_leader = self.has_full_log() && up.len() <= down.len() + 2 && {
+                let applied = self.replicas.engine.applied(*group);
+                applied.is_ok_and(|applied| applied.term < open.replica.leader().term)
+            };
+            match is_led(&open.replica) && !holds_up_leader {
                 true => reach.led += 1,
                 false if up.len() > down.len() => reach.missed += 1,
                 false => reach.lost += 1,

@@ -9,6 +9,7 @@ mod elsewhere;
 mod failures;
 mod full;
 mod introduction;
+mod lagging;
 mod large;
 mod membership;
 mod misuse;

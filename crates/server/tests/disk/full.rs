@@ -137,7 +137,10 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     expect_told(&mut client, false)?;
     let log = server.log_text();
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
-    ensure!(count("is full, puts are refused") == 1 && count("the disk has free space again") == 1);
+    ensure!(
+        count("is full, puts that need this disk are refused") == 1
+            && count("the disk has free space again") == 1
+    );
 
     server.kill()?;
     server.restart()?;
@@ -172,4 +175,36 @@ fn a_full_disk_refuses_puts_serves_the_rest_and_heals() -> Result<()> {
     let mut server = options.start()?;
     let result = run(&mut server, disk.path());
     result.with_context(|| format!("the server's log:\n{}", server.log_text()))
+}
+
+#[test]
+fn a_start_without_a_free_byte_names_a_remedy_that_works() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let Some(Ok(disk)) = Tmpfs::permitted().then(|| Tmpfs::mount(home.path(), DISK_BYTES)) else {
+        skip("a start on a full disk", "a small tmpfs cannot be mounted");
+        return Ok(());
+    };
+    let data_dir = disk.path().join("data");
+    fs::create_dir(&data_dir)?;
+    let mut server = with_small_segments(ServerOptions::new()).data_dir(&data_dir).start()?;
+    ensure!(server.client().put(&key(0), &value(0))?.status == 200);
+    let mut ballast = fs::File::create(disk.path().join("ballast"))?;
+    // The first starts may find a spare segment, or space in an old one.
+    let mut starts = 0;
+    let error = loop {
+        server.kill()?;
+        while ballast.write_all(&[1; 4096]).is_ok() {}
+        if let Err(error) = server.restart() {
+            break format!("{error:#}");
+        }
+        starts += 1;
+        ensure!(starts < 20, "the node starts without space");
+    };
+    ensure!(
+        error.contains("free a little more than a sixteenth of storage.segment_bytes"),
+        "{error}"
+    );
+    ballast.set_len(ballast.metadata()?.len() - (96 << 10))?;
+    server.restart()?;
+    expect_value(&mut server.client(), 0)
 }

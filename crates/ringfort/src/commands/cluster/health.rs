@@ -3,7 +3,7 @@
 //! ```text
 //!   unavailable   the catalog has no leader, or no shard is served
 //!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
-//!                 or one more failure would stop a cluster that is meant to survive one
+//!                 a node still catches up; or one more failure would stop a cluster that is meant to survive one
 //!   healthy       nothing is
 //! ```
 //!
@@ -13,7 +13,7 @@
 use std::fmt;
 
 use ringfort_client::{Cluster, ClusterOverview, Readiness, ReplicaStatus};
-use ringfort_types::{FullDisk, FullMemory};
+use ringfort_types::{FullDisk, FullMemory, Lagging};
 use serde_json::json;
 
 use super::copies;
@@ -81,6 +81,7 @@ impl Health {
         if short > 0 {
             reasons.push(format!("{short} of {shards} shards {} under-replicated", are(short)));
         }
+        reasons.extend(lagging(cluster));
         let quarantined = replicas(cluster).filter(|replica| replica.role == "quarantined").count();
         if quarantined > 0 {
             let all = replicas(cluster).count();
@@ -139,14 +140,14 @@ fn nodes_in(cluster: &Cluster, state: &str) -> Option<String> {
     Some(format!("{} {are} {state}", named(cluster, &names)?))
 }
 
-/// Nodes that refuse puts because their disk is full, and what helps.
+/// Nodes whose disk is full, and what helps.
 fn full_disks(cluster: &Cluster) -> Option<String> {
     let full = cluster.warnings.iter().filter_map(|warning| FullDisk::parse(warning));
     let names: Vec<_> = full.map(|full| full.node).collect();
     let disks = if names.len() == 1 { "disk is" } else { "disks are" };
     let nodes = named(cluster, &names)?;
     Some(format!(
-        "puts are refused on {nodes}, whose {disks} full: free space there, enlarge the disk, or delete keys"
+        "puts are refused if they need {nodes}, whose {disks} full: free space there, enlarge the disk, or delete keys"
     ))
 }
 
@@ -157,6 +158,13 @@ fn full_memory(cluster: &Cluster) -> Option<String> {
     Some(format!(
         "puts are refused because the memory of {nodes} is full: delete keys, or give more memory"
     ))
+}
+
+/// Nodes whose replicas wait for snapshots.
+fn lagging(cluster: &Cluster) -> Option<String> {
+    let lagging = cluster.warnings.iter().filter_map(|warning| Lagging::parse(warning));
+    let names: Vec<_> = lagging.map(|lagging| lagging.node).collect();
+    Some(format!("{} {} still catching up", named(cluster, &names)?, are(names.len())))
 }
 
 /// `node a`, `nodes a, b`, or how many they are.

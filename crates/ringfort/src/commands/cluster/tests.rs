@@ -8,7 +8,7 @@ use ringfort_client::{
     ShardStatus,
 };
 
-use ringfort_types::{FullDisk, FullMemory};
+use ringfort_types::{FullDisk, FullMemory, Lagging};
 use serde_json::json;
 
 use super::{route, status, tables};
@@ -292,7 +292,10 @@ fn status_with_a_full_disk() {
     let document = document_of(&full, &ready());
     assert_eq!(document["health"]["state"], "degraded");
     let reasons = document["health"]["reasons"].to_string();
-    assert!(reasons.contains("refused on nodes n1, n2, whose disks are full"), "{reasons}");
+    assert!(
+        reasons.contains("refused if they need nodes n1, n2, whose disks are full"),
+        "{reasons}"
+    );
 }
 
 #[test]
@@ -303,6 +306,14 @@ fn status_with_full_memory() {
     assert_eq!(document["health"]["state"], "degraded");
     let reasons = document["health"]["reasons"].to_string();
     assert!(reasons.contains("the memory of node n1 is full: delete keys"), "{reasons}");
+}
+
+#[test]
+fn status_with_a_node_that_catches_up() {
+    let mut behind = cluster(3);
+    behind.warnings.push(Lagging::new("n2").to_string());
+    let health = json!({ "state": "degraded", "reasons": ["node n2 is still catching up"] });
+    assert_eq!(document_of(&behind, &ready())["health"], health);
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! A whole node on a simulated disk, in one thread: the log and one worker. The seed chooses the order of disk
 //! completions. Jobs of an engine on disk run between them, newest first.
+//!
+//! It is for tests of a worker by itself, which call its methods. So it has no driver: [`cluster`](crate::cluster) tests those.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::from_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +13,8 @@ use ringfort_env::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_log::{FileLog, LogEvent, LogOptions, LogStore, SourceId, recover};
 use ringfort_node::control::{CreatedGroups, InitialGroups};
 use ringfort_node::{
-    DiskOwner, Driver, Input, NodeGuards, OpenOptions, Opened, Output, Worker, WorkerConfig,
-    WorkerLimits, creation_submission, open, split_by_worker,
+    NodeGuards, OpenOptions, Opened, Worker, WorkerConfig, WorkerError, WorkerLimits,
+    creation_submission, open, split_by_worker,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Guards, Settings};
@@ -44,9 +47,15 @@ pub struct SimNodeOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stopped(pub String);
 
+impl From<WorkerError> for Stopped {
+    fn from(error: WorkerError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 enum Owner {
     Log,
-    Driver(DiskOwner),
+    Worker,
 }
 
 /// A running node. Requests are identified by numbers.
@@ -58,7 +67,7 @@ pub struct SimNode {
     /// Answers so far, in the order they were given.
     pub answers: Vec<(u64, RequestResult)>,
     log: FileLog,
-    driver: Driver<u64>,
+    worker: Worker<u64>,
     frames: VecDeque<(NodeNumber, Channel, Frame)>,
     messages: VecDeque<String>,
     disk: SimDisk,
@@ -134,7 +143,7 @@ impl SimNode {
             findings,
             answers: Vec::new(),
             log,
-            driver: Driver::new(0, 1, worker, None, now),
+            worker,
             frames: VecDeque::new(),
             messages: VecDeque::new(),
             disk,
@@ -152,23 +161,23 @@ impl SimNode {
 
     /// The worker, for requests. The next step runs its turn.
     pub fn worker(&mut self) -> &mut Worker<u64> {
-        self.driver.worker()
+        &mut self.worker
     }
 
     /// The worker, read-only.
     #[must_use]
     pub fn look(&self) -> &Worker<u64> {
-        self.driver.look()
+        &self.worker
     }
 
     /// The next frame for another node.
     pub fn poll_frame(&mut self) -> Option<(NodeNumber, Channel, Frame)> {
-        self.frames.pop_front().or_else(|| self.driver.worker().poll_frame())
+        self.frames.pop_front().or_else(|| self.worker.poll_frame())
     }
 
     /// The next log message.
     pub fn poll_message(&mut self) -> Option<String> {
-        self.messages.pop_front().or_else(|| self.driver.worker().poll_message())
+        self.messages.pop_front().or_else(|| self.worker.poll_message())
     }
 
     /// The node's disk.
@@ -185,7 +194,7 @@ impl SimNode {
     /// Requests flushes of stores, as the log does when it is long.
     pub fn want_flush(&mut self, shards: &[ShardId]) {
         let groups: Vec<_> = shards.iter().copied().map(GroupId::of_shard).collect();
-        self.driver.worker().handle_compaction_needed(&groups);
+        self.worker.handle_compaction_needed(&groups);
     }
 
     /// Runs one turn, and one disk operation and one job of the engine if any are queued. Returns whether there were.
@@ -200,7 +209,7 @@ impl SimNode {
             self.complete(completion)?;
         }
         if let Some(job) = job {
-            self.handle(Input::Job(job.run()))?;
+            self.worker.handle_job(job.run())?;
         }
         if !is_idle {
             self.turn()?;
@@ -223,7 +232,7 @@ impl SimNode {
     /// The disk failed, and the process has to end.
     pub fn pass(&mut self, time: Duration) -> Result<(), Stopped> {
         self.now = self.now + time;
-        self.handle(Input::Tick)?;
+        self.worker.handle_tick(self.now);
         if self.log.poll_timer().is_some_and(|due| due <= self.now) {
             self.log.handle_timer(self.now);
         }
@@ -243,38 +252,27 @@ impl SimNode {
         let completion = DiskCompletion { id, ..completion };
         match owner {
             Owner::Log => self.log.handle_disk(self.now, completion),
-            Owner::Driver(owner) => self.handle(Input::Disk(owner, completion))?,
+            Owner::Worker => self.worker.handle_disk(completion)?,
         }
         Ok(())
     }
 
-    fn handle(&mut self, input: Input) -> Result<(), Stopped> {
-        self.driver.handle(self.now, input).map_err(|error| Stopped(error.to_string()))
-    }
-
-    /// Passes inputs and outputs between log, driver and disk until there are none.
+    /// Passes inputs and outputs between log, worker and disk until there are none.
     fn turn(&mut self) -> Result<(), Stopped> {
         loop {
-            self.driver.poll(self.now);
-            while let Some(output) = self.driver.poll_output() {
-                match output {
-                    Output::Submit(submission) => self.log.submit(self.now, submission),
-                    Output::Job(job) => self.jobs.push(job),
-                    Output::Response { waiter, result, .. } => self.answers.push((waiter, result)),
-                    Output::Disk(owner, request) => self.queue(Owner::Driver(owner), request),
-                    Output::Frame(to, channel, frame) => {
-                        self.frames.push_back((to, channel, *frame));
-                    }
-                    Output::Message(message) | Output::CatalogError(message) => {
-                        self.messages.push_back(message);
-                    }
-                    // There is one worker and no member.
-                    Output::ToWorker(..)
-                    | Output::ProbeAddress(..)
-                    | Output::Introduce(..)
-                    | Output::CommandEnded(..) => {}
-                }
+            self.worker.poll(self.now);
+            self.frames.extend(from_fn(|| self.worker.poll_frame()));
+            while let Some(submission) = self.worker.poll_submission() {
+                self.log.submit(self.now, submission);
             }
+            while let Some(request) = self.worker.poll_disk() {
+                self.queue(Owner::Worker, request);
+            }
+            self.jobs.extend(from_fn(|| self.worker.poll_job()));
+            while let Some((waiter, result, _)) = self.worker.poll_response() {
+                self.answers.push((waiter, result));
+            }
+            self.messages.extend(from_fn(|| self.worker.poll_message()));
             while let Some(request) = self.log.poll_disk() {
                 self.queue(Owner::Log, request);
             }
@@ -283,19 +281,19 @@ impl SimNode {
                 busy = true;
                 match event {
                     LogEvent::Durable { source, id } if source.worker() == SourceId(0) => {
-                        self.handle(Input::Durable(source, id))?;
+                        self.worker.handle_durable(source, id);
                     }
                     LogEvent::Durable { .. } => self.has_groups = true,
                     LogEvent::CompactionNeeded { groups } => {
-                        self.handle(Input::CompactionNeeded(groups.into()))?;
+                        self.worker.handle_compaction_needed(&groups);
                     }
                     LogEvent::Headroom { headroom, .. } => {
-                        self.handle(Input::Headroom(headroom))?;
+                        self.worker.handle_headroom(headroom);
                     }
                     LogEvent::Failed(error) => return Err(Stopped(error.to_string())),
                 }
             }
-            if !busy && !self.driver.has_work() {
+            if !busy && !self.worker.has_work() {
                 return Ok(());
             }
         }

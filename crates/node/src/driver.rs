@@ -2,6 +2,8 @@
 //!
 //! The server runs a driver on each of its worker threads, and the simulator runs all drivers of a cluster in one thread. So the simulator
 //! tests the code that ships.
+//!
+//! A host has no other way to change the worker or the member. It reads them through [`Driver::view`] and [`Driver::member`].
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -12,16 +14,25 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_env::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_types::request::{Context, Request};
-use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, RequestResult};
+use ringfort_types::request::Context;
+use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber, RequestResult};
 
 use crate::control::{
-    CatalogFile, ClusterMap, CommandId, CommandResult, GroupReport, MembershipChange, Record,
+    CatalogFile, ClusterMap, CommandId, CommandRequest, CommandResult, GroupReport,
+    MembershipChange, Record,
+};
+use crate::coordinator::{
+    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage, Wait,
+    WaitId, WaitResult, Waiter,
 };
 use crate::health::{Meter, SlowNodes, Vitals};
+use crate::measurement::{AdmissionReport, Measurement};
 use crate::member::{Member, MemberEffect};
+use crate::member_input::MemberInput;
 use crate::outbox::Untaken;
+use crate::room::NodeRoom;
 use crate::stages::Stages;
+use crate::view::WorkerView;
 use crate::worker::{Worker, WorkerError};
 
 /// How often the member checks the time and the reports of the workers.
@@ -50,6 +61,8 @@ pub enum Input {
     },
     /// A connection with another node changed.
     Connection(NodeNumber, Connection),
+    /// So many bytes wait on the connection for consensus to a node.
+    Backlog(NodeNumber, usize),
     /// This submission and all earlier ones from the same source are durable.
     Durable(SourceId, SubmissionId),
     /// The log needs these stores flushed so that it can be compacted.
@@ -62,8 +75,21 @@ pub enum Input {
     Job(JobDone),
     /// Another worker of this node sent a message.
     FromWorker(WorkerMessage),
+    /// The response to a part of a request that this worker has split.
+    PartResult(PartId, RequestResult),
+    /// Something for the node's member of the catalog.
+    Member(MemberInput),
+    /// The disk and the memory were measured. The host sends this about every 500 ms, and gets an [`Output::Admission`].
+    Measured(Measurement),
+    /// For the first worker: from now on the node evicts keys when it is short of room.
+    StartEviction,
+    /// The answer to [`Output::MeasureForEviction`]. `None`: the disk has a fault that eviction does not mend.
+    MeasuredForEviction(Option<Measurement>),
     /// Time has passed. The host sends this about every 20 ms.
     Tick,
+    /// Transfer all leaderships to these nodes, which can be reached. A transfer may fail, so a host that stops repeats this in each turn
+    /// until it gets [`Output::HandedOver`].
+    HandOver(Vec<NodeNumber>),
     /// The node is about to stop. Other nodes learn this, and transfer no leadership back to it.
     Stop,
 }
@@ -109,6 +135,8 @@ pub enum WorkerMessage {
     SlowNodes(SlowNodes),
     /// Another node routed a request by a shard map of this epoch.
     PeerEpoch(NodeNumber, Epoch),
+    /// A message between coordinators.
+    Coordinator(CoordinatorMessage),
 }
 
 /// What the host has to do.
@@ -122,7 +150,7 @@ pub enum Output<W> {
     Disk(DiskOwner, DiskRequest),
     /// Run this job of the worker on a thread that may wait for the disk, and pass back its result.
     Job(Job),
-    /// Answer a request that was accepted by [`Driver::request`].
+    /// Answer a request that was accepted by [`Driver::request`], or a part of one: see [`Waiter::part`].
     Response {
         /// The host's handle for the request.
         waiter: W,
@@ -133,23 +161,54 @@ pub enum Output<W> {
     },
     /// Pass this to a worker of this node, which may be this one, as [`Input::FromWorker`].
     ToWorker(usize, WorkerMessage),
-    /// Connect to this address, find out the boot id of the node that answers there, and call [`Member::handle_probed`].
+    /// Pass this to [`Driver::handle_part`] of another worker of this node.
+    Part(usize, Box<Part<W>>),
+    /// Show the operator what the worker has refused, and tell the log whether the disk is short.
+    Admission(AdmissionReport),
+    /// Measure the disk and the memory now, and answer with [`Input::MeasuredForEviction`].
+    MeasureForEviction,
+    /// Show the operator that keys are evicted.
+    Evicting(Box<Shortage>),
+    /// This worker leads no group that one of the nodes of [`Input::HandOver`] could lead.
+    HandedOver,
+    /// A wait that was begun with [`Driver::wait`] has ended.
+    WaitEnded(WaitId, WaitResult),
+    /// Connect to this address, find out the boot id of the node that answers there, and answer with [`MemberInput::Probed`].
     ProbeAddress(NodeNumber, String),
-    /// Send these records to [`Member::handle_introduction`] of a node, at its address in the map. They may be lost.
+    /// Send these records to a node, at its address in the map, as [`MemberInput::Introduction`]. They may be lost.
     Introduce(NodeNumber, Vec<Record>),
     /// Show this to the operator.
     Message(String),
-    /// A command that was submitted with [`Member::submit`] has ended.
+    /// A command that was submitted with [`Driver::submit`] has ended.
     CommandEnded(CommandId, CommandResult),
     /// Show this to the operator: another node sent invalid catalog records.
     CatalogError(String),
 }
 
-/// A worker and, on the first one, the node's member of the catalog.
+impl<W> From<Effect<W>> for Output<W> {
+    fn from(effect: Effect<W>) -> Self {
+        match effect {
+            Effect::Part(worker, part) => Self::Part(worker, part),
+            // The stages were reported with the parts.
+            Effect::Response(waiter, result) => {
+                Self::Response { waiter, result, stages: Stages::default() }
+            }
+            Effect::ToWorker(worker, message) => {
+                Self::ToWorker(worker, WorkerMessage::Coordinator(message))
+            }
+            Effect::Measure => Self::MeasureForEviction,
+            Effect::Evicting(shortage) => Self::Evicting(shortage),
+            Effect::WaitEnded(id, result) => Self::WaitEnded(id, result),
+        }
+    }
+}
+
+/// A worker, its coordinator and, on the first one, the node's member of the catalog.
 pub struct Driver<W> {
     number: usize,
-    workers: usize,
+    layout: Layout,
     worker: Worker<W>,
+    coordinator: Coordinator<W>,
     member: Option<Member>,
     catalog_file: CatalogFile,
     meter: Meter,
@@ -164,49 +223,40 @@ impl<W> fmt::Debug for Driver<W> {
     }
 }
 
-impl<W> Driver<W> {
-    /// A driver for worker `number` of `workers`. The first one gets the node's member, if the node belongs to a cluster.
+impl<W: Waiter> Driver<W> {
+    /// A driver for a worker of a node that has `started` at this time. The first one gets the node's member.
     #[must_use]
     pub fn new(
-        number: usize,
-        workers: usize,
         worker: Worker<W>,
         member: Option<Member>,
-        now: Monotonic,
+        cluster: ClusterId,
+        started: Monotonic,
     ) -> Self {
+        let config = &worker.config;
         Self {
-            number,
-            workers,
+            number: config.source.0.into(),
+            layout: Layout { shards: config.shards, workers: config.workers.into() },
+            coordinator: Coordinator::new(config, cluster, started),
             worker,
             member,
             catalog_file: CatalogFile::default(),
             meter: Meter::default(),
             member_ticked: Monotonic::default(),
-            now,
+            now: started,
             outputs: VecDeque::new(),
         }
     }
 
-    /// The worker, for changes that no [`Input`] covers.
-    pub fn worker(&mut self) -> &mut Worker<W> {
-        &mut self.worker
-    }
-
-    /// The worker, for reading its state.
+    /// The state of the worker.
     #[must_use]
-    pub fn look(&self) -> &Worker<W> {
-        &self.worker
+    pub fn view(&self) -> WorkerView<'_, W> {
+        WorkerView(&self.worker)
     }
 
     /// The node's member of the catalog, on the first worker.
     #[must_use]
     pub fn member(&self) -> Option<&Member> {
         self.member.as_ref()
-    }
-
-    /// The node's member of the catalog, for changes that no [`Input`] covers.
-    pub fn member_mut(&mut self) -> Option<&mut Member> {
-        self.member.as_mut()
     }
 
     /// Number of copies of the catalog written to the disk.
@@ -216,17 +266,39 @@ impl<W> Driver<W> {
     }
 
     /// Handles a client's request. Returns the result if it is known at once, as for most reads. Otherwise calls `waiter`, and the result
-    /// comes as [`Output::Response`] after a later [`Self::poll`].
+    /// comes as [`Output::Response`] after a later [`Self::poll`]. [`Layout::worker_for`] says which driver takes a request.
     pub fn request(
         &mut self,
         now: Monotonic,
         context: &Context,
-        request: Request,
+        request: KeyRequest,
         waiter: impl FnOnce() -> W,
     ) -> Option<RequestResult> {
         self.now = self.now.max(now);
         self.meter.handle_request();
-        self.worker.request(now, context, request, waiter)
+        self.coordinator.request(now, &mut self.worker, context, request, waiter)
+    }
+
+    /// Handles the [`Output::Part`] of another worker. The result comes as [`Output::Response`].
+    pub fn handle_part(&mut self, now: Monotonic, part: Part<W>) {
+        self.now = self.now.max(now);
+        self.meter.handle_request();
+        self.coordinator.handle_part(now, &mut self.worker, part);
+    }
+
+    /// Submits a command to the catalog's leader. It ends with [`Output::CommandEnded`]. `None` if this driver has no member.
+    pub fn submit(
+        &mut self,
+        now: Monotonic,
+        request: CommandRequest,
+        deadline: Monotonic,
+    ) -> Option<CommandId> {
+        Some(self.member.as_mut()?.submit(now, request, deadline))
+    }
+
+    /// Begins a wait. It ends with [`Output::WaitEnded`], at the deadline at the latest. `None` if this driver has no member.
+    pub fn wait(&mut self, now: Monotonic, wait: Wait, deadline: Monotonic) -> Option<WaitId> {
+        Some(self.coordinator.wait(now, self.member.as_mut()?, wait, deadline))
     }
 
     /// Handles one input. Its effects come out after the next [`Self::poll`].
@@ -248,6 +320,7 @@ impl<W> Driver<W> {
                 worker.handle_unsent(now, to, channel, *frame, why);
             }
             Input::Connection(node, change) => self.handle_connection(now, node, change),
+            Input::Backlog(node, bytes) => worker.handle_backlog(node, bytes),
             Input::Durable(source, id) => {
                 if !source.is_bulk() {
                     self.meter.handle_durable(self.now, id);
@@ -262,6 +335,21 @@ impl<W> Driver<W> {
             }
             Input::Job(done) => worker.handle_job(done)?,
             Input::FromWorker(message) => self.handle_worker_message(now, message),
+            Input::PartResult(id, result) => self.coordinator.handle_part_result(id, result),
+            Input::Member(input) => {
+                if let Some(member) = &mut self.member {
+                    input.pass_to(now, member);
+                }
+            }
+            Input::Measured(measurement) => self.handle_measurement(measurement),
+            Input::StartEviction => self.coordinator.start_eviction(now),
+            Input::MeasuredForEviction(measured) => {
+                self.coordinator.handle_measurement(now, worker, self.member.as_ref(), measured);
+            }
+            Input::HandOver(reachable) => {
+                let left = worker.hand_over(now, |node| reachable.contains(&node));
+                self.outputs.extend((left == 0).then_some(Output::HandedOver));
+            }
             Input::Tick => {
                 worker.handle_tick(now);
                 self.meter.handle_tick(self.now);
@@ -270,6 +358,20 @@ impl<W> Driver<W> {
             Input::Stop => worker.handle_stop(now),
         }
         Ok(())
+    }
+
+    fn handle_measurement(&mut self, Measurement { space, memory }: Measurement) {
+        if let Some(member) = &mut self.member {
+            member.set_disk_free(space.free);
+        }
+        let worker = &mut self.worker;
+        worker.handle_free(space.free);
+        worker.set_room(NodeRoom::of(&space, memory.memory));
+        let memory = worker.set_memory(memory);
+        let disk_refused = worker.set_growth_max(space.growth_max());
+        let report =
+            AdmissionReport { space, disk_refused, disk_is_full: worker.is_full(), memory };
+        self.outputs.push_back(Output::Admission(report));
     }
 
     fn handle_connection(&mut self, now: Monotonic, node: NodeNumber, change: Connection) {
@@ -317,6 +419,10 @@ impl<W> Driver<W> {
                     member.handle_epoch(now, node, epoch);
                 }
             }
+            WorkerMessage::Coordinator(message) => {
+                let (worker, member) = (&mut self.worker, self.member.as_ref());
+                self.coordinator.handle_message(now, worker, member, message);
+            }
         }
     }
 
@@ -330,15 +436,21 @@ impl<W> Driver<W> {
         member.handle_vitals(now, self.meter.take(self.worker.is_full()));
         member.set_rooms(self.worker.rooms());
         member.handle_tick(now);
-        let others =
-            (1..self.workers).map(|worker| Output::ToWorker(worker, WorkerMessage::ReportRequest));
+        let others = (1..self.layout.workers)
+            .map(|worker| Output::ToWorker(worker, WorkerMessage::ReportRequest));
         self.outputs.extend(others);
     }
 
     /// Whether a turn has work to do.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        self.worker.has_work() || !self.outputs.is_empty()
+        self.worker.has_work() || self.coordinator.has_work() || !self.outputs.is_empty()
+    }
+
+    /// When a turn is needed although no input arrives.
+    #[must_use]
+    pub fn turn_due(&self) -> Option<Monotonic> {
+        self.worker.turn_due().into_iter().chain(self.coordinator.turn_due()).min()
     }
 
     /// Runs one turn: all inputs since the last one become one entry per shard and one submission to the log, and committed entries are
@@ -346,6 +458,7 @@ impl<W> Driver<W> {
     pub fn poll(&mut self, now: Monotonic) {
         self.now = self.now.max(now);
         self.worker.poll(now);
+        self.coordinator.poll(now, &mut self.worker, self.member.as_ref());
         if self.number > 0 {
             while let Some((node, epoch)) = self.worker.poll_epoch_heard() {
                 self.outputs.push_back(Output::ToWorker(0, WorkerMessage::PeerEpoch(node, epoch)));
@@ -353,6 +466,7 @@ impl<W> Driver<W> {
         }
         let Some(member) = &mut self.member else { return };
         member.poll(now, &mut self.worker);
+        self.coordinator.poll_waits(now, member);
         while let Some((to, frame)) = member.poll_frame() {
             self.outputs.push_back(Output::Frame(to, Channel::Consensus, Box::new(frame)));
         }
@@ -361,18 +475,18 @@ impl<W> Driver<W> {
                 MemberEffect::Map(map) => {
                     let message =
                         |worker| Output::ToWorker(worker, WorkerMessage::Map(Arc::clone(&map)));
-                    self.outputs.extend((0..self.workers).map(message));
+                    self.outputs.extend((0..self.layout.workers).map(message));
                 }
                 MemberEffect::SlowNodes(nodes) => {
                     let message =
                         |worker| Output::ToWorker(worker, WorkerMessage::SlowNodes(nodes.clone()));
-                    self.outputs.extend((0..self.workers).map(message));
+                    self.outputs.extend((0..self.layout.workers).map(message));
                 }
                 MemberEffect::Message(message) => self.outputs.push_back(Output::Message(message)),
                 MemberEffect::SaveCatalog(bytes) => self.catalog_file.save(bytes),
                 MemberEffect::ChangeMembers(change) => {
                     let shard = change.group.shard().unwrap_or_default();
-                    let owner = shard.0 as usize % self.workers;
+                    let owner = self.layout.worker_of(shard);
                     self.outputs
                         .push_back(Output::ToWorker(owner, WorkerMessage::ChangeMembers(change)));
                 }
@@ -393,7 +507,8 @@ impl<W> Driver<W> {
     }
 
     /// The next output for the host. Frames come first, so that followers write to their disks while this node does. Then come submissions
-    /// to the log, disk operations, answers, and messages to the operator and to other workers.
+    /// to the log, disk operations, answers, messages to the operator and to other workers, and what the coordinator asks for. So a wait
+    /// ends after the map that has ended it was passed on.
     pub fn poll_output(&mut self) -> Option<Output<W>> {
         if let Some((to, channel, frame)) = self.worker.poll_frame() {
             return Some(Output::Frame(to, channel, Box::new(frame)));
@@ -418,7 +533,8 @@ impl<W> Driver<W> {
             return Some(Output::Response { waiter, result, stages });
         }
         let message = self.worker.poll_message().or_else(|| self.catalog_file.poll_message());
-        message.map(Output::Message).or_else(|| self.outputs.pop_front())
+        let output = message.map(Output::Message).or_else(|| self.outputs.pop_front());
+        output.or_else(|| self.coordinator.poll_effect().map(Output::from))
     }
 }
 

@@ -132,29 +132,29 @@ impl Room {
 
 /// A key that can be evicted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// Milliseconds until it expires.
-    pub ms_left: i128,
+    pub(crate) ms_left: i128,
     /// What its eviction takes from [`EvictionSurvey::data`]. An estimate with engines on disk.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Its shard.
-    pub group: GroupId,
+    pub(crate) group: GroupId,
     /// Its place there.
-    pub place: EvictionPlace,
+    pub(crate) place: EvictionPlace,
 }
 
 /// The keys of a worker that expire first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Candidates {
+pub(crate) struct Candidates {
     /// In the order of their deadlines.
-    pub keys: Vec<Candidate>,
+    pub(crate) keys: Vec<Candidate>,
     /// There may be more, which expire no earlier than the last of these.
-    pub is_cut: bool,
+    pub(crate) is_cut: bool,
 }
 
 /// Decides how much one node evicts.
 #[derive(Debug, Default)]
-pub struct Evictor {
+pub(crate) struct Evictor {
     memory: Credit,
     disk: Credit,
     /// When keys were last chosen.
@@ -177,7 +177,7 @@ struct Credit {
 impl Evictor {
     /// How many bytes count as room for moves. The survey counts whole shards, so a move that was stopped because too few keys had a
     /// deadline would otherwise begin again at once, and evict all new ones.
-    pub fn evictable(
+    pub(crate) fn evictable(
         &mut self,
         now: Monotonic,
         survey: &EvictionSurvey,
@@ -193,7 +193,7 @@ impl Evictor {
     }
 
     /// Returns how many bytes of data have to be evicted now. Those that were chosen before and still exist are included.
-    pub fn need(
+    pub(crate) fn need(
         &mut self,
         now: Monotonic,
         survey: &EvictionSurvey,
@@ -206,7 +206,7 @@ impl Evictor {
 
     /// Chooses the keys that expire first, up to `need` bytes, from the candidates of all workers. Returns the last key of each shard, and
     /// whether puts should wait for room.
-    pub fn choose(
+    pub(crate) fn choose(
         &mut self,
         now: Monotonic,
         survey: &EvictionSurvey,

@@ -6,9 +6,11 @@
 //!         │                          │ Input
 //!         ▼                          ▼
 //!   ┌───────────────────────── Driver ─────────────────────────┐
-//!   │ Worker   admission ▸ shard ▸ Replica (raft + machine)     │
-//!   │                             over one StorageEngine        │
-//!   │ Member   the node's part in the catalog, on worker 0      │
+//!   │ Coordinator  what spans workers: batches, listings,      │
+//!   │              sessions, eviction, waits                   │
+//!   │ Worker       admission ▸ shard ▸ Replica (raft + machine)│
+//!   │                               over one StorageEngine     │
+//!   │ Member       the node's part in the catalog, on worker 0 │
 //!   └───────────────────────────┬──────────────────────────────┘
 //!                               │ Output
 //!                               ▼
@@ -24,12 +26,13 @@
 //!
 //! ```
 //! use ringfort_node::host::Submission;
-//! use ringfort_node::{DiskOwner, Driver, Input, Output, Stages, WorkerMessage, WorkerError};
-//! use ringfort_types::request::{Context, Request};
+//! use ringfort_node::{Driver, Input, KeyRequest, Output, Stages, Waiter, WorkerError};
+//! use ringfort_types::request::Context;
 //! use ringfort_types::{Monotonic, RequestResult};
 //! # use ringfort_env::DiskRequest;
 //! # use ringfort_node::control::{CommandId, CommandResult, Record};
 //! # use ringfort_node::host::Job;
+//! # use ringfort_node::{AdmissionReport, DiskOwner, Part, Shortage, WaitId, WaitResult, WorkerMessage};
 //! # use ringfort_proto::peer::{Channel, Frame};
 //! # use ringfort_types::NodeNumber;
 //! # trait Host<W> {
@@ -39,16 +42,22 @@
 //! #     fn run(&mut self, job: Job);
 //! #     fn answer(&mut self, waiter: W, result: RequestResult, stages: Stages);
 //! #     fn tell(&mut self, worker: usize, message: WorkerMessage);
+//! #     fn pass(&mut self, worker: usize, part: Box<Part<W>>);
+//! #     fn report(&mut self, report: AdmissionReport);
+//! #     fn measure(&mut self);
+//! #     fn log(&mut self, shortage: &Shortage);
+//! #     fn stop(&mut self);
+//! #     fn wake(&mut self, wait: WaitId, result: WaitResult);
 //! #     fn ask(&mut self, node: NodeNumber, address: String);
 //! #     fn introduce(&mut self, node: NodeNumber, records: Vec<Record>);
 //! #     fn end(&mut self, command: CommandId, result: CommandResult);
 //! #     fn show(&mut self, message: String);
 //! # }
 //!
-//! fn turn<W>(
+//! fn turn<W: Waiter>(
 //!     driver: &mut Driver<W>,
 //!     now: Monotonic,
-//!     requests: Vec<(W, Context, Request)>,
+//!     requests: Vec<(W, Context, KeyRequest)>,
 //!     inputs: Vec<Input>,
 //!     host: &mut dyn Host<W>,
 //! ) -> Result<(), WorkerError> {
@@ -72,6 +81,12 @@
 //!             Output::Job(job) => host.run(job),
 //!             Output::Response { waiter, result, stages } => host.answer(waiter, result, stages),
 //!             Output::ToWorker(worker, message) => host.tell(worker, message),
+//!             Output::Part(worker, part) => host.pass(worker, part),
+//!             Output::Admission(report) => host.report(report),
+//!             Output::MeasureForEviction => host.measure(),
+//!             Output::Evicting(shortage) => host.log(&shortage),
+//!             Output::HandedOver => host.stop(),
+//!             Output::WaitEnded(wait, result) => host.wake(wait, result),
 //!             Output::ProbeAddress(node, address) => host.ask(node, address),
 //!             Output::Introduce(node, records) => host.introduce(node, records),
 //!             Output::CommandEnded(command, result) => host.end(command, result),
@@ -114,6 +129,7 @@ mod clocks;
 mod conditions;
 pub mod control;
 mod conversion;
+mod coordinator;
 mod driver;
 mod eviction;
 mod forward;
@@ -126,7 +142,9 @@ mod limits;
 pub mod lineage;
 mod listing;
 mod long_log;
+mod measurement;
 mod member;
+mod member_input;
 mod memory;
 mod open;
 mod outbox;
@@ -140,21 +158,27 @@ mod room;
 mod snapshot_rate;
 mod space;
 mod stages;
+mod view;
 mod worker;
 
 pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
+pub use coordinator::{
+    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, Wait, WaitId, WaitResult,
+    Waited, Waiter,
+};
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
-pub use eviction::{Candidate, Candidates, EvictionState, EvictionSurvey, Evictor, Room};
+pub use eviction::{EvictionState, EvictionSurvey, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
 pub use fullness::{Fullness, FullnessWatch};
 pub use gossip::{GOSSIP_ROUND, GossipStats};
 pub use guard::{NodeGuard, NodeGuards};
 pub use health::{Health, SlowNodes, Vitals};
 pub use limits::{WORKERS_MAX, WorkerLimits};
-pub use listing::merge_pages;
+pub use measurement::{AdmissionReport, Measurement};
 pub use member::{Member, MemberEffect};
+pub use member_input::MemberInput;
 pub use memory::{Memory, MemoryReport, MemoryShare, memory_remedy};
 pub use open::{
     CREATION_SOURCE, OpenError, OpenOptions, Opened, WorkerPart, creation_submission,
@@ -166,9 +190,9 @@ pub use ringfort_route::NO_LEADER;
 pub use room::NodeRoom;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use stages::Stages;
+pub use view::WorkerView;
 pub use worker::{
     LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig, WorkerError, WorkerStats,
-    shards_of_worker,
 };
 
 /// What a host runs next to the workers: the log, and the engines that it creates for them.

@@ -338,7 +338,7 @@ impl Listing {
 
 /// Merges ordered pages of different workers within the same limits. The result is as old as the oldest page.
 #[must_use]
-pub fn merge_pages(pages: Vec<Page>, limit: usize, bytes_max: usize) -> Page {
+pub(crate) fn merge_pages(pages: Vec<Page>, limit: usize, bytes_max: usize) -> Page {
     let more_behind = pages
         .iter()
         .filter(|page| page.more)

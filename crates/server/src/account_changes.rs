@@ -10,22 +10,19 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_auth::{Accounts, Caller, Change, ROOT, Receipt, SigningKey, Token, unix_seconds};
-use ringfort_node::Member;
 use ringfort_node::control::{AccountsRecord, Command, CommandRequest};
+use ringfort_node::{Wait, Waited};
 use ringfort_serving::clock;
-use ringfort_types::{
-    Code, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Refusal, Version, join_names,
-};
+use ringfort_types::{Code, Epoch, Monotonic, NodeId, Refusal, Version, join_names};
 
 use crate::accounts::{self, RESET_FILE};
-use crate::catalog_waits::{confirm_catalog, no_leader, watch};
+use crate::catalog_waits::{mismatch, wait};
 use crate::cluster_changes;
 use crate::host::Host;
 
-/// A node that has not gossiped for this long cannot be reached. Nodes gossip every second.
-const SILENT_AFTER: Duration = Duration::from_millis(2500);
 /// Time for one attempt of a change that the start of the node asks for.
 const ATTEMPT_TIME: Duration = Duration::from_secs(5);
 
@@ -45,28 +42,31 @@ pub(crate) async fn change(
         return Err(Refusal::not_applied(Code::Conflict, detail));
     }
     let deadline = cluster_changes::before(deadline);
-    await_level(host, deadline).await?;
+    wait(host, Wait::AccountsLevel, deadline).await?;
     let enables = matches!(change, Change::Enable(_));
     if enables && !copy.authenticator.accounts().is_enabled {
-        await_all_nodes(host, deadline).await?;
+        wait(host, Wait::AllNodes, deadline).await?;
     }
     let turn = take_turn(&copy.changing, deadline).await?;
     let (changed, version) = store(host, deadline, caller, change).await?;
     drop(turn);
-    let (me, started) = (host.shared.info.number, host.shared.started);
-    let receipt =
-        watch(host, deadline, move |member| receipt(member, me, started, Epoch(version.0)));
-    let (Ok(receipt) | Err(receipt)) = receipt.await?;
+    let epoch = Epoch(version.0);
+    let Waited::Enforced { enforced, unreachable } =
+        wait(host, Wait::Enforced(epoch), deadline).await?
+    else {
+        return Err(mismatch());
+    };
     // These nodes have no reason to distrust their copy, so there is no bound to promise.
-    if enables && !receipt.unreachable.is_empty() {
-        let nodes: Vec<_> = receipt.unreachable.iter().map(NodeId::as_str).collect();
+    if enables && !unreachable.is_empty() {
+        let nodes: Vec<_> = unreachable.iter().map(NodeId::as_str).collect();
         let detail = format!(
             "authentication is on, but not on {} until the other nodes are reached",
             join_names(&nodes, "and")
         );
         return Err(Refusal::unknown(Code::Unavailable, detail));
     }
-    Ok(Receipt { changed, unreachable_within: copy.options.auth_staleness, ..receipt })
+    let unreachable_within = copy.options.auth_staleness;
+    Ok(Receipt { changed, epoch, enforced, unreachable, unreachable_within })
 }
 
 /// Signs a token. If this process has no key that may sign, it first makes a new one known to all nodes.
@@ -132,50 +132,6 @@ async fn insist(host: &Host, wanted: &Change, origin: &str) {
     }
 }
 
-/// Waits until all nodes are known to support accounts.
-async fn await_level(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
-    let me = host.shared.info.number;
-    let look = move |member: &Member| {
-        if member.map().settings().feature_level >= FeatureLevel::ACCOUNTS {
-            return Ok(());
-        }
-        let supports = |number| {
-            let status =
-                member.peer_status(number).filter(|_| member.heard(number).is_some_and(is_recent));
-            number == me || status.is_some_and(|status| status.level >= FeatureLevel::ACCOUNTS)
-        };
-        let others = member.map().members().filter(|node| !supports(node.number));
-        let others: Vec<_> = others.map(|node| node.info.name.id.as_str()).collect();
-        if others.is_empty() {
-            return Err(no_leader());
-        }
-        let others = join_names(&others, "and");
-        let detail =
-            format!("all nodes must run a version with authentication: start or upgrade {others}");
-        Err(Refusal::not_applied(Code::Conflict, detail))
-    };
-    watch(host, deadline, look).await?
-}
-
-/// Waits for a sign of life from every other node.
-async fn await_all_nodes(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
-    let (me, since) = (host.shared.info.number, clock::now());
-    let look = move |member: &Member| {
-        let is_heard = |number| number == me || member.heard(number) > Some(since);
-        let silent = member.map().members().filter(|node| !is_heard(node.number));
-        let silent: Vec<_> = silent.map(|node| node.info.name.id.as_str()).collect();
-        if silent.is_empty() {
-            return Ok(());
-        }
-        let silent = join_names(&silent, "and");
-        let detail = format!(
-            "all nodes must run when authentication is turned on: start or remove {silent}"
-        );
-        Err(Refusal::not_applied(Code::Conflict, detail))
-    };
-    watch(host, deadline.min(since + 2 * SILENT_AFTER), look).await?
-}
-
 /// Stores a change in the catalog. Returns whether it changed anything, and a version of the record that has it.
 async fn store(
     host: &Host,
@@ -210,12 +166,8 @@ async fn confirmed_accounts(
     host: &Host,
     deadline: Monotonic,
 ) -> Result<(Version, Accounts), Refusal> {
-    confirm_catalog(host, deadline).await?;
-    let look = |member: &Member| {
-        let record = member.catalog().accounts();
-        Ok::<_, Refusal>(record.map(|(version, record)| (version, record.content.clone())))
-    };
-    let (version, content) = watch(host, deadline, look).await??.unwrap_or_default();
+    wait(host, Wait::Confirmed, deadline).await?;
+    let (version, content) = record(host).await?;
     let malformed =
         || Refusal::not_applied(Code::Internal, "the record of the accounts is malformed");
     Ok((version, Accounts::from_bytes(&content).ok_or_else(malformed)?))
@@ -227,34 +179,19 @@ async fn version_after(
     deadline: Monotonic,
     replaced: Version,
 ) -> Result<Version, Refusal> {
-    let look = move |member: &Member| {
-        let detail = "the change is stored, but it is not known which nodes enforce it: repeat it";
-        let version = member.catalog().accounts().map(|(version, _)| version);
-        version
-            .filter(|version| *version > replaced)
-            .ok_or_else(|| Refusal::unknown(Code::Unavailable, detail))
-    };
-    watch(host, deadline, look).await?
+    wait(host, Wait::AccountsAfter(replaced), deadline).await?;
+    Ok(record(host).await?.0)
 }
 
-/// Which nodes have announced an epoch. `Err`: another one will probably do so soon.
-fn receipt(
-    member: &Member,
-    me: NodeNumber,
-    started: Monotonic,
-    epoch: Epoch,
-) -> Result<Receipt, Receipt> {
-    let (mut receipt, mut is_final) = (Receipt { epoch, ..Receipt::default() }, true);
-    for node in member.map().members() {
-        let (id, status) = (node.info.name.id.clone(), member.peer_status(node.number));
-        if node.number == me || status.is_some_and(|status| status.epoch >= epoch) {
-            receipt.enforced.push(id);
-        } else {
-            is_final &= !is_recent(member.heard(node.number).unwrap_or(started));
-            receipt.unreachable.push(id);
-        }
-    }
-    if is_final { Ok(receipt) } else { Err(receipt) }
+/// The record of the accounts in this node's copy of the catalog, with its version. It is empty if there is none.
+async fn record(host: &Host) -> Result<(Version, Bytes), Refusal> {
+    let read = |host: &Host| {
+        host.with_driver(|driver| {
+            let (version, record) = driver.member()?.catalog().accounts()?;
+            Some((version, record.content.clone()))
+        })
+    };
+    Ok(host.on_host(0, read).await?.unwrap_or_default())
 }
 
 async fn take_turn<T>(
@@ -264,9 +201,4 @@ async fn take_turn<T>(
     let turn = tokio::time::timeout(deadline.since(clock::now()), lock.lock()).await;
     let detail = "earlier changes of users, roles or keys have not ended: try again later";
     turn.map_err(|_| Refusal::not_applied(Code::Unavailable, detail))
-}
-
-/// Whether a node that was last heard from at this time can be reached.
-pub(crate) fn is_recent(heard: Monotonic) -> bool {
-    clock::now().since(heard) < SILENT_AFTER
 }

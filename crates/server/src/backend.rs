@@ -6,25 +6,24 @@ use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_door::{
     Backend, ClusterReport, ClusterUpdate, MetricsFormat, Observation, RecoveryView, UpgradeView,
 };
-use ringfort_node::{merge_pages, shards_of_worker};
+use ringfort_node::KeyRequest;
 use ringfort_serving::clock;
 use ringfort_serving::inflight::BytesInFlight;
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List, Operation,
-    OperationResult, Page, ReadyCheck, Request, SettingsUpdate, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, SettingsUpdate, Write,
 };
 use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, Outcome, Refusal, RequestResult, Response, SessionId, ShardId,
+    ClusterId, Key, Monotonic, Outcome, Refusal, RequestResult, Response, SessionId, ShardId,
 };
 
 use crate::account_changes;
+use crate::catalog_waits;
 use crate::cluster_changes;
 use crate::cluster_recovery;
 use crate::host::Host;
-use crate::inflight::{Delivered, Executing, is_write};
 use crate::readiness;
 use crate::scrape;
-use crate::sessions;
 use crate::unavailable::{explained, explained_listing};
 use crate::upgrade;
 use crate::view;
@@ -35,119 +34,32 @@ pub(crate) struct NodeBackend {
 }
 
 impl NodeBackend {
-    /// Which worker owns a shard.
-    fn worker_of(&self, shard: ShardId) -> usize {
-        shard.0 as usize % self.host.shared.workers.len()
-    }
-
     /// Has a worker execute a request, on this thread or another.
     async fn execute(
         &self,
         worker: usize,
         context: &Context,
-        request: Request,
-        is_part: bool,
-    ) -> Result<Executing, Refusal> {
-        if worker == self.host.number {
-            return Ok(self.host.execute(context, request, is_part));
-        }
-        let outcome = is_write(&request).then_some(Outcome::NotApplied);
-        let context = context.clone();
-        let execute = move |host: &Host| host.execute(&context, request, is_part);
-        let executing = self.host.on_host(worker, execute).await;
-        executing.map_err(|refusal| Refusal { outcome, ..refusal })
-    }
-
-    /// Executes a request that a single worker answers.
-    async fn execute_whole(
-        &self,
-        shard: ShardId,
-        context: &Context,
-        request: Request,
+        request: KeyRequest,
     ) -> RequestResult {
-        self.execute(self.worker_of(shard), context, request, false).await?.result().await.response
+        if worker == self.host.number {
+            return self.host.execute(context, request).result().await;
+        }
+        let outcome = request.is_write().then_some(Outcome::NotApplied);
+        let context = context.clone();
+        let execute = move |host: &Host| host.execute(&context, request);
+        let executing = self.host.on_host(worker, execute).await;
+        executing.map_err(|refusal| Refusal { outcome, ..refusal })?.result().await
     }
 
-    async fn batch_of(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
-        let Some(first) = batch.operations.first() else {
-            return Err(Refusal::not_applied(Code::InvalidArgument, "the batch has no operation"));
-        };
-        if batch.atomic {
-            let shard = self.host.shard_of(first.key());
-            let result = self.execute_whole(shard, context, Request::Atomic(batch)).await;
-            return result.and_then(Response::into_batch);
-        }
-        let mut results: Vec<_> = batch.operations.iter().map(|_| None).collect();
-        let workers = self.host.shared.workers.len();
-        let mut by_worker: Vec<Vec<(u16, Operation)>> = (0..workers).map(|_| Vec::new()).collect();
-        for (position, operation) in (0..).zip(batch.operations) {
-            let owner = self.worker_of(self.host.shard_of(operation.key()));
-            by_worker[owner].push((position, operation));
-        }
-        let mut parts = Vec::with_capacity(workers);
-        for (owner, operations) in by_worker.into_iter().enumerate() {
-            if operations.is_empty() {
-                continue;
-            }
-            let place = |(position, operation): &(u16, Operation)| {
-                (usize::from(*position), operation.is_write())
-            };
-            let places: Vec<_> = operations.iter().map(place).collect();
-            let request = Request::Operations { identity: batch.identity.clone(), operations };
-            parts.push((places, self.execute(owner, context, request, true).await));
-        }
-        // Values that were read count as in flight while the other workers have not responded.
-        let mut reservations = Vec::new();
-        for (places, executing) in parts {
-            let delivered = match executing {
-                Ok(executing) => executing.result().await,
-                Err(refusal) => Delivered { response: Err(refusal), reservation: None },
-            };
-            reservations.extend(delivered.reservation);
-            match delivered.response.and_then(Response::into_batch) {
-                Ok(part) => {
-                    for ((position, _), result) in places.into_iter().zip(part) {
-                        results[position] = Some(result);
-                    }
-                }
-                Err(refusal) => {
-                    for (position, write) in places {
-                        let outcome = refusal.outcome.filter(|_| write);
-                        results[position] = Some(Err(Refusal { outcome, ..refusal.clone() }));
-                    }
-                }
-            }
-        }
-        Ok(results.into_iter().flatten().collect())
+    /// Executes a request that may span shards.
+    async fn execute_many(&self, context: &Context, request: KeyRequest) -> RequestResult {
+        let worker = self.host.shared.layout().worker_for(&request);
+        self.execute(worker.unwrap_or(self.host.number), context, request).await
     }
 
-    async fn list_of(&self, context: &Context, list: List) -> Result<Page, Refusal> {
-        let (limit, bytes_max) = (list.limit, list.bytes_max);
-        let mut waiting = Vec::new();
-        let workers = self.host.shared.workers.len();
-        for (worker, number) in (0..workers).zip(0..) {
-            let of = u32::try_from(workers).unwrap_or(u32::MAX);
-            let shards = shards_of_worker(number, of, self.host.shared.shards, &list.prefix);
-            if !shards.is_empty() {
-                let request = Request::List { list: list.clone(), shards };
-                waiting.push(self.execute(worker, context, request, true).await?);
-            }
-        }
-        let mut pages = Vec::with_capacity(waiting.len());
-        let mut reservations = Vec::new();
-        for executing in waiting {
-            let Delivered { response, reservation } = executing.result().await;
-            reservations.extend(reservation);
-            pages.push(response.and_then(Response::into_page)?);
-        }
-        match pages.pop() {
-            Some(only) if pages.is_empty() => Ok(only),
-            Some(last) => {
-                pages.push(last);
-                Ok(merge_pages(pages, limit, bytes_max))
-            }
-            None => Ok(Page::default()),
-        }
+    /// Which worker owns a shard.
+    fn worker_of(&self, shard: ShardId) -> usize {
+        self.host.shared.layout().worker_of(shard)
     }
 }
 
@@ -164,25 +76,26 @@ impl Backend for NodeBackend {
 
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
         let shard = self.host.shard_of(&get.key);
-        let got = self.execute_whole(shard, context, Request::Get(get)).await;
+        let got = self.execute(self.worker_of(shard), context, KeyRequest::Get(get)).await;
         got.and_then(Response::into_read).map_err(|refusal| explained(&self.host, shard, refusal))
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
-        sessions::check(&self.host, context, &write.identity).await?;
         let shard = self.host.shard_of(write.operation.key());
-        let written = self.execute_whole(shard, context, Request::Write(write)).await;
+        let written = self.execute(self.worker_of(shard), context, KeyRequest::Write(write)).await;
         written
             .and_then(Response::into_operation)
             .map_err(|refusal| explained(&self.host, shard, refusal))
     }
 
     async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
-        sessions::check(&self.host, context, &batch.identity).await?;
         let shards: Vec<_> =
             batch.operations.iter().map(|operation| self.host.shard_of(operation.key())).collect();
         let first = shards.first().copied().unwrap_or(ShardId(0));
-        let answers = self.batch_of(context, batch).await;
+        let answers = self
+            .execute_many(context, KeyRequest::Batch(batch))
+            .await
+            .and_then(Response::into_batch);
         let answers = answers.map_err(|refusal| explained(&self.host, first, refusal))?;
         let explain = |(answer, shard): (Result<_, Refusal>, _)| {
             answer.map_err(|refusal| explained(&self.host, shard, refusal))
@@ -191,11 +104,12 @@ impl Backend for NodeBackend {
     }
 
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
-        sessions::open(&self.host, context).await
+        catalog_waits::open_session(&self.host, context).await
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
-        let page = self.list_of(context, list).await;
+        let page =
+            self.execute_many(context, KeyRequest::List(list)).await.and_then(Response::into_page);
         page.map_err(|refusal| explained_listing(&self.host, refusal))
     }
 

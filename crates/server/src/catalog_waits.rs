@@ -1,89 +1,44 @@
-//! Waits until copies of the catalog have a change, so that what was confirmed to a client reads back.
+//! Passes a [`Wait`] to the first worker's driver, from any thread, and returns its result.
 
-use std::time::Duration;
-
-use ringfort_node::Member;
-use ringfort_serving::clock;
-use ringfort_types::{Code, Epoch, Monotonic, Refusal};
+use ringfort_node::{Wait, WaitResult, Waited};
+use ringfort_serving::{clock, random};
+use ringfort_types::request::Context;
+use ringfort_types::{Code, Monotonic, Refusal, SessionId};
+use tokio::sync::oneshot;
 
 use crate::host::Host;
 
-/// How often a change looks whether what it waits for has happened.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// How often other nodes are asked whether they have a change.
-const ASK_INTERVAL: Duration = Duration::from_millis(20);
-/// The longest wait for other nodes. One that takes longer has probably just failed.
-const OTHERS_MAX: Duration = Duration::from_secs(1);
-
-/// Waits until this node and the others that run show every change that was made before this call. A router may pass the next
-/// request to any of them.
+/// Waits for the catalog or for other nodes.
 ///
 /// # Errors
-/// This node's own copy is not known to have the changes.
-pub(crate) async fn await_visible(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
-    let epoch = confirm_catalog(host, deadline).await?;
-    let ask = move |host: &Host| {
-        let lags = host.with_driver(|driver| {
-            driver.member_mut().is_some_and(|member| member.ask_lagging_nodes(clock::now(), epoch))
-        });
-        host.inbox().wake();
-        lags
-    };
-    let until = deadline.min(clock::now() + OTHERS_MAX);
-    let mut rounds = tokio::time::interval(ASK_INTERVAL);
-    loop {
-        rounds.tick().await;
-        if !host.on_host(0, ask).await? || clock::now() >= until {
-            return Ok(());
+/// The condition does not hold at the deadline, or the server is stopping.
+pub(crate) async fn wait(host: &Host, wait: Wait, deadline: Monotonic) -> WaitResult {
+    let (sender, receiver) = oneshot::channel();
+    let begin = move |host: &Host| {
+        if let Some(id) = host.with_driver(|driver| driver.wait(clock::now(), wait, deadline)) {
+            host.changes.waits.add(id, sender);
         }
+    };
+    host.on_host(0, begin).await?;
+    receiver.await.map_err(|_| Refusal::new(Code::Unavailable, "the server is stopping"))?
+}
+
+/// Opens a session.
+///
+/// # Errors
+/// `conflict`: the feature level does not allow sessions.
+pub(crate) async fn open_session(host: &Host, context: &Context) -> Result<SessionId, Refusal> {
+    let random = random::u64().map_err(|error| {
+        Refusal::not_applied(Code::Internal, format!("no random number for a session: {error}"))
+    })?;
+    let session = Wait::Session { principal: context.principal.clone(), random };
+    match wait(host, session, context.deadline).await {
+        Ok(Waited::Session(id)) => Ok(id),
+        Ok(_) => Err(mismatch()),
+        Err(refusal) => Err(Refusal::not_applied(refusal.code, refusal.detail)),
     }
 }
 
-/// Waits until this node's copy has every change that was made before this call. Returns its epoch.
-///
-/// # Errors
-/// The catalog's leader did not answer.
-pub(crate) async fn confirm_catalog(host: &Host, deadline: Monotonic) -> Result<Epoch, Refusal> {
-    let since = clock::now();
-    let confirm = move |host: &Host| {
-        host.with_driver(|driver| {
-            driver.member_mut().map(|member| member.confirm(clock::now(), deadline))
-        });
-        host.inbox().wake();
-    };
-    host.on_host(0, confirm).await?;
-    let look = move |member: &Member| match member.confirmed() >= Some(since) {
-        true => Ok(member.catalog().epoch()),
-        false => Err(no_leader()),
-    };
-    watch(host, deadline, look).await?
-}
-
-/// Looks at the node's member until the result is `Ok`, or until the deadline. Returns the last result.
-pub(crate) async fn watch<T: Send + 'static, E: Send + 'static>(
-    host: &Host,
-    deadline: Monotonic,
-    look: impl Fn(&Member) -> Result<T, E> + Copy + Send + 'static,
-) -> Result<Result<T, E>, Refusal> {
-    let once = move |host: &Host| {
-        host.with_driver(|driver| {
-            let member = driver.member_mut()?;
-            // A frame may have changed the catalog since the last turn. What is seen here has to be enforced.
-            host.shared.accounts.follow(clock::now(), member);
-            Some(look(member))
-        })
-    };
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    loop {
-        let seen = host.on_host(0, once).await?.ok_or_else(no_leader)?;
-        if seen.is_ok() || clock::now() >= deadline {
-            return Ok(seen);
-        }
-        looks.tick().await;
-    }
-}
-
-pub(crate) fn no_leader() -> Refusal {
-    let detail = "the leader of the catalog did not answer in time: a majority of the nodes that hold the catalog must run";
-    Refusal::not_applied(Code::Unavailable, detail)
+pub(crate) fn mismatch() -> Refusal {
+    Refusal::unknown(Code::Internal, "the result belongs to another kind of wait")
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_door::ClusterUpdate;
+use ringfort_node::Wait;
 use ringfort_node::control::{
     Command, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult, NodeChange,
     NodeInfo, SettingsChange, formation::JoinRequest,
@@ -15,7 +16,7 @@ use ringfort_types::request::{ChangeOutcome, ClusterChange, Context, SettingsUpd
 use ringfort_types::{Code, Monotonic, NodeNumber, Refusal};
 use tokio::sync::oneshot;
 
-use crate::catalog_waits::await_visible;
+use crate::catalog_waits::wait;
 use crate::host::Host;
 
 /// How long the admission of a node may take: less than the node waits for an answer.
@@ -30,11 +31,9 @@ fn submit(
     deadline: Monotonic,
 ) -> oneshot::Receiver<CommandResult> {
     let (sender, receiver) = oneshot::channel();
-    let id = host.with_driver(|driver| {
-        driver.member_mut().map(|member| member.submit(clock::now(), request, deadline))
-    });
+    let id = host.with_driver(|driver| driver.submit(clock::now(), request, deadline));
     if let Some(id) = id {
-        host.changes.add(id, sender);
+        host.changes.commands.add(id, sender);
     }
     host.inbox().wake();
     receiver
@@ -108,7 +107,7 @@ async fn execute_visibly(
     let (deadline, dry_run) = (before(context.deadline), request.dry_run);
     let outcome = execute(host, request, deadline).await?;
     if !dry_run {
-        await_visible(host, deadline).await.map_err(|refusal| {
+        wait(host, Wait::Visible, deadline).await.map_err(|refusal| {
             let detail = format!(
                 "the change is recorded, but this node may not show it yet: {}",
                 refusal.detail

@@ -12,16 +12,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ringfort_node::control::{ClusterMap, Configured};
 use ringfort_node::host::TableStore;
-use ringfort_node::{Driver, Input, Worker};
+use ringfort_node::{Driver, Input, KeyRequest, Layout, Part, WorkerView};
 use ringfort_serving::certificates::Certificates;
 use ringfort_serving::clock;
 use ringfort_serving::connections::OpenConnections;
 use ringfort_serving::inflight::InFlight;
-use ringfort_types::request::{Context, Limits, Request};
-use ringfort_types::{
-    ClusterId, Code, Key, Monotonic, NamespaceId, NodeId, NodeNumber, Refusal, ShardId,
-    shard_of_token,
-};
+use ringfort_types::request::{Context, Limits};
+use ringfort_types::{ClusterId, Code, Key, Monotonic, NodeId, NodeNumber, Refusal, ShardId};
 use tokio::sync::{oneshot, watch};
 
 use crate::accounts::AccountsCopy;
@@ -30,7 +27,7 @@ use crate::engines::FailedCompactions;
 use crate::fatal;
 use crate::formation_status::FormationStatus;
 use crate::inbox::Inbox;
-use crate::inflight::{Delivered, Executing, Waiter, is_write};
+use crate::inflight::{Executing, Waiter};
 use crate::log_thread::LogInput;
 use crate::memory::MemoryWatch;
 use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
@@ -41,8 +38,8 @@ use crate::refusals::Refusals;
 use crate::unsynced::Unsynced;
 use crate::waiting_changes::WaitingChanges;
 
-/// A worker's core.
-pub(crate) type NodeWorker = Worker<Waiter>;
+/// The state of a worker's core, for reading.
+pub(crate) type NodeWorker<'a> = WorkerView<'a, Waiter>;
 
 /// A function that runs on a worker's thread.
 pub(crate) type Call = Box<dyn FnOnce(&Host) + Send>;
@@ -52,6 +49,8 @@ pub(crate) enum WorkerInput {
     /// For the driver, as it is.
     Driver(Input),
     Call(Call),
+    /// A part of a request that another worker has split.
+    Part(Box<Part<Waiter>>),
     /// A frame of another node.
     Frame {
         input: Input,
@@ -113,6 +112,11 @@ impl Shared {
         warnings
     }
 
+    /// How the shards are divided among the workers.
+    pub(crate) fn layout(&self) -> Layout {
+        Layout { shards: self.shards, workers: self.workers.len() }
+    }
+
     /// The newest map that this node knows.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         Arc::clone(&self.map.read().unwrap_or_else(PoisonError::into_inner))
@@ -138,10 +142,8 @@ pub(crate) struct Host {
     pub(crate) unsynced: RefCell<Unsynced>,
     /// Changed on this thread; an answer that counts here may be dropped on another one.
     pub(crate) inflight: InFlight,
-    /// Changes of the cluster that wait for an answer, on the first worker.
+    /// Commands and waits that have not ended, on the first worker.
     pub(crate) changes: WaitingChanges,
-    /// Whether the feature level is known to allow sessions. It never falls.
-    pub(crate) has_sessions: Cell<bool>,
     /// Whether the node is stopping.
     pub(crate) is_stopping: Cell<bool>,
 }
@@ -164,14 +166,13 @@ impl Host {
             unsynced: RefCell::default(),
             inflight: InFlight::new(shared.inflight_bytes),
             changes: WaitingChanges::default(),
-            has_sessions: Cell::default(),
             is_stopping: Cell::default(),
         }
     }
 
     /// The shard of a key.
     pub(crate) fn shard_of(&self, key: &Key) -> ShardId {
-        shard_of_token(key.token(NamespaceId::default()), self.shared.shards)
+        self.shared.layout().shard_of(key)
     }
 
     /// This worker's inbox.
@@ -179,9 +180,9 @@ impl Host {
         &self.shared.workers[self.number]
     }
 
-    /// Uses the worker's core. A turn follows if that left work.
-    pub(crate) fn with_worker<T>(&self, used: impl FnOnce(&mut NodeWorker) -> T) -> T {
-        self.with_driver(|driver| used(driver.worker()))
+    /// Reads the state of the worker.
+    pub(crate) fn with_worker<T>(&self, used: impl FnOnce(NodeWorker<'_>) -> T) -> T {
+        self.with_driver(|driver| used(driver.view()))
     }
 
     /// Uses the driver. A turn follows if that left work.
@@ -202,12 +203,12 @@ impl Host {
         self.driver.borrow_mut()
     }
 
-    /// Executes a request on this worker. `is_part`: the response is needed together with those of other workers.
-    pub(crate) fn execute(&self, context: &Context, request: Request, is_part: bool) -> Executing {
-        let is_write = is_write(&request);
+    /// Passes a client's request to this worker.
+    pub(crate) fn execute(&self, context: &Context, request: KeyRequest) -> Executing {
+        let is_write = request.is_write();
         let mut receiver = None;
         let waiter = || {
-            let (waiter, waiting) = if is_part { Waiter::of_part() } else { Waiter::alone() };
+            let (waiter, waiting) = Waiter::of_client();
             receiver = Some(waiting);
             waiter
         };
@@ -215,13 +216,9 @@ impl Host {
             self.with_driver(|driver| driver.request(clock::now(), context, request, waiter));
         match (result, receiver) {
             (None, Some(receiver)) => Executing::Waiting { receiver, is_write },
-            (Some(response), _) if is_part => {
-                Executing::Done(Delivered::held(&self.inflight, response))
-            }
-            (Some(response), _) => Executing::Done(Delivered { response, reservation: None }),
+            (Some(response), _) => Executing::Done(response),
             (None, None) => {
-                let lost = Refusal::unknown(Code::Internal, "a request was lost");
-                Executing::Done(Delivered { response: Err(lost), reservation: None })
+                Executing::Done(Err(Refusal::unknown(Code::Internal, "a request was lost")))
             }
         }
     }
@@ -239,14 +236,14 @@ impl Host {
         self.shared.workers[number].push(WorkerInput::Call(Box::new(call)));
     }
 
-    /// Uses the core of any worker: at once if it is this one, else on its thread.
+    /// Reads the state of any worker: at once if it is this one, else on its thread.
     ///
     /// # Errors
     /// The server is stopping; the function was not run.
     pub(crate) async fn on_worker<T: Send + 'static>(
         &self,
         number: usize,
-        used: impl FnOnce(&mut NodeWorker) -> T + Send + 'static,
+        used: impl FnOnce(NodeWorker<'_>) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
         self.on_host(number, move |host| host.with_worker(used)).await
     }

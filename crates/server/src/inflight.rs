@@ -1,60 +1,74 @@
 //! Requests in flight on a worker's thread: the receivers of their responses.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
+use ringfort_node::PartId;
 use ringfort_serving::inflight::{BytesInFlight, InFlight};
-use ringfort_types::request::Request;
 use ringfort_types::{Code, Refusal, RequestResult, Response};
 use tokio::sync::oneshot;
 
-/// The receiver of a response, behind a channel.
+/// The reservations for the values that the parts of one request have read. They end with the last clone.
+type Reservations = Arc<Mutex<Vec<BytesInFlight>>>;
+
+/// The receiver of a response.
 pub(crate) struct Waiter {
-    sender: oneshot::Sender<Delivered>,
-    /// The response is needed together with others.
-    is_part: bool,
+    receiver: Receiver,
+    /// Present for a request that was split, and for its parts.
+    reservations: Option<Reservations>,
 }
 
-/// A response, and the reservation for its values, held until the other responses have arrived.
-pub(crate) struct Delivered {
-    pub(crate) response: RequestResult,
-    pub(crate) reservation: Option<BytesInFlight>,
+enum Receiver {
+    /// A connection's task.
+    Client(oneshot::Sender<Delivered>),
+    /// The worker that has split a request.
+    Part(PartId),
+}
+
+/// A response, with the reservations for its values until the connection's task has it.
+pub(crate) type Delivered = (RequestResult, Option<Reservations>);
+
+impl ringfort_node::Waiter for Waiter {
+    fn part(&mut self, id: PartId) -> Self {
+        let reservations = Some(Arc::clone(self.reservations.get_or_insert_default()));
+        Self { receiver: Receiver::Part(id), reservations }
+    }
 }
 
 impl Waiter {
-    /// A receiver that needs no other response.
-    pub(crate) fn alone() -> (Self, oneshot::Receiver<Delivered>) {
+    /// The waiter of a client's request.
+    pub(crate) fn of_client() -> (Self, oneshot::Receiver<Delivered>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { sender, is_part: false }, receiver)
+        (Self { receiver: Receiver::Client(sender), reservations: None }, receiver)
     }
 
-    /// A receiver that needs the responses of several workers.
-    pub(crate) fn of_part() -> (Self, oneshot::Receiver<Delivered>) {
-        let (sender, receiver) = oneshot::channel();
-        (Self { sender, is_part: true }, receiver)
-    }
-
-    /// Sends a response to its receiver.
-    pub(crate) fn deliver(self, inflight: &InFlight, response: RequestResult) {
-        let delivered = match self.is_part {
-            true => Delivered::held(inflight, response),
-            false => Delivered { response, reservation: None },
+    /// Sends a response to its client. The response to a part is returned instead, for the worker that merges it. Its values count as in
+    /// flight from now on, and are left out if the limit is reached.
+    pub(crate) fn deliver(
+        self,
+        inflight: &InFlight,
+        response: RequestResult,
+    ) -> Option<(PartId, RequestResult)> {
+        let id = match self.receiver {
+            Receiver::Part(id) => id,
+            Receiver::Client(sender) => {
+                // The client may have gone. A write is executed all the same.
+                drop(sender.send((response, self.reservations)));
+                return None;
+            }
         };
-        // The client may have gone. A write is executed all the same.
-        drop(self.sender.send(delivered));
-    }
-}
-
-impl Delivered {
-    /// The response to a part of a request, with a reservation for the values that it read; without the values if the limit is reached.
-    pub(crate) fn held(inflight: &InFlight, response: RequestResult) -> Self {
         let bytes = response.as_ref().map_or(0, Response::read_bytes);
-        if bytes == 0 {
-            return Delivered { response, reservation: None };
-        }
+        let Some(all) = self.reservations.filter(|_| bytes > 0) else {
+            return Some((id, response));
+        };
         match inflight.admit(bytes) {
-            Ok(reservation) => Delivered { response, reservation: Some(reservation) },
+            Ok(reservation) => {
+                // Changed by single calls: valid even after a panic.
+                all.lock().unwrap_or_else(PoisonError::into_inner).push(reservation);
+                Some((id, response))
+            }
             Err(refusal) => {
                 let free = inflight.free_bytes();
-                let response = response.and_then(|response| response.limit_values(free, &refusal));
-                Delivered { response, reservation: None }
+                Some((id, response.and_then(|response| response.limit_values(free, &refusal))))
             }
         }
     }
@@ -62,34 +76,21 @@ impl Delivered {
 
 /// A request that a worker has taken.
 pub(crate) enum Executing {
-    Done(Delivered),
+    Done(RequestResult),
     Waiting { receiver: oneshot::Receiver<Delivered>, is_write: bool },
 }
 
 impl Executing {
     /// The result. If the worker ends first, the outcome of a write is unknown.
-    pub(crate) async fn result(self) -> Delivered {
+    pub(crate) async fn result(self) -> RequestResult {
+        let detail = "the server stopped before the request was answered";
         match self {
-            Self::Done(delivered) => delivered,
-            Self::Waiting { receiver, is_write } => receiver.await.unwrap_or_else(|_| {
-                let detail = "the server stopped before the request was answered";
-                let refusal = match is_write {
-                    true => Refusal::unknown(Code::Unavailable, detail),
-                    false => Refusal::new(Code::Unavailable, detail),
-                };
-                Delivered { response: Err(refusal), reservation: None }
-            }),
-        }
-    }
-}
-
-/// Whether a request may change something.
-pub(crate) fn is_write(request: &Request) -> bool {
-    match request {
-        Request::Get(_) | Request::List { .. } => false,
-        Request::Write(_) | Request::Atomic(_) => true,
-        Request::Operations { operations, .. } => {
-            operations.iter().any(|(_, operation)| operation.is_write())
+            Self::Done(response) => response,
+            Self::Waiting { receiver, is_write } => match receiver.await {
+                Ok((response, _)) => response,
+                Err(_) if is_write => Err(Refusal::unknown(Code::Unavailable, detail)),
+                Err(_) => Err(Refusal::new(Code::Unavailable, detail)),
+            },
         }
     }
 }

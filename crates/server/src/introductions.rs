@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 use ringfort_node::control::{NodeName, Record};
+use ringfort_node::{Input, MemberInput};
 use ringfort_proto::cluster::NewMember;
 use ringfort_proto::decode_message;
-use ringfort_serving::clock;
 use ringfort_types::NodeNumber;
 
 use crate::host::Host;
@@ -34,11 +34,9 @@ pub(crate) fn receive(host: &Host, from: &Hello, message: Bytes) -> bool {
     }
     let name = NodeName { id: from.node_id.clone(), incarnation: from.incarnation };
     match records.into_iter().map(Record::try_from).collect() {
-        Ok(records) => host.with_driver(|driver| {
-            if let Some(member) = driver.member_mut() {
-                member.handle_introduction(clock::now(), (from.number, &name), records);
-            }
-        }),
+        Ok(records) => {
+            host.handle(Input::Member(MemberInput::Introduction(from.number, name, records)));
+        }
         Err(error) => tracing::warn!(node = %name.id, "an introduction was ignored: {error}"),
     }
     true

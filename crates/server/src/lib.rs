@@ -32,7 +32,7 @@
 //! | figures, and threads besides the workers | `metrics`, `background`, `log_thread` |
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
 //! | the state of a worker's thread | `host` |
-//! | its users | `view`, `readiness`, `removed`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `eviction`, `turns` |
+//! | its users | `view`, `readiness`, `removed`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `measurements`, `eviction`, `turns` |
 //! | threads and start-up | `recovery`, `worker_thread`, `worker_spawner`, `server` |
 
 mod account_changes;
@@ -66,6 +66,7 @@ mod lineage_files;
 mod listeners;
 mod log_events;
 mod log_thread;
+mod measurements;
 mod memory;
 mod metrics;
 mod nested_data;
@@ -80,7 +81,6 @@ mod refusals;
 mod removed;
 mod scrape;
 mod server;
-mod sessions;
 mod settings;
 mod start_error;
 mod startup_responder;

@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringfort_node::lineage::{Cause, StoredRefusal, has_always_been_alone};
-use ringfort_node::{Connection, Input};
+use ringfort_node::{Connection, Input, MemberInput};
 use ringfort_proto::peer::Refused;
-use ringfort_serving::clock;
 use ringfort_types::NodeNumber;
 
 use crate::fatal;
@@ -228,21 +227,13 @@ pub(crate) fn probe_address(host: &Rc<Host>, node: NodeNumber, address: String) 
     tokio::task::spawn_local(async move {
         let found = links.start_at(node, &address).await;
         let Some(host) = host.upgrade() else { return };
-        host.with_driver(|driver| {
-            if let Some(member) = driver.member_mut() {
-                member.handle_probed(clock::now(), node, &address, found);
-            }
-        });
+        host.handle(Input::Member(MemberInput::Probed(node, address, found)));
     });
 }
 
 /// Reports the nodes that were discovered while their cluster was formed, for the node's part in the catalog.
 pub(crate) fn report_discovered(host: &Host, formation: &FormationHost) {
     for (name, (addresses, boot)) in formation.take_met() {
-        host.with_driver(|driver| {
-            if let Some(member) = driver.member_mut() {
-                member.handle_discovered(clock::now(), &name, boot, addresses);
-            }
-        });
+        host.handle(Input::Member(MemberInput::Discovered(name, boot, addresses)));
     }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn checks(host: &Host) -> Vec<ReadyCheck> {
     let mut is_replayed = true;
     for number in 0..shared.workers.len() {
         let contacts = routes.contacts.clone();
-        let look = move |worker: &mut NodeWorker| {
+        let look = move |worker: NodeWorker<'_>| {
             let reach = worker.reach(|node| contacts.get(&node) == Some(&Contact::Direct));
             (worker.is_replayed(now), reach, worker.shards(), worker.leaders(now))
         };

@@ -6,24 +6,24 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use ringfort_node::host::SourceId;
-use ringfort_node::{Driver, Input, Output, Space, WorkerMessage};
+use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage};
 use ringfort_serving::clock;
+use ringfort_types::Monotonic;
 use tokio::sync::oneshot;
 
 use crate::background::Job;
-use crate::disk;
 use crate::engine_jobs::EngineJobs;
+use crate::eviction::EvictionLog;
 use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, NodeWorker, WorkerInput};
 use crate::inflight::Waiter;
 use crate::lineage_files::unix_ms;
-use crate::log_thread::{Holdings, LogInput};
+use crate::log_thread::LogInput;
+use crate::measurements;
 use crate::peer_events;
 
 /// How often deadlines and expiry are looked at.
@@ -48,6 +48,7 @@ pub(crate) struct Turns {
     /// Signalled once when this worker has no leadership left that another node could take over. Present while leadership is
     /// handed over.
     handing_over: Cell<Option<oneshot::Sender<()>>>,
+    evictions: EvictionLog,
 }
 
 impl Turns {
@@ -58,15 +59,16 @@ impl Turns {
         ready: Sender<()>,
     ) -> Self {
         let ready = Cell::new(Some(ready));
-        let handing_over = Cell::default();
-        Self { host: Rc::clone(host), background, engine_jobs, formation, ready, handing_over }
+        let (host, handing_over, evictions) =
+            (Rc::clone(host), Cell::default(), EvictionLog::default());
+        Self { host, background, engine_jobs, formation, ready, handing_over, evictions }
     }
 
     /// Runs turns until the task is dropped.
     pub(crate) async fn run(self: Rc<Self>) {
         let inbox = self.host.inbox();
         loop {
-            let turn_due = self.host.driver().look().turn_due();
+            let turn_due = self.host.driver().turn_due();
             match turn_due {
                 None => inbox.notified().await,
                 Some(until) => {
@@ -98,7 +100,9 @@ impl Turns {
             since_space += TICK;
             if since_space >= SPACE_INTERVAL {
                 since_space = Duration::ZERO;
-                self.measure_space();
+                let measure =
+                    |worker: NodeWorker<'_>| measurements::for_admission(&self.host, &worker);
+                self.host.handle(Input::Measured(self.host.with_worker(measure)));
                 self.announce_status();
             }
             if let Some(formation) = &self.formation {
@@ -110,14 +114,13 @@ impl Turns {
 
     /// Passes the slowest recent sync of the log, the wall clock and the warnings to the node's part in the catalog, which announces them.
     fn announce_status(&self) {
-        let slowest = self.host.shared.log_stats.slowest_sync(clock::now());
-        self.host.with_driver(|driver| {
-            if let Some(member) = driver.member_mut() {
-                member.set_sync(slowest);
-                member.set_wall_clock(clock::now(), unix_ms());
-                member.set_warnings(&self.host.shared.warnings());
-            }
-        });
+        let host = &*self.host;
+        if host.number == 0 {
+            let sync = host.shared.log_stats.slowest_sync(clock::now());
+            let warnings = host.shared.warnings();
+            host.handle(Input::Member(MemberInput::Status { sync, warnings }));
+            host.handle(Input::Member(MemberInput::WallClock(unix_ms())));
+        }
     }
 
     fn turn(&self) {
@@ -142,16 +145,17 @@ impl Turns {
                         host.unsynced.borrow_mut().hold(permit);
                     }
                 }
+                WorkerInput::Part(part) => host.driver().handle_part(clock::now(), *part),
                 WorkerInput::Call(_) => {}
             }
         }
         let mut driver = host.driver();
-        self.continue_hand_over(driver.worker());
-        host.peers.each_backlog(|node, bytes| driver.worker().handle_backlog(node, bytes));
         let now = clock::now();
+        self.continue_hand_over(&mut driver, now);
+        host.peers.each_backlog(|node, bytes| pass(&mut driver, now, Input::Backlog(node, bytes)));
         driver.poll(now);
-        if let Some(member) = driver.member_mut() {
-            host.shared.accounts.follow(now, member);
+        if let Some(input) = driver.member().and_then(|of| host.shared.accounts.follow(now, of)) {
+            pass(&mut driver, now, Input::Member(input));
         }
         while let Some(output) = driver.poll_output() {
             self.perform(&mut driver, output);
@@ -161,7 +165,7 @@ impl Turns {
         }
         host.unsynced.borrow_mut().end_turn();
         if let Some(ready) = self.ready.take() {
-            if driver.look().is_replayed(clock::now()) {
+            if driver.view().is_replayed(clock::now()) {
                 // The start may have been given up.
                 let _ = ready.send(());
             } else {
@@ -181,9 +185,7 @@ impl Turns {
             Input::FromWorker(WorkerMessage::Map(map)) => host.peers.handle_map(map),
             _ => {}
         }
-        if let Err(error) = host.driver().handle(clock::now(), input) {
-            fatal::disk_failed(&error);
-        }
+        pass(&mut host.driver(), clock::now(), input);
     }
 
     /// Does what the driver asks for.
@@ -193,7 +195,7 @@ impl Turns {
             Output::Frame(to, channel, frame) => {
                 // A frame that no link takes comes back before the turn ends.
                 if let Err((frame, why)) = host.peers.send(to, channel, *frame) {
-                    driver.worker().handle_unsent(clock::now(), to, channel, *frame, why);
+                    pass(driver, clock::now(), Input::Unsent { to, channel, frame, why });
                 }
             }
             Output::Submit(submission) => {
@@ -216,8 +218,31 @@ impl Turns {
             }
             Output::Response { waiter, result, stages } => {
                 host.stages.borrow_mut().observe(&stages);
-                waiter.deliver(&host.inflight, result);
+                match waiter.deliver(&host.inflight, result) {
+                    Some((id, result)) if id.worker() == host.number => {
+                        pass(driver, clock::now(), Input::PartResult(id, result));
+                    }
+                    Some((id, result)) => {
+                        let input = WorkerInput::Driver(Input::PartResult(id, result));
+                        host.shared.workers[id.worker()].push(input);
+                    }
+                    None => {}
+                }
             }
+            Output::Part(worker, part) => host.shared.workers[worker].push(WorkerInput::Part(part)),
+            Output::Admission(report) => measurements::report(host, &driver.view(), &report),
+            Output::MeasureForEviction => {
+                let measured = measurements::for_eviction(host, &driver.view());
+                pass(driver, clock::now(), Input::MeasuredForEviction(measured));
+            }
+            Output::Evicting(shortage) => self.evictions.handle(clock::now(), &shortage),
+            Output::HandedOver => {
+                if let Some(done) = self.handing_over.take() {
+                    // The receiver may have given up.
+                    let _ = done.send(());
+                }
+            }
+            Output::WaitEnded(id, result) => host.changes.waits.finish(&id, result),
             Output::ToWorker(worker, message) => {
                 if let WorkerMessage::Map(map) = &message {
                     crate::upgrade::log_rise(&host.shared.map(), map);
@@ -231,7 +256,7 @@ impl Turns {
                 peer_events::probe_address(&self.host, node, address);
             }
             Output::Introduce(node, records) => crate::introductions::send(host, node, &records),
-            Output::CommandEnded(id, result) => host.changes.finish(id, result),
+            Output::CommandEnded(id, result) => host.changes.commands.finish(&id, result),
             Output::Message(message) | Output::CatalogError(message) => {
                 tracing::warn!(worker = host.number, "{message}");
             }
@@ -254,56 +279,19 @@ impl Turns {
         self.handing_over.set(None);
     }
 
-    fn continue_hand_over(&self, worker: &mut NodeWorker) {
+    fn continue_hand_over(&self, driver: &mut Driver<Waiter>, now: Monotonic) {
         let Some(done) = self.handing_over.take() else { return };
-        let reachable = |node| self.host.peers.is_up(node) == Some(true);
-        if worker.hand_over(clock::now(), reachable) > 0 {
-            self.handing_over.set(Some(done));
-        } else {
-            // The receiver may have given up.
-            let _ = done.send(());
-        }
+        self.handing_over.set(Some(done));
+        let peers = &self.host.peers;
+        let mut nodes: Vec<_> = peers.directory().peers.keys().copied().collect();
+        nodes.retain(|node| peers.is_up(*node) == Some(true));
+        pass(driver, now, Input::HandOver(nodes));
     }
+}
 
-    /// Measures the data of the shards and the free space of the disk, and reports to the worker, the log and
-    /// the disk status by how much the data may grow.
-    fn measure_space(&self) {
-        let host = &*self.host;
-        let info = &host.shared.info;
-        let holdings = host.with_worker(|worker| worker.holdings());
-        let memory = host.shared.memory.measure(host.number, holdings.stored);
-        let report = host.with_worker(|worker| worker.set_memory(memory));
-        host.shared.memory.handle_worker(host.number, report);
-        let all = &host.shared.for_flushes;
-        all[host.number].store(holdings.for_flushes(), Ordering::Relaxed);
-        let for_flushes = all.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-        let (free, total) = match disk::space(&info.data_dir) {
-            Ok(space) => space,
-            Err(error) => {
-                tracing::warn!("the free space of the data directory cannot be read: {error}");
-                (0, 0)
-            }
-        };
-        host.with_driver(|driver| driver.member_mut().map(|member| member.set_disk_free(free)));
-        let (segment, workers) = (info.segment_bytes, host.shared.workers.len() as u64);
-        let space = Space { free, total, segment, for_flushes, workers };
-        let growth = space.growth_max();
-        let (refused, is_full) = host.with_worker(|worker| {
-            worker.handle_free(free);
-            worker.set_room(ringfort_node::NodeRoom::of(&space, memory.memory));
-            (worker.set_growth_max(growth), worker.is_full())
-        });
-        let failed = &info.failed_compactions;
-        host.with_worker(|worker| failed.handle_worker(host.number, worker.failed_compaction()));
-        // A refusal is reported even if there is space again by now.
-        host.shared.disk_space.handle_worker(host.number, &space, is_full || refused);
-        let holdings = Holdings {
-            bytes: holdings.stored,
-            growth_max: growth.saturating_mul(workers),
-            is_short: refused || growth == 0,
-        };
-        let source = SourceId(u16::try_from(host.number).unwrap_or(u16::MAX));
-        // The log thread ends last; if it has ended, it needs no sizes any more.
-        drop(host.shared.log.send(LogInput::Holdings { source, holdings }));
+/// Hands an input to a driver that is in its turn.
+fn pass(driver: &mut Driver<Waiter>, now: Monotonic, input: Input) {
+    if let Err(error) = driver.handle(now, input) {
+        fatal::disk_failed(&error);
     }
 }

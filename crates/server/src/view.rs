@@ -25,9 +25,9 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
     let held = summaries.into_iter().map(|summary| (summary.shard, summary)).collect();
     let leaders = leaders(host).await?;
     let members = map.clone();
-    let mut full = nodes_of_workers(host, NodeWorker::full_nodes).await?;
+    let mut full = nodes_of_workers(host, |worker| worker.full_nodes()).await?;
     full.extend(host.shared.disk_space.is_full().then_some(info.number));
-    let mut without_memory = nodes_of_workers(host, NodeWorker::nodes_without_memory).await?;
+    let mut without_memory = nodes_of_workers(host, |worker| worker.nodes_without_memory()).await?;
     without_memory.extend(host.shared.memory.figures().is_full.then_some(info.number));
     let (others, led) = host.on_host(0, move |host| known(host, &members)).await?;
     let conditions = conditions(host).await?;
@@ -320,11 +320,11 @@ fn shard_view(
 /// The nodes that some worker names.
 async fn nodes_of_workers(
     host: &Host,
-    named: fn(&NodeWorker) -> Vec<NodeNumber>,
+    named: fn(NodeWorker<'_>) -> Vec<NodeNumber>,
 ) -> Result<BTreeSet<NodeNumber>, Refusal> {
     let mut all = BTreeSet::new();
     for number in 0..host.shared.workers.len() {
-        all.extend(host.on_worker(number, move |worker| named(worker)).await?);
+        all.extend(host.on_worker(number, named).await?);
     }
     Ok(all)
 }

@@ -1,32 +1,23 @@
-//! Changes of the cluster that wait for the answer of the catalog's leader.
+//! Changes of the cluster that wait for the answer of the catalog's leader, or for other nodes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use ringfort_node::control::{CommandId, CommandResult};
+use ringfort_node::{WaitId, WaitResult};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 
 /// The changes that wait for an answer. Used on the first worker's thread.
 #[derive(Default)]
 pub(crate) struct WaitingChanges {
-    waiting: RefCell<BTreeMap<CommandId, oneshot::Sender<CommandResult>>>,
+    pub(crate) commands: Receivers<CommandId, CommandResult>,
+    pub(crate) waits: Receivers<WaitId, WaitResult>,
     /// Notified when this node has a newer map.
     map_changed: Notify,
 }
 
 impl WaitingChanges {
-    /// Passes an answer on. The client may have gone.
-    pub(crate) fn finish(&self, id: CommandId, result: CommandResult) {
-        if let Some(waiting) = self.waiting.borrow_mut().remove(&id) {
-            drop(waiting.send(result));
-        }
-    }
-
-    pub(crate) fn add(&self, id: CommandId, waiting: oneshot::Sender<CommandResult>) {
-        self.waiting.borrow_mut().insert(id, waiting);
-    }
-
     /// Ends when this node has a newer map.
     pub(crate) fn map_changed(&self) -> Notified<'_> {
         self.map_changed.notified()
@@ -34,5 +25,27 @@ impl WaitingChanges {
 
     pub(crate) fn handle_map(&self) {
         self.map_changed.notify_waiters();
+    }
+}
+
+/// The tasks that wait for a result of the driver, by the driver's id.
+pub(crate) struct Receivers<I, R>(RefCell<BTreeMap<I, oneshot::Sender<R>>>);
+
+impl<I, R> Default for Receivers<I, R> {
+    fn default() -> Self {
+        Self(RefCell::default())
+    }
+}
+
+impl<I: Ord, R> Receivers<I, R> {
+    pub(crate) fn add(&self, id: I, waiting: oneshot::Sender<R>) {
+        self.0.borrow_mut().insert(id, waiting);
+    }
+
+    /// Passes a result on. The client may have gone.
+    pub(crate) fn finish(&self, id: &I, result: R) {
+        if let Some(waiting) = self.0.borrow_mut().remove(id) {
+            drop(waiting.send(result));
+        }
     }
 }

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use ringfort_node::control::ControlPlane;
 use ringfort_node::host::GroupWrite;
-use ringfort_node::{Driver, Member, OpenError, WorkerPart};
-use ringfort_serving::clock;
+use ringfort_node::{Driver, Input, Member, OpenError, WorkerPart};
 use ringfort_serving::connections::{self, Stop};
 use ringfort_serving::limits::ConnectionSlots;
 use ringfort_serving::listeners::ClientListener;
@@ -23,7 +22,6 @@ use crate::bootstrap::Membership;
 use crate::cluster_recovery::watch::RecoveryWatch;
 use crate::disk::FileDisk;
 use crate::engine_jobs::EngineJobs;
-use crate::eviction;
 use crate::fatal;
 use crate::formation::FormationHost;
 use crate::host::{Host, Shared};
@@ -89,10 +87,10 @@ impl WorkerStart {
         let reported = self.opened.send(report);
         if let (Some(worker), Ok(())) = (worker, reported) {
             let (member, formation) = self.member();
-            let (number, workers) = (self.number, self.shared.workers.len());
-            let driver = Driver::new(number, workers, worker, member, clock::now());
+            let (cluster, started) = (self.shared.info.cluster_id, self.shared.started);
+            let driver = Driver::new(worker, member, cluster, started);
             let peers = PeerConnections::new(self.own.clone(), &self.shared.map());
-            let host = Rc::new(Host::new(number, &self.shared, driver, peers));
+            let host = Rc::new(Host::new(self.number, &self.shared, driver, peers));
             tokio::task::LocalSet::new().block_on(runtime, self.run(host, formation));
         }
     }
@@ -149,7 +147,7 @@ impl WorkerStart {
             tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
-            tokio::task::spawn_local(eviction::run(Rc::clone(&host)));
+            host.handle(Input::StartEviction);
         }
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
         drop(phases.wait_for(|phase| *phase >= Phase::HandingOver).await);

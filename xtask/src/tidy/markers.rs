@@ -33,7 +33,6 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/client/src/routing/monitor.rs", "the intervals of health checks and refreshes"),
     ("crates/client/tests/main/nodes.rs", "polls a condition without blocking the runtime"),
     ("crates/ringfort/tests/library/mod.rs", "polls a condition without blocking the runtime"),
-    ("crates/server/src/eviction.rs", "free memory and disk space have to be measured"),
     ("crates/dial/src/tests.rs", "time is virtual there"),
     ("crates/door/src/http/bell.rs", "its test, where time is virtual"),
     ("crates/door/src/http/connection.rs", "the alarm of a connection's deadlines"),

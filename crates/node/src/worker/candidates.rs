@@ -42,7 +42,7 @@ struct Merge<'a> {
 
 impl<W> Worker<W> {
     /// The keys that expire first, up to `need` bytes. Shards without a leader are left out, because they cannot evict.
-    pub fn eviction_candidates(&mut self, now: Monotonic, need: u64) -> Candidates {
+    pub(crate) fn eviction_candidates(&mut self, now: Monotonic, need: u64) -> Candidates {
         let can_evict = |group: &GroupId| {
             let replica = self.replicas.get(*group).ok().map(|open| &open.replica);
             group.shard().is_some()

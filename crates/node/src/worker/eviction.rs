@@ -204,7 +204,7 @@ impl<W> Worker<W> {
     }
 
     /// Has the leader of a group evict its keys up to and including this one. The request may be lost.
-    pub fn evict(&mut self, group: GroupId, last: EvictionPlace) {
+    pub(crate) fn evict(&mut self, group: GroupId, last: EvictionPlace) {
         let Ok(open) = self.replicas.get_mut(group) else { return };
         match open.replica.leader().leader.map(ReplicaId::node) {
             Some(leader) if leader != self.config.node => {
@@ -230,7 +230,7 @@ impl<W> Worker<W> {
     }
 
     /// Writes the stores again from which enough was removed, which returns that space to the disk. `is_urgent`: puts wait for it.
-    pub fn reclaim(&mut self, is_urgent: bool) {
+    pub(crate) fn reclaim(&mut self, is_urgent: bool) {
         let share = if is_urgent { RECLAIM_SHARE_URGENT } else { RECLAIM_SHARE };
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get(group) else { continue };

@@ -458,7 +458,12 @@ fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {
 
 /// The shards of a cluster that belong to one of a node's workers and may have keys with a prefix.
 #[must_use]
-pub fn shards_of_worker(worker: u32, workers: u32, shards: u32, prefix: &[u8]) -> Vec<ShardId> {
+pub(crate) fn shards_of_worker(
+    worker: u32,
+    workers: u32,
+    shards: u32,
+    prefix: &[u8],
+) -> Vec<ShardId> {
     match token_of_prefix(NamespaceId::default(), prefix) {
         None => (worker..shards).step_by(workers as usize).map(ShardId).collect(),
         Some(token) => {

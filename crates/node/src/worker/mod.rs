@@ -25,7 +25,7 @@ pub use leads::ShardLead;
 pub use lifecycle::LifecycleError;
 pub(crate) use lifecycle::{RecoveredReplica, ReplicaSettings};
 use list::Listings;
-pub use list::shards_of_worker;
+pub(crate) use list::shards_of_worker;
 use peer_requests::Forwarding;
 use placement::Placement;
 use replicas::{Replicas, Slot};
@@ -194,7 +194,7 @@ pub struct WorkerStats {
 
 /// One worker. `W` is the host's handle for a request that waits for its answer.
 pub struct Worker<W> {
-    config: WorkerConfig,
+    pub(crate) config: WorkerConfig,
     replicas: Replicas,
     requests: RequestTable<W>,
     large: LargeWrites<W>,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfort_auth::{Accounts, Authenticator, Change, Password, PasswordHash, SigningKey, Trust};
-use ringfort_node::Member;
+use ringfort_node::{Member, MemberInput};
 use ringfort_types::request::ReadyCheck;
 use ringfort_types::{Monotonic, Version, text_file};
 
@@ -92,12 +92,13 @@ impl AccountsCopy {
     }
 
     /// Follows the catalog. Runs in each turn of the first worker, before its frames leave: an epoch that this node announces is
-    /// enforced on all of its threads.
-    pub(crate) fn follow(&self, now: Monotonic, member: &mut Member) {
+    /// enforced on all of its threads. Returns how the copy is to be confirmed.
+    pub(crate) fn follow(&self, now: Monotonic, member: &Member) -> Option<MemberInput> {
         let mut state = self.state();
         if state.has_ended {
-            return;
+            return None;
         }
+        let mut confirm_until = None;
         let record = member.catalog().accounts().filter(|(version, _)| *version != state.version);
         let is_changed = record.is_some() || state.confirmed != member.confirmed();
         state.confirmed = member.confirmed();
@@ -106,7 +107,7 @@ impl AccountsCopy {
             (state.version, state.is_malformed) = (version, accounts.is_none());
             if record.is_enabled && state.guarded_since.is_none() {
                 state.guarded_since = Some(now);
-                member.confirm(now, now + self.options.auth_staleness);
+                confirm_until = Some(now + self.options.auth_staleness);
             }
             if let Some(accounts) = accounts {
                 // Before other threads see accounts that allow everything.
@@ -119,7 +120,7 @@ impl AccountsCopy {
         if is_changed {
             self.decide(now, &mut state);
         }
-        member.set_stays_fresh(state.guarded_since.is_some());
+        Some(MemberInput::Freshness { stays_fresh: state.guarded_since.is_some(), confirm_until })
     }
 
     /// Refuses all requests from now on, for this reason.

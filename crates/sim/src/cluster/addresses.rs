@@ -1,6 +1,7 @@
 //! The addresses of machines. A node dials the address in its map, and finds others through its seeds. Unlike a server, it asks them
 //! only while it lacks a majority or rumors, so that the rest is left to gossip.
 
+use ringfort_node::MemberInput;
 use ringfort_node::control::{Addresses, Record};
 use ringfort_types::{FeatureLevel, NodeNumber};
 
@@ -34,7 +35,7 @@ impl Run {
         let now = self.machines[node].clock.at(self.now);
         if let Some(process) = &mut self.machines[node].process {
             let addresses = Addresses { peer: info.peer, client: info.client };
-            process.member_mut().handle_discovered(now, &info.name, boot, addresses);
+            process.handle_member(now, MemberInput::Discovered(info.name, boot, addresses));
             self.totals.add(Count::Discoveries, 1);
         }
     }
@@ -48,7 +49,7 @@ impl Run {
         let machine = &mut self.machines[other];
         let now = machine.clock.at(self.now);
         if let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) {
-            process.member_mut().handle_introduction(now, (number(node), &name), records);
+            process.handle_member(now, MemberInput::Introduction(number(node), name, records));
         }
     }
 
@@ -63,7 +64,7 @@ impl Run {
         let answered = there.and_then(|machine| machine.process.as_ref()).map(ClusterNode::boot);
         let now = self.machines[node].clock.at(self.now);
         if let Some(process) = &mut self.machines[node].process {
-            process.member_mut().handle_probed(now, probed, address, answered);
+            process.handle_member(now, MemberInput::Probed(probed, address.to_owned(), answered));
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_check::{Condition, Operation, Outcome};
+use ringfort_node::KeyRequest;
 use ringfort_types::request::{
     self, Batch, Consistency, Done, Get, Identity, List, OperationResult, Write,
 };
@@ -13,7 +14,7 @@ use ringfort_types::{Code, Key, Refusal, Version};
 use super::clients::Call;
 use super::listings::Listing;
 use super::mix::Mix;
-use super::node::{Reply, RequestBody};
+use super::node::Reply;
 use super::probes::TTL_MIN_MS;
 use super::report::Violation;
 use crate::Random;
@@ -189,23 +190,23 @@ pub(super) fn name_of(bytes: &[u8]) -> String {
 }
 
 /// The request for a call.
-pub(super) fn request_body(call: &Call, identity: Identity) -> RequestBody {
+pub(super) fn request_body(call: &Call, identity: Identity) -> KeyRequest {
     if let Some(listing) = &call.list {
-        return RequestBody::List { list: list_of(listing) };
+        return KeyRequest::List(list_of(listing));
     }
     let mut operations: Vec<_> =
         call.operations.iter().map(|(key, operation)| operation_of(key, operation)).collect();
     match call.batch {
-        Some(atomic) => RequestBody::Batch { batch: Batch { operations, atomic, identity } },
+        Some(atomic) => KeyRequest::Batch(Batch { operations, atomic, identity }),
         None => match operations.pop() {
             Some(request::Operation::Get { key }) => {
                 let consistency = match call.stale {
                     true => Consistency::Stale,
                     false => Consistency::Linearizable,
                 };
-                RequestBody::Get { get: Get { key, consistency } }
+                KeyRequest::Get(Get { key, consistency })
             }
-            Some(operation) => RequestBody::Write { write: Write { operation, identity } },
+            Some(operation) => KeyRequest::Write(Write { operation, identity }),
             None => unreachable!("a call has an operation"),
         },
     }

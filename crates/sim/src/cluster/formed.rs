@@ -8,6 +8,9 @@ use ringfort_node::host::{Capacity, ReplicationFactor, Zone};
 use ringfort_raft::{Reads, Settings};
 use ringfort_types::{ClusterId, FeatureLevel, Incarnation, NodeId};
 
+/// The id of every simulated cluster.
+pub(super) const CLUSTER: ClusterId = ClusterId(0x51);
+
 /// The record of the formation, and where it places the groups.
 #[derive(Clone, Debug)]
 pub(super) struct Formed {
@@ -38,7 +41,7 @@ impl Formed {
         // Ids of equal length are in the order of their numbers.
         let first = if nodes > 10 { 100 } else { 0 };
         let founders = (0..nodes).map(|number| node_info(first + number, number)).collect();
-        let record = FormationRecord::new(ClusterId(0x51), settings, founders)
+        let record = FormationRecord::new(CLUSTER, settings, founders)
             .expect("founders have names of their own");
         let placement = record.placement();
         let node = |id: ringfort_types::ReplicaId| usize::from(id.node().0);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ringfort_node::MemberInput;
 use ringfort_node::control::{ClusterMap, Command, SettingsChange, TaskKind};
 use ringfort_node::host::{Capacity, Zone};
 use ringfort_types::{NodeNumber, ReplicaId};
@@ -372,7 +373,11 @@ fn a_wrong_clock_is_shown_for_its_node_only() {
     let mut run = started(13, 3, 1, |formed| formed);
     let set_clock = |run: &mut Run, ahead_ms: u64| {
         let (now, unix_ms) = (run.machines[1].clock.at(run.now), run.unix_ms() + ahead_ms);
-        run.machines[1].process.as_mut().unwrap().member_mut().set_wall_clock(now, unix_ms);
+        run.machines[1]
+            .process
+            .as_mut()
+            .unwrap()
+            .handle_member(now, MemberInput::WallClock(unix_ms));
     };
     set_clock(&mut run, 90_500);
     run.pass(10 * SECOND);

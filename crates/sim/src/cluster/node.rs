@@ -26,13 +26,13 @@ use ringfort_node::control::{
     HeldReplica, InitialGroups, NodeInfo, Record,
 };
 use ringfort_node::{
-    DiskOwner, Driver, ForwardStats, Input, Member, NodeGuards, OpenOptions, Opened, ShardSummary,
-    Worker, WorkerConfig, WorkerLimits, WorkerStats, creation_submission, expected_groups, open,
-    split_by_worker,
+    DiskOwner, Driver, ForwardStats, Input, KeyRequest, Layout, Member, NodeGuards, OpenOptions,
+    Opened, Part, PartId, ShardSummary, WorkerConfig, WorkerLimits, WorkerStats, WorkerView,
+    creation_submission, expected_groups, open, split_by_worker,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
-use ringfort_types::request::{Batch, Context, Get, List, OperationResult, Page, Request, Write};
+use ringfort_types::request::{Context, OperationResult, Page};
 use ringfort_types::{Applied, BootId, GroupId, Index, Levels, Monotonic, NodeNumber, Refusal};
 
 use super::disk_engines::EngineMaker;
@@ -91,22 +91,13 @@ pub(super) struct NodeOptions {
     pub(super) mutant: Option<Mutant>,
 }
 
-/// The content of a client's request.
-#[derive(Clone, Debug)]
-pub(super) enum RequestBody {
-    Get { get: Get },
-    Write { write: Write },
-    Batch { batch: Batch },
-    List { list: List },
-}
-
 /// A client's request.
 #[derive(Clone, Debug)]
 pub(super) struct ClientRequest {
     pub(super) client: usize,
     pub(super) request: u64,
     pub(super) timeout: Duration,
-    pub(super) body: RequestBody,
+    pub(super) body: KeyRequest,
 }
 
 /// An answer with one result for each operation, or one refusal for a whole atomic batch.
@@ -119,33 +110,19 @@ pub(super) struct Reply {
     pub(super) page: Option<Page>,
 }
 
-/// What waits within a process: an open request, and which of its parts.
+/// What waits within a process.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Waiter {
-    open: u64,
-    part: usize,
+pub(super) enum Waiter {
+    /// A client, with the number of its request.
+    Client(usize, u64),
+    /// The worker that has split a request.
+    Part(PartId),
 }
 
-/// An unanswered request.
-#[derive(Debug)]
-struct OpenRequest {
-    client: usize,
-    request: u64,
-    kind: OpenKind,
-}
-
-#[derive(Debug)]
-enum OpenKind {
-    /// One worker answers all of it.
-    Whole,
-    /// Each worker answers the operations of its shards: their positions, the results so far, and how many parts are missing.
-    Batch {
-        parts: Vec<Vec<usize>>,
-        results: Vec<Option<Result<OperationResult, Refusal>>>,
-        missing: usize,
-    },
-    /// One page of each worker, and what bounds them all.
-    List { pages: Vec<Page>, missing: usize, limit: usize, bytes_max: usize },
+impl ringfort_node::Waiter for Waiter {
+    fn part(&mut self, id: PartId) -> Self {
+        Self::Part(id)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -166,11 +143,8 @@ enum LogInput {
 enum WorkerInput {
     /// Passed on to the driver as it is.
     Driver(Input),
-    Request(Waiter, Context, Request),
-    /// By how many bytes the worker's shards may grow.
-    GrowthLimit(u64),
-    /// The worker's shards are to be led by other nodes.
-    HandOver,
+    Request(Waiter, Context, KeyRequest),
+    Part(Box<Part<Waiter>>),
     /// A numbered command of an operator or a joining node, and its deadline.
     Command(u64, CommandRequest, Monotonic),
 }
@@ -210,8 +184,6 @@ pub(super) struct ClusterNode {
     frames: usize,
     owners: BTreeMap<OperationId, (Owner, OperationId)>,
     last_operation: u64,
-    open: BTreeMap<u64, OpenRequest>,
-    last_open: u64,
     /// Commands without an answer, with their numbers.
     commands: BTreeMap<CommandId, u64>,
     has_groups: bool,
@@ -276,10 +248,10 @@ impl ClusterNode {
         if let Some(creation) = creation {
             log.submit(now, creation);
         }
-        let count = workers.len();
+        let cluster = control.map().cluster_id();
         let mut member = Some(Member::new(options.number, control, boot, ""));
-        let drive = |(number, worker)| Driver::new(number, count, worker, member.take(), now);
-        let drivers: Vec<_> = workers.into_iter().enumerate().map(drive).collect();
+        let drive = |worker| Driver::new(worker, member.take(), cluster, now);
+        let drivers: Vec<_> = workers.into_iter().map(drive).collect();
         let inboxes = drivers.iter().map(|_| vec![WorkerInput::Driver(Input::Tick)]).collect();
         let node = Self {
             options,
@@ -292,8 +264,6 @@ impl ClusterNode {
             frames: 0,
             owners: BTreeMap::new(),
             last_operation: 0,
-            open: BTreeMap::new(),
-            last_open: 0,
             commands: BTreeMap::new(),
             has_groups,
             has_written: false,
@@ -329,18 +299,22 @@ impl ClusterNode {
 
     /// The shards that have a replica here.
     pub(super) fn shards(&self) -> Vec<ShardSummary> {
-        let mut shards: Vec<_> = self.workers().flat_map(Worker::shards).collect();
+        let mut shards: Vec<_> = self.workers().flat_map(|worker| worker.shards()).collect();
         shards.sort_by_key(|summary| summary.shard);
         shards
     }
 
-    fn workers(&self) -> impl Iterator<Item = &Worker<Waiter>> {
-        self.drivers.iter().map(Driver::look)
+    fn layout(&self) -> Layout {
+        Layout { shards: self.options.shards, workers: self.drivers.len() }
     }
 
-    fn owner_of(&self, group: GroupId) -> &Worker<Waiter> {
+    fn workers(&self) -> impl Iterator<Item = WorkerView<'_, Waiter>> {
+        self.drivers.iter().map(Driver::view)
+    }
+
+    fn owner_of(&self, group: GroupId) -> WorkerView<'_, Waiter> {
         let shard = group.shard().unwrap_or_default();
-        self.drivers[shard.0 as usize % self.drivers.len()].look()
+        self.drivers[self.layout().worker_of(shard)].view()
     }
 
     /// The applied position of a group's store and a hash over its state. `None` if there is no store or it is closed.
@@ -370,13 +344,13 @@ impl ClusterNode {
 
     /// The node's replicas by group.
     pub(super) fn held(&self) -> BTreeMap<GroupId, HeldReplica> {
-        let reports = self.workers().flat_map(Worker::reports);
+        let reports = self.workers().flat_map(|worker| worker.reports());
         reports.filter_map(|(group, report)| Some((group, report?.held))).collect()
     }
 
     /// The status of the catalog's replica. `None` if there is none or it is closed.
     pub(super) fn catalog(&self) -> Option<Status> {
-        self.drivers[0].look().group_status(GroupId::CATALOG)
+        self.drivers[0].view().group_status(GroupId::CATALOG)
     }
 
     /// Whether the replica of a group is open and has lost no entry that it may have acknowledged.
@@ -403,7 +377,7 @@ impl ClusterNode {
     pub(super) fn catalog_damage(&self) -> Option<&str> {
         let catalog =
             |(group, _, reason): (GroupId, _, _)| group.shard().is_none().then_some(reason);
-        self.drivers[0].look().quarantined().find_map(catalog)
+        self.drivers[0].view().quarantined().find_map(catalog)
     }
 
     /// The node's map of the cluster. Its workers may still have an older one.
@@ -414,10 +388,6 @@ impl ClusterNode {
     /// The node's part in the catalog.
     pub(super) fn member(&self) -> &Member {
         self.drivers[0].member().expect("the first driver has the member")
-    }
-
-    pub(super) fn member_mut(&mut self) -> &mut Member {
-        self.drivers[0].member_mut().expect("the first driver has the member")
     }
 
     /// Identifies this process.
@@ -437,7 +407,7 @@ impl ClusterNode {
     }
 
     pub(super) fn forward_stats(&self) -> Vec<ForwardStats> {
-        self.workers().map(Worker::forward_stats).collect()
+        self.workers().map(|worker| worker.forward_stats()).collect()
     }
 
     pub(super) fn log_stats(&self) -> LogStats {
@@ -451,7 +421,7 @@ impl ClusterNode {
     }
 
     pub(super) fn worker_stats(&self) -> Vec<WorkerStats> {
-        self.workers().map(Worker::stats).collect()
+        self.workers().map(|worker| worker.stats()).collect()
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringfort_types::SessionId;
-use ringfort_types::request::Identity;
+use ringfort_types::request::{Identity, Principal};
+
+use super::formed::CLUSTER;
 
 /// The session of one client.
 #[derive(Debug, Default)]
@@ -29,6 +31,7 @@ impl Session {
         let sequence = *self.open.entry(call).or_insert(self.last_sequence + 1);
         self.last_sequence = self.last_sequence.max(sequence);
         let lowest_open = self.open.values().copied().fold(sequence, u64::min);
-        Identity::Session { session: SessionId(client as u64 + 1), sequence, lowest_open }
+        let session = SessionId::issue((client as u64 + 1) << 32, CLUSTER, &Principal::default());
+        Identity::Session { session, sequence, lowest_open }
     }
 }

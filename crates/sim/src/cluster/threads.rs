@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use ringfort_env::{Disk, DiskCompletion, DiskOperation, Lane};
 use ringfort_node::control::CreatedGroups;
-use ringfort_node::{Connection, NodeGuards, Untaken};
+use ringfort_node::{Connection, MemberInput, NodeGuards, Untaken};
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_proto::{FRAME_BYTES_MAX, decode_frame, put_frame, take_frame};
 use ringfort_raft::Guards;
@@ -98,7 +98,7 @@ impl Run {
 
     fn began(&mut self, node: usize, mut process: ClusterNode, findings: &[String]) {
         let now = self.machines[node].clock.at(self.now);
-        process.member_mut().set_wall_clock(now, self.unix_ms());
+        process.handle_member(now, MemberInput::WallClock(self.unix_ms()));
         self.totals.add(Count::Starts, 1);
         self.totals.add(Count::StoresConverted, process.converted as u64);
         let cached =

@@ -1,22 +1,18 @@
 //! The inputs of a process: frames, requests, disk completions, time. They wait in the inboxes of its threads.
 
-use std::collections::BTreeMap;
-
 use ringfort_engine::JobDone;
 use ringfort_env::DiskCompletion;
 use ringfort_log::LogStore;
 use ringfort_node::control::CommandRequest;
 use ringfort_node::{
-    Connection, Holdings, Input, Memory, MemoryShare, NodeRoom, Space, Untaken, log_target,
+    Connection, Holdings, Input, Measurement, MemberInput, Memory, MemoryShare, Space, Untaken,
+    log_target,
 };
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_types::request::{Batch, Context, List, Operation, Principal, Request, Trace};
-use ringfort_types::{GroupId, Monotonic, NamespaceId, NodeNumber, shard_of_token};
+use ringfort_types::request::{Context, Principal, Trace};
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
-use super::{
-    ClientRequest, ClusterNode, FRAMES_MAX, LogInput, OpenKind, OpenRequest, Owner, RequestBody,
-    Waiter, WorkerInput,
-};
+use super::{ClientRequest, ClusterNode, FRAMES_MAX, LogInput, Owner, Waiter, WorkerInput};
 use crate::Stopped;
 use crate::cluster::sizes::Size;
 
@@ -74,12 +70,18 @@ impl ClusterNode {
                 let change = Input::Connection(node, Connection::RequestsDown);
                 inbox.push(WorkerInput::Driver(change));
             } else {
-                driver.worker().handle_node_unreached(now, node);
+                let input = Input::Connection(node, Connection::RequestsUnreached);
+                driver.handle(now, input).expect("only a disk can fail");
             }
         }
     }
 
-    /// Takes a client's request.
+    /// Passes an input to the member at once, as the server does.
+    pub(in crate::cluster) fn handle_member(&mut self, now: Monotonic, input: MemberInput) {
+        self.drivers[0].handle(now, Input::Member(input)).expect("only a disk can fail");
+    }
+
+    /// Takes a client's request. Each client's connection belongs to one worker.
     pub(in crate::cluster) fn handle_request(&mut self, now: Monotonic, inbound: ClientRequest) {
         let ClientRequest { client, request, timeout, body } = inbound;
         let context = Context {
@@ -88,67 +90,9 @@ impl ClusterNode {
             principal: Principal::default(),
             trace: Trace::default(),
         };
-        self.last_open += 1;
-        let open = self.last_open;
-        let (worker, request_of_one) = match body {
-            RequestBody::Get { get } => (self.worker_of(&get.key), Request::Get(get)),
-            RequestBody::Write { write } => {
-                (self.worker_of(write.operation.key()), Request::Write(write))
-            }
-            RequestBody::Batch { batch } if batch.atomic => {
-                let worker =
-                    batch.operations.first().map_or(0, |first| self.worker_of(first.key()));
-                (worker, Request::Atomic(batch))
-            }
-            RequestBody::Batch { batch } => {
-                let kind = self.begin_batch(open, &context, batch);
-                self.open.insert(open, OpenRequest { client, request, kind });
-                return;
-            }
-            RequestBody::List { list } => {
-                let kind = self.begin_list(open, &context, &list);
-                self.open.insert(open, OpenRequest { client, request, kind });
-                return;
-            }
-        };
-        self.open.insert(open, OpenRequest { client, request, kind: OpenKind::Whole });
-        let waiter = Waiter { open, part: 0 };
-        self.inboxes[worker].push(WorkerInput::Request(waiter, context, request_of_one));
-    }
-
-    /// Every worker executes the operations of its own shards: see the server's backend.
-    fn begin_batch(&mut self, open: u64, context: &Context, batch: Batch) -> OpenKind {
-        let results = vec![None; batch.operations.len()];
-        let mut by_worker: BTreeMap<usize, Vec<(u16, Operation)>> = BTreeMap::new();
-        for (position, operation) in (0..).zip(batch.operations) {
-            let worker = self.worker_of(operation.key());
-            by_worker.entry(worker).or_default().push((position, operation));
-        }
-        let mut parts = Vec::new();
-        for (part, (worker, operations)) in by_worker.into_iter().enumerate() {
-            parts.push(operations.iter().map(|(position, _)| usize::from(*position)).collect());
-            let request = Request::Operations { identity: batch.identity.clone(), operations };
-            let waiter = Waiter { open, part };
-            self.inboxes[worker].push(WorkerInput::Request(waiter, context.clone(), request));
-        }
-        OpenKind::Batch { missing: parts.len(), parts, results }
-    }
-
-    /// Every worker lists its own shards: see the server's backend.
-    fn begin_list(&mut self, open: u64, context: &Context, list: &List) -> OpenKind {
-        for (part, (inbox, driver)) in self.inboxes.iter_mut().zip(&self.drivers).enumerate() {
-            let shards = driver.look().shards_of(&list.prefix);
-            let request = Request::List { list: list.clone(), shards };
-            let waiter = Waiter { open, part };
-            inbox.push(WorkerInput::Request(waiter, context.clone(), request));
-        }
-        let (limit, bytes_max) = (list.limit, list.bytes_max);
-        OpenKind::List { pages: Vec::new(), missing: self.drivers.len(), limit, bytes_max }
-    }
-
-    fn worker_of(&self, key: &ringfort_types::Key) -> usize {
-        let shard = shard_of_token(key.token(NamespaceId::default()), self.options.shards);
-        shard.0 as usize % self.drivers.len()
+        let worker = self.layout().worker_for(&body).unwrap_or(client % self.drivers.len());
+        let waiter = Waiter::Client(client, request);
+        self.inboxes[worker].push(WorkerInput::Request(waiter, context, body));
     }
 
     /// Tells the workers that time has passed.
@@ -162,20 +106,16 @@ impl ClusterNode {
 
     /// Takes the free space of the disk and the size of the machine, as the server's housekeeping does.
     pub(in crate::cluster) fn handle_space(&mut self, free: u64, total: u64, size: Size) {
-        let holdings: Vec<_> = self.drivers.iter().map(|driver| driver.look().holdings()).collect();
+        let holdings: Vec<_> = self.drivers.iter().map(|driver| driver.view().holdings()).collect();
         let data = holdings.iter().map(|of| of.stored).sum();
         let for_flushes = holdings.iter().map(Holdings::for_flushes).sum();
         let (segment, workers) = (self.options.log.segment_bytes, self.drivers.len() as u64);
         let space = size.limit(Space { free, total, segment, for_flushes, workers });
         let memory = size.memory(data, workers).map_or_else(MemoryShare::default, Memory::share);
-        for driver in &mut self.drivers {
-            driver.worker().set_memory(memory);
-            driver.worker().set_room(NodeRoom::of(&space, memory.memory));
+        for inbox in &mut self.inboxes {
+            inbox.push(WorkerInput::Driver(Input::Measured(Measurement { space, memory })));
         }
         let growth = space.growth_max();
-        for inbox in &mut self.inboxes {
-            inbox.push(WorkerInput::GrowthLimit(growth));
-        }
         let is_short = !self.log_has_space || growth == 0;
         let growth = if is_short { 0 } else { growth * workers };
         let target = log_target(self.options.log.log_bytes_target, data, growth, segment);
@@ -191,8 +131,9 @@ impl ClusterNode {
 
     /// Requests the hand-over of all leaderships of this node.
     pub(in crate::cluster) fn want_hand_over(&mut self) {
+        let nodes: Vec<_> = self.map().members().map(|member| member.number).collect();
         for inbox in &mut self.inboxes {
-            inbox.push(WorkerInput::HandOver);
+            inbox.push(WorkerInput::Driver(Input::HandOver(nodes.clone())));
         }
     }
 

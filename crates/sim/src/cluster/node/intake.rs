@@ -54,19 +54,30 @@ impl Sourced for LogInput {
 impl Sourced for WorkerInput {
     fn source(&self) -> Source {
         match self {
-            Self::GrowthLimit(_)
-            | Self::HandOver
-            | Self::Command(..)
-            | Self::Driver(Input::Tick | Input::Stop) => Source::Host,
-            Self::Driver(Input::Frame { .. } | Input::Unsent { .. } | Input::Connection(..)) => {
-                Source::Peers
-            }
-            Self::Request(..) => Source::Clients,
+            Self::Command(..)
+            | Self::Driver(
+                Input::Tick
+                | Input::Stop
+                | Input::HandOver(_)
+                | Input::Member(_)
+                | Input::Measured(_)
+                | Input::StartEviction
+                | Input::MeasuredForEviction(_),
+            ) => Source::Host,
             Self::Driver(
+                Input::Frame { .. }
+                | Input::Unsent { .. }
+                | Input::Connection(..)
+                | Input::Backlog(..),
+            ) => Source::Peers,
+            Self::Request(..) => Source::Clients,
+            Self::Part(_)
+            | Self::Driver(
                 Input::Durable(..)
                 | Input::CompactionNeeded(_)
                 | Input::Headroom(_)
-                | Input::FromWorker(_),
+                | Input::FromWorker(_)
+                | Input::PartResult(..),
             ) => Source::Threads,
             Self::Driver(Input::Disk(..) | Input::Job(_)) => Source::Disk,
         }
@@ -86,7 +97,7 @@ pub(super) fn take<T: Sourced>(inbox: &mut Vec<T>, intake: Intake) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_node::WorkerMessage;
+    use ringfort_node::{MemberInput, WorkerMessage};
 
     use super::*;
 
@@ -94,7 +105,7 @@ mod tests {
         let mut inbox = Vec::new();
         for number in 0..8 {
             inbox.extend([
-                WorkerInput::GrowthLimit(number),
+                WorkerInput::Driver(Input::Member(MemberInput::WallClock(number))),
                 WorkerInput::Driver(Input::FromWorker(WorkerMessage::ReportRequest)),
             ]);
         }
@@ -104,7 +115,7 @@ mod tests {
     /// The numbered inputs of the host, and the number of all others.
     fn contents(inbox: &[WorkerInput]) -> (Vec<u64>, usize) {
         let numbers = inbox.iter().filter_map(|input| match input {
-            WorkerInput::GrowthLimit(number) => Some(*number),
+            WorkerInput::Driver(Input::Member(MemberInput::WallClock(number))) => Some(*number),
             _ => None,
         });
         let numbers: Vec<_> = numbers.collect();

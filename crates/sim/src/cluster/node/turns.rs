@@ -1,13 +1,13 @@
-//! The turns of the threads, and the assembly of answers.
+//! The turns of the threads.
 
 use ringfort_env::{DiskOperation, DiskRequest, OperationId};
 use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
-use ringfort_node::{DiskOwner, Input, Output, WorkerMessage, merge_pages};
+use ringfort_node::{DiskOwner, Input, Output, WorkerMessage};
 use ringfort_types::{Monotonic, RequestResult, Response};
 
 use super::{
-    ClusterNode, Intake, LogInput, OpenKind, OpenRequest, Outputs, Owner, Reply, Thread, Waiter,
-    WorkerInput, intake::take, stopped,
+    ClusterNode, Intake, LogInput, Outputs, Owner, Reply, Thread, Waiter, WorkerInput,
+    intake::take, stopped,
 };
 use crate::Stopped;
 use crate::cluster::mutants::Mutant;
@@ -125,6 +125,12 @@ impl ClusterNode {
                         u64::from(worker == 0 && matches!(message, WorkerMessage::Map(_)));
                     self.inboxes[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
                 }
+                Output::Part(worker, part) => self.inboxes[worker].push(WorkerInput::Part(part)),
+                Output::Admission(_)
+                | Output::MeasureForEviction
+                | Output::Evicting(_)
+                | Output::HandedOver
+                | Output::WaitEnded(..) => {}
                 Output::ProbeAddress(node, address) => out.probes.push((node, address)),
                 Output::Introduce(node, records) => out.introductions.push((node, records)),
                 Output::Message(message) => out.messages.push(message),
@@ -166,76 +172,35 @@ impl ClusterNode {
                     self.answer(waiter, result, out);
                 }
             }
-            WorkerInput::GrowthLimit(growth) => {
-                let _ = driver.worker().set_growth_max(growth);
-            }
+            WorkerInput::Part(part) => driver.handle_part(now, *part),
             WorkerInput::Command(number, command, deadline) => {
-                if let Some(member) = driver.member_mut() {
-                    self.commands.insert(member.submit(now, command, deadline), number);
-                }
-            }
-            WorkerInput::HandOver => {
-                let _ = driver.worker().hand_over(now, |_| true);
+                self.commands.extend(driver.submit(now, command, deadline).map(|id| (id, number)));
             }
         }
         Ok(())
     }
 
     fn answer(&mut self, waiter: Waiter, result: RequestResult, out: &mut Outputs) {
-        let Some(open) = self.open.get_mut(&waiter.open) else { return };
-        let reply = match &mut open.kind {
-            OpenKind::Whole => reply_of_one(result),
-            OpenKind::Batch { parts, results, missing } => {
-                let part = result.and_then(Response::into_batch);
-                let part =
-                    part.unwrap_or_else(|refusal| vec![Err(refusal); parts[waiter.part].len()]);
-                for (position, result) in parts[waiter.part].iter().zip(part) {
-                    results[*position] = Some(result);
-                }
-                *missing -= 1;
-                if *missing > 0 {
-                    return;
-                }
-                let results = std::mem::take(results).into_iter().flatten().collect();
-                Reply { results: Ok(results), staleness_ms: None, page: None }
+        match waiter {
+            Waiter::Client(client, request) => {
+                out.replies.push((client, request, reply_of(result)));
             }
-            // The first refusal is the answer to the whole.
-            OpenKind::List { pages, missing, limit, bytes_max } => {
-                match result.and_then(Response::into_page) {
-                    Ok(page) => pages.push(page),
-                    Err(refusal) => {
-                        let reply = Reply { results: Err(refusal), staleness_ms: None, page: None };
-                        return self.close_request(waiter.open, reply, out);
-                    }
-                }
-                if pages.len() < *missing {
-                    return;
-                }
-                let mut pages = std::mem::take(pages);
-                let only = if pages.len() == 1 { pages.pop() } else { None };
-                let page = only.unwrap_or_else(|| merge_pages(pages, *limit, *bytes_max));
-                Reply { results: Ok(Vec::new()), staleness_ms: None, page: Some(page) }
+            Waiter::Part(id) => {
+                self.inboxes[id.worker()].push(WorkerInput::Driver(Input::PartResult(id, result)));
             }
-        };
-        self.close_request(waiter.open, reply, out);
-    }
-
-    fn close_request(&mut self, open: u64, reply: Reply, out: &mut Outputs) {
-        if let Some(OpenRequest { client, request, .. }) = self.open.remove(&open) {
-            out.replies.push((client, request, reply));
         }
     }
 }
 
-/// The reply to a request that one worker answers: to one operation, or to an atomic batch.
-fn reply_of_one(result: RequestResult) -> Reply {
+fn reply_of(result: RequestResult) -> Reply {
     let staleness_ms = match &result {
         Ok(Response::Read(got)) => got.staleness_ms,
         _ => None,
     };
-    let results = match result {
-        Ok(Response::Batch(results)) => Ok(results),
-        result => result.and_then(Response::into_operation).map(|result| vec![Ok(result)]),
+    let (results, page) = match result {
+        Ok(Response::Batch(results)) => (Ok(results), None),
+        Ok(Response::Page(page)) => (Ok(Vec::new()), Some(page)),
+        result => (result.and_then(Response::into_operation).map(|one| vec![Ok(one)]), None),
     };
-    Reply { results, staleness_ms, page: None }
+    Reply { results, staleness_ms, page }
 }

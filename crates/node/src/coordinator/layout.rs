@@ -1,0 +1,83 @@
+//! Which worker of a node takes a request.
+
+use ringfort_types::request::{Batch, Get, Identity, List, Operation, Write};
+use ringfort_types::{Key, NamespaceId, ShardId, shard_of_token};
+
+/// A client's request about keys.
+#[derive(Clone, Debug)]
+pub enum KeyRequest {
+    /// A read of one key.
+    Get(Get),
+    /// A write of one key.
+    Write(Write),
+    /// Several operations.
+    Batch(Batch),
+    /// One page of a listing.
+    List(List),
+}
+
+impl KeyRequest {
+    /// Whether the request may change something.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Get(_) | Self::List(_) => false,
+            Self::Write(_) => true,
+            Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
+        }
+    }
+
+    pub(super) fn identity(&self) -> Option<&Identity> {
+        match self {
+            Self::Get(_) | Self::List(_) => None,
+            Self::Write(Write { identity, .. }) | Self::Batch(Batch { identity, .. }) => {
+                Some(identity)
+            }
+        }
+    }
+
+    pub(super) fn operations(&self) -> &[Operation] {
+        match self {
+            Self::Get(_) | Self::List(_) => &[],
+            Self::Write(write) => std::slice::from_ref(&write.operation),
+            Self::Batch(batch) => &batch.operations,
+        }
+    }
+}
+
+/// How the shards of a cluster are divided among the workers of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// Number of shards; at least one.
+    pub shards: u32,
+    /// Number of workers; at least one.
+    pub workers: usize,
+}
+
+impl Layout {
+    /// The shard of a key.
+    #[inline]
+    #[must_use]
+    pub fn shard_of(self, key: &Key) -> ShardId {
+        shard_of_token(key.token(NamespaceId::default()), self.shards)
+    }
+
+    /// The worker that owns a shard.
+    #[inline]
+    #[must_use]
+    pub fn worker_of(self, shard: ShardId) -> usize {
+        shard.0 as usize % self.workers
+    }
+
+    /// The worker that has to take a request. `None`: any worker can.
+    #[must_use]
+    pub fn worker_for(self, request: &KeyRequest) -> Option<usize> {
+        let key = match request {
+            KeyRequest::Get(get) => &get.key,
+            KeyRequest::Write(write) => write.operation.key(),
+            KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
+            KeyRequest::Batch(_) | KeyRequest::List(_) => return None,
+        };
+        Some(self.worker_of(self.shard_of(key)))
+    }
+}

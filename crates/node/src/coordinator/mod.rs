@@ -1,0 +1,346 @@
+//! Coordinates what spans the workers of a node, or outlasts a turn of one of them. Each driver has a coordinator.
+//!
+//! | operation | runs on | state |
+//! | --- | --- | --- |
+//! | a batch or a listing | the worker that took the request | [`parts`] |
+//! | the session check of a write | the same | [`sessions`] |
+//! | a pass of eviction | the first worker | [`eviction`] |
+//! | a wait for the catalog or for other nodes | the first worker | [`waits`] |
+//!
+//! Each kind of operation is a state machine of its own. This file connects them with the worker, the member and the other coordinators.
+//!
+//! # Model
+//! Coordinators of one node exchange messages through the host. These are never lost, and keep their order between two workers. A process
+//! ends as a whole, so no operation survives it, and none has to be resumed. Messages to the own worker do not leave the driver.
+//!
+//! # Left out
+//! Other nodes: a worker forwards its part to the leaders of its shards. A request for one shard passes through without an allocation.
+
+mod eviction;
+mod layout;
+mod parts;
+mod sessions;
+mod waits;
+
+use std::collections::VecDeque;
+
+use ringfort_types::request::{Context, Request};
+use ringfort_types::{ClusterId, Code, Monotonic, Refusal, RequestResult};
+
+pub use eviction::Shortage;
+use eviction::{Action, Orders, Passes};
+pub use layout::{KeyRequest, Layout};
+pub use parts::{Part, PartId, Waiter};
+use parts::{Split, SplitRequests};
+use sessions::{Held, SessionLevel, Sessions};
+use waits::Waits;
+pub use waits::{Wait, WaitId, WaitResult, Waited};
+
+use crate::eviction::{Candidates, EvictionSurvey};
+use crate::measurement::Measurement;
+use crate::member::Member;
+use crate::space::Holdings;
+use crate::worker::{Worker, WorkerConfig};
+
+/// A message between the coordinators of a node. Hosts only pass it on.
+#[derive(Clone, Debug)]
+pub struct CoordinatorMessage(Message);
+
+#[derive(Clone, Debug)]
+enum Message {
+    /// A worker asks whether the feature level allows sessions.
+    AskLevel {
+        from: usize,
+    },
+    Level(SessionLevel),
+    Survey(Monotonic),
+    Surveyed(EvictionSurvey, Holdings),
+    Search {
+        at: Monotonic,
+        need: u64,
+    },
+    Found(Candidates),
+    Orders(Orders),
+}
+
+/// What the host has to do for a coordinator. [`Output`](crate::Output) explains each.
+#[derive(Debug)]
+pub(crate) enum Effect<W> {
+    Part(usize, Box<Part<W>>),
+    Response(W, RequestResult),
+    ToWorker(usize, CoordinatorMessage),
+    Measure,
+    Evicting(Box<Shortage>),
+    WaitEnded(WaitId, WaitResult),
+}
+
+/// The coordinator of one worker.
+#[derive(Debug)]
+pub(crate) struct Coordinator<W> {
+    number: usize,
+    layout: Layout,
+    split: SplitRequests<W>,
+    sessions: Sessions<W>,
+    /// Present on the first worker of a node that evicts.
+    passes: Option<Passes>,
+    waits: Waits,
+    /// A write or a wait has begun to wait since the last turn.
+    is_due: bool,
+    /// Messages to itself. They are handled before the call returns that has sent them.
+    own: VecDeque<Message>,
+    effects: VecDeque<Effect<W>>,
+}
+
+impl<W: Waiter> Coordinator<W> {
+    /// The coordinator of a worker whose node has `started` at this time.
+    pub(crate) fn new(config: &WorkerConfig, cluster: ClusterId, started: Monotonic) -> Self {
+        let number = config.source.0.into();
+        Self {
+            number,
+            layout: Layout { shards: config.shards, workers: config.workers.into() },
+            split: SplitRequests::new(number),
+            sessions: Sessions::new(cluster, config.requests_max, config.unapplied_bytes_max),
+            passes: None,
+            waits: Waits::new(config.node, started),
+            is_due: false,
+            own: VecDeque::new(),
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Handles a client's request, as [`Driver::request`](crate::Driver::request) describes.
+    pub(crate) fn request(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        context: &Context,
+        request: KeyRequest,
+        waiter: impl FnOnce() -> W,
+    ) -> Option<RequestResult> {
+        match self.sessions.check(context, &request) {
+            Ok(true) => self.execute(now, worker, context, request, waiter),
+            Ok(false) => {
+                self.is_due = true;
+                self.sessions.hold(now, context, request, waiter).err().map(Err)
+            }
+            Err(refusal) => Some(Err(refusal)),
+        }
+    }
+
+    /// Executes this worker's part of a request.
+    pub(crate) fn handle_part(&mut self, now: Monotonic, worker: &mut Worker<W>, part: Part<W>) {
+        let Part { waiter, context, request } = part;
+        let at_once = with_waiter(waiter, |waiter| worker.request(now, &context, request, waiter));
+        self.effects.extend(at_once);
+    }
+
+    /// Handles the result of a part of a request that this coordinator has split.
+    pub(crate) fn handle_part_result(&mut self, id: PartId, result: RequestResult) {
+        let whole = self.split.handle_result(id, result);
+        self.effects.extend(whole.map(|(waiter, result)| Effect::Response(waiter, result)));
+    }
+
+    /// Begins a wait. It ends with [`Effect::WaitEnded`].
+    pub(crate) fn wait(
+        &mut self,
+        now: Monotonic,
+        member: &mut Member,
+        wait: Wait,
+        deadline: Monotonic,
+    ) -> WaitId {
+        self.is_due = true;
+        self.waits.begin(now, member, wait, deadline)
+    }
+
+    /// Starts the passes of eviction, unless they run. Only the first worker has them.
+    pub(crate) fn start_eviction(&mut self, now: Monotonic) {
+        if self.number == 0 && self.passes.is_none() {
+            self.passes = Some(Passes::new(now, self.layout));
+        }
+    }
+
+    /// Handles the answer to [`Effect::Measure`].
+    pub(crate) fn handle_measurement(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        member: Option<&Member>,
+        measured: Option<Measurement>,
+    ) {
+        self.continue_pass(|passes| passes.handle_measurement(now, measured));
+        self.handle_own(now, worker, member);
+    }
+
+    /// Handles a message of another coordinator of this node. `member` is present on the first worker.
+    pub(crate) fn handle_message(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        member: Option<&Member>,
+        message: CoordinatorMessage,
+    ) {
+        self.own.push_back(message.0);
+        self.handle_own(now, worker, member);
+    }
+
+    /// Whether a turn has work to do.
+    pub(crate) fn has_work(&self) -> bool {
+        self.is_due || !self.effects.is_empty()
+    }
+
+    /// When a turn is needed although no input arrives.
+    pub(crate) fn turn_due(&self) -> Option<Monotonic> {
+        let pass = self.passes.as_ref().and_then(Passes::due);
+        [pass, self.sessions.due(), self.waits.due()].into_iter().flatten().min()
+    }
+
+    /// Does what is due. Runs after the worker's turn. If the host measures at once, the worker then applies nothing between its survey and
+    /// its search, so keys that were just evicted are not counted again.
+    pub(crate) fn poll(&mut self, now: Monotonic, worker: &mut Worker<W>, member: Option<&Member>) {
+        self.is_due = false;
+        if self.sessions.poll_question(now) {
+            self.send(0, Message::AskLevel { from: self.number });
+        }
+        self.continue_pass(|passes| passes.poll(now));
+        self.handle_own(now, worker, member);
+    }
+
+    /// Tests the waits. Runs after the member's turn, and before its frames leave.
+    pub(crate) fn poll_waits(&mut self, now: Monotonic, member: &mut Member) {
+        let end = |id, result| self.effects.push_back(Effect::WaitEnded(id, result));
+        self.waits.poll(now, member, end);
+    }
+
+    pub(crate) fn poll_effect(&mut self) -> Option<Effect<W>> {
+        self.effects.pop_front()
+    }
+
+    /// Executes a request that has passed the session check.
+    fn execute(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        context: &Context,
+        request: KeyRequest,
+        waiter: impl FnOnce() -> W,
+    ) -> Option<RequestResult> {
+        let request = match request {
+            KeyRequest::Get(get) => Request::Get(get),
+            KeyRequest::Write(write) => Request::Write(write),
+            KeyRequest::Batch(batch) if batch.operations.is_empty() => {
+                let detail = "the batch has no operation";
+                return Some(Err(Refusal::not_applied(Code::InvalidArgument, detail)));
+            }
+            KeyRequest::Batch(batch) if batch.atomic => Request::Atomic(batch),
+            KeyRequest::Batch(batch) => {
+                self.scatter(now, worker, context, Split::of_batch(self.layout, batch), waiter());
+                return None;
+            }
+            KeyRequest::List(list) => {
+                self.scatter(now, worker, context, Split::of_list(self.layout, &list), waiter());
+                return None;
+            }
+        };
+        worker.request(now, context, request, waiter)
+    }
+
+    /// Passes each part of a request to its worker.
+    fn scatter(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        context: &Context,
+        split: Split,
+        waiter: W,
+    ) {
+        for (owner, part) in self.split.begin(context, split, waiter) {
+            match owner == self.number {
+                true => self.handle_part(now, worker, part),
+                false => self.effects.push_back(Effect::Part(owner, Box::new(part))),
+            }
+        }
+    }
+
+    fn handle_own(&mut self, now: Monotonic, worker: &mut Worker<W>, member: Option<&Member>) {
+        while let Some(message) = self.own.pop_front() {
+            match message {
+                Message::AskLevel { from } => {
+                    let level = member.map(|member| self.waits.session_level(now, member));
+                    self.send(from, Message::Level(level.unwrap_or(SessionLevel::Prevented)));
+                }
+                Message::Level(level) => self.handle_level(now, worker, level),
+                Message::Survey(at) => {
+                    self.send(0, Message::Surveyed(worker.eviction_survey(at), worker.holdings()));
+                }
+                Message::Surveyed(survey, holdings) => {
+                    self.continue_pass(|passes| passes.handle_survey(now, survey, holdings));
+                }
+                Message::Search { at, need } => {
+                    self.send(0, Message::Found(worker.eviction_candidates(at, need)));
+                }
+                Message::Found(found) => {
+                    self.continue_pass(|passes| passes.handle_candidates(now, found));
+                }
+                Message::Orders(orders) => follow(worker, orders),
+            }
+        }
+    }
+
+    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker<W>, level: SessionLevel) {
+        let (ended, verdict) = self.sessions.handle_level(now, level);
+        for Held { waiter, context, request, .. } in ended {
+            let at_once = with_waiter(waiter, |waiter| match &verdict {
+                Ok(()) => self.execute(now, worker, &context, request, waiter),
+                Err(refusal) => Some(Err(refusal.clone())),
+            });
+            self.effects.extend(at_once);
+        }
+    }
+
+    /// Gives the pass of eviction an input, and does what it asks for.
+    fn continue_pass(&mut self, input: impl FnOnce(&mut Passes) -> Option<Action>) {
+        let workers = 0..self.layout.workers;
+        match self.passes.as_mut().and_then(input) {
+            None => {}
+            Some(Action::Survey(at)) => workers.for_each(|to| self.send(to, Message::Survey(at))),
+            Some(Action::Measure) => self.effects.push_back(Effect::Measure),
+            Some(Action::Search { at, need }) => {
+                workers.for_each(|to| self.send(to, Message::Search { at, need }));
+            }
+            Some(Action::Order(orders, shortage)) => {
+                workers.zip(orders).for_each(|(to, orders)| self.send(to, Message::Orders(orders)));
+                self.effects.extend(shortage.map(Box::new).map(Effect::Evicting));
+            }
+        }
+    }
+
+    fn send(&mut self, to: usize, message: Message) {
+        match to == self.number {
+            true => self.own.push_back(message),
+            false => self.effects.push_back(Effect::ToWorker(to, CoordinatorMessage(message))),
+        }
+    }
+}
+
+/// Executes a request whose waiter exists already. Returns the response if the result is known at once.
+fn with_waiter<W>(
+    waiter: W,
+    execute: impl FnOnce(&mut dyn FnMut() -> W) -> Option<RequestResult>,
+) -> Option<Effect<W>> {
+    let mut waiter = Some(waiter);
+    let result = execute(&mut || waiter.take().expect("a request takes its waiter once"))?;
+    // A request that has taken its waiter is answered through it.
+    Some(Effect::Response(waiter?, result))
+}
+
+/// Executes the orders of a pass of eviction.
+fn follow<W>(worker: &mut Worker<W>, orders: Orders) {
+    worker.set_eviction(orders.state, orders.is_short, orders.put_max);
+    worker.set_evictable(orders.evictable);
+    for (group, last) in orders.last_keys {
+        worker.evict(group, last);
+    }
+    if let Some(is_urgent) = orders.reclaim {
+        worker.reclaim(is_urgent);
+    }
+}

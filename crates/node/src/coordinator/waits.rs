@@ -1,0 +1,284 @@
+//! Waits for the catalog and for other nodes, so that what was confirmed to a client reads back, and a revocation is in force.
+//!
+//! Each wait is a condition on the node's [`Member`], which is tested after every turn of the first worker. It ends when the condition
+//! holds, or at its deadline with what is known then.
+
+use std::time::Duration;
+
+use ringfort_types::request::Principal;
+use ringfort_types::{
+    Code, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Refusal, SessionId, Version,
+    join_names,
+};
+
+use super::sessions::{NO_LEVEL, SessionLevel, level_deadline};
+use crate::member::Member;
+
+/// A node that has not gossiped for this long cannot be reached. Nodes gossip every second.
+const SILENT_AFTER: Duration = Duration::from_millis(2500);
+/// How often other nodes are asked whether they have a change.
+const ASK_INTERVAL: Duration = Duration::from_millis(20);
+/// The longest wait for other nodes to show a change. One that takes longer has probably just failed.
+const OTHERS_MAX: Duration = Duration::from_secs(1);
+/// Further waits end with their first test, as at their deadline.
+const WAITS_MAX: usize = 4096;
+
+/// What to wait for.
+#[derive(Clone, Debug)]
+pub enum Wait {
+    /// This node's copy of the catalog has every change that was made before.
+    Confirmed,
+    /// The same, and the other nodes that run show these changes too. A router may pass the next request to any of them.
+    Visible,
+    /// The feature level allows accounts.
+    AccountsLevel,
+    /// Every other node gives a sign of life, as it must before authentication is turned on.
+    AllNodes,
+    /// This node has a newer record of the accounts than this one.
+    AccountsAfter(Version),
+    /// Every reachable node has announced this epoch, and so enforces its accounts. Ends with [`Waited::Enforced`].
+    Enforced(Epoch),
+    /// The feature level allows sessions. Ends with [`Waited::Session`]. Nothing is stored until the session's first write.
+    Session {
+        /// The user who opens the session.
+        principal: Principal,
+        /// A random number for its id.
+        random: u64,
+    },
+}
+
+/// The result of a wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Waited {
+    /// The condition holds.
+    Done,
+    /// Which members enforce an epoch.
+    Enforced {
+        /// Those that have announced it.
+        enforced: Vec<NodeId>,
+        /// The others.
+        unreachable: Vec<NodeId>,
+    },
+    /// The id of a new session.
+    Session(SessionId),
+}
+
+/// Identifies a wait within a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaitId(u64);
+
+/// How a wait ends.
+pub type WaitResult = Result<Waited, Refusal>;
+
+/// The waits of a node.
+#[derive(Debug)]
+pub(super) struct Waits {
+    me: NodeNumber,
+    started: Monotonic,
+    last: u64,
+    open: Vec<Open>,
+}
+
+#[derive(Debug)]
+struct Open {
+    id: WaitId,
+    wait: Wait,
+    since: Monotonic,
+    deadline: Monotonic,
+    /// The second step of [`Wait::Visible`]: the epoch that other nodes have to show, and when they are asked next.
+    asking: Option<(Epoch, Monotonic)>,
+}
+
+/// The result of a wait if it ended now, and whether waiting longer is of no use.
+type Tested = (WaitResult, bool);
+
+impl Waits {
+    /// The waits of a node that has `started` at this time.
+    pub(super) fn new(me: NodeNumber, started: Monotonic) -> Self {
+        Self { me, started, last: 0, open: Vec::new() }
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        now: Monotonic,
+        member: &mut Member,
+        wait: Wait,
+        deadline: Monotonic,
+    ) -> WaitId {
+        let deadline = match wait {
+            _ if self.open.len() >= WAITS_MAX => now,
+            Wait::AllNodes => deadline.min(now + 2 * SILENT_AFTER),
+            Wait::Session { .. } => level_deadline(now, deadline),
+            _ => deadline,
+        };
+        if matches!(wait, Wait::Confirmed | Wait::Visible) {
+            member.confirm(now, deadline);
+        }
+        self.last += 1;
+        let id = WaitId(self.last);
+        self.open.push(Open { id, wait, since: now, deadline, asking: None });
+        id
+    }
+
+    /// When a wait needs a turn although nothing happens.
+    pub(super) fn due(&self) -> Option<Monotonic> {
+        self.open.iter().map(|open| open.asking.map_or(open.deadline, |(_, due)| due)).min()
+    }
+
+    /// Tests all waits, and passes on those that end.
+    pub(super) fn poll(
+        &mut self,
+        now: Monotonic,
+        member: &mut Member,
+        mut end: impl FnMut(WaitId, WaitResult),
+    ) {
+        let (me, started) = (self.me, self.started);
+        self.open.retain_mut(|open| {
+            let mut tested = Knowledge { now, me, started, member }.test(open);
+            if matches!(open.wait, Wait::Visible) && tested.0.is_ok() {
+                tested.1 = open.is_shown(now, member);
+            }
+            let (result, is_final) = tested;
+            let ends = is_final || now >= open.deadline;
+            if ends {
+                end(open.id, result);
+            }
+            !ends
+        });
+    }
+
+    /// Whether the feature level allows sessions.
+    pub(super) fn session_level(&self, now: Monotonic, member: &Member) -> SessionLevel {
+        Knowledge { now, me: self.me, started: self.started, member }.session_level()
+    }
+}
+
+impl Open {
+    /// Whether the other nodes are known to show the epoch that this node had at the first call. Asks those that lag.
+    fn is_shown(&mut self, now: Monotonic, member: &mut Member) -> bool {
+        let (epoch, due) = self.asking.get_or_insert_with(|| {
+            self.deadline = self.deadline.min(now + OTHERS_MAX);
+            (member.catalog().epoch(), now)
+        });
+        if now < *due {
+            return false;
+        }
+        *due = now + ASK_INTERVAL;
+        !member.ask_lagging_nodes(now, *epoch)
+    }
+}
+
+/// What a node knows at one time.
+struct Knowledge<'a> {
+    now: Monotonic,
+    me: NodeNumber,
+    started: Monotonic,
+    member: &'a Member,
+}
+
+impl Knowledge<'_> {
+    fn test(&self, open: &Open) -> Tested {
+        let holds = match &open.wait {
+            Wait::Confirmed | Wait::Visible => {
+                (self.member.confirmed() >= Some(open.since)).then_some(()).ok_or_else(no_leader)
+            }
+            Wait::AccountsLevel => self.accounts_level(),
+            Wait::AllNodes => self.all_nodes(open.since),
+            Wait::AccountsAfter(replaced) => self.accounts_after(*replaced),
+            Wait::Enforced(epoch) => return self.enforced(*epoch),
+            Wait::Session { principal, random } => return self.session(principal, *random),
+        };
+        let is_final = holds.is_ok();
+        (holds.map(|()| Waited::Done), is_final)
+    }
+
+    fn accounts_level(&self) -> Result<(), Refusal> {
+        if self.member.map().settings().feature_level >= FeatureLevel::ACCOUNTS {
+            return Ok(());
+        }
+        let others = self.others(|node| !self.supports(node, FeatureLevel::ACCOUNTS));
+        let others = others.ok_or_else(no_leader)?;
+        let detail =
+            format!("all nodes must run a version with authentication: start or upgrade {others}");
+        Err(Refusal::not_applied(Code::Conflict, detail))
+    }
+
+    fn all_nodes(&self, since: Monotonic) -> Result<(), Refusal> {
+        let Some(silent) = self.others(|node| self.member.heard(node) <= Some(since)) else {
+            return Ok(());
+        };
+        let detail = format!(
+            "all nodes must run when authentication is turned on: start or remove {silent}"
+        );
+        Err(Refusal::not_applied(Code::Conflict, detail))
+    }
+
+    fn accounts_after(&self, replaced: Version) -> Result<(), Refusal> {
+        if self.member.catalog().accounts().is_some_and(|(version, _)| version > replaced) {
+            return Ok(());
+        }
+        let detail = "the change is stored, but it is not known which nodes enforce it: repeat it";
+        Err(Refusal::unknown(Code::Unavailable, detail))
+    }
+
+    /// The result is final unless a node that lacks the epoch will probably announce it soon.
+    fn enforced(&self, epoch: Epoch) -> Tested {
+        let (mut enforced, mut unreachable, mut is_final) = (Vec::new(), Vec::new(), true);
+        for node in self.member.map().members() {
+            let (id, status) = (node.info.name.id.clone(), self.member.peer_status(node.number));
+            if node.number == self.me || status.is_some_and(|status| status.epoch >= epoch) {
+                enforced.push(id);
+            } else {
+                is_final &= !self.is_recent(self.member.heard(node.number).unwrap_or(self.started));
+                unreachable.push(id);
+            }
+        }
+        (Ok(Waited::Enforced { enforced, unreachable }), is_final)
+    }
+
+    fn session(&self, principal: &Principal, random: u64) -> Tested {
+        let (level, cluster) = (self.session_level(), self.member.map().cluster_id());
+        let result = match level {
+            SessionLevel::Reached => {
+                Ok(Waited::Session(SessionId::issue(random, cluster, principal)))
+            }
+            _ => Err(Refusal::not_applied(Code::Conflict, NO_LEVEL)),
+        };
+        (result, level != SessionLevel::Expected)
+    }
+
+    fn session_level(&self) -> SessionLevel {
+        if self.member.map().settings().feature_level >= FeatureLevel::SESSIONS {
+            return SessionLevel::Reached;
+        }
+        let prevents = |node| match self.member.peer_status(node) {
+            Some(_) => !self.supports(node, FeatureLevel::SESSIONS),
+            None => !self.is_recent(self.started),
+        };
+        self.others(prevents).map_or(SessionLevel::Expected, |_| SessionLevel::Prevented)
+    }
+
+    /// Whether another node can be reached, and has announced this level.
+    fn supports(&self, node: NodeNumber, level: FeatureLevel) -> bool {
+        self.member.heard(node).is_some_and(|heard| self.is_recent(heard))
+            && self.member.peer_status(node).is_some_and(|status| status.level >= level)
+    }
+
+    /// Whether a node that was last heard from at this time can be reached.
+    fn is_recent(&self, heard: Monotonic) -> bool {
+        self.now.since(heard) < SILENT_AFTER
+    }
+
+    /// The names of the other members that match, as text. `None` if none does.
+    fn others(&self, matches: impl Fn(NodeNumber) -> bool) -> Option<String> {
+        let members = self.member.map().members();
+        let others = members.filter(|node| node.number != self.me && matches(node.number));
+        let names: Vec<_> = others.map(|node| node.info.name.id.as_str()).collect();
+        (!names.is_empty()).then(|| join_names(&names, "and"))
+    }
+}
+
+fn no_leader() -> Refusal {
+    let detail = "the leader of the catalog did not answer in time: a majority of the nodes that hold the catalog must run";
+    Refusal::not_applied(Code::Unavailable, detail)
+}

@@ -1,0 +1,63 @@
+//! What a host finds out for the node's [`Member`].
+
+use std::time::Duration;
+
+use ringfort_types::{BootId, Monotonic, NodeNumber};
+
+use crate::control::{Addresses, NodeName, Record};
+use crate::member::Member;
+
+/// An input of the member. Drivers without one ignore it.
+#[derive(Debug)]
+pub enum MemberInput {
+    /// What this node announces about itself.
+    Status {
+        /// The slowest recent sync of its log.
+        sync: Duration,
+        /// Its warnings.
+        warnings: Vec<String>,
+    },
+    /// The wall clock, in milliseconds of Unix time.
+    WallClock(u64),
+    /// How the copy of the catalog is to be confirmed.
+    Freshness {
+        /// About once a second.
+        stays_fresh: bool,
+        /// With a value, also now, and again until that succeeds or this time passes.
+        confirm_until: Option<Monotonic>,
+    },
+    /// A process of this cluster gave its addresses while seeds were contacted.
+    Discovered(NodeName, BootId, Addresses),
+    /// The records of another node's [`Output::Introduce`](crate::Output::Introduce). The host has checked that the sender has this node's
+    /// cluster and recovery.
+    Introduction(NodeNumber, NodeName, Vec<Record>),
+    /// The result of [`Output::ProbeAddress`](crate::Output::ProbeAddress): the boot id of the process that answered, if one did.
+    Probed(NodeNumber, String, Option<BootId>),
+}
+
+impl MemberInput {
+    pub(crate) fn pass_to(self, now: Monotonic, member: &mut Member) {
+        match self {
+            Self::Status { sync, warnings } => {
+                member.set_sync(sync);
+                member.set_warnings(&warnings);
+            }
+            Self::WallClock(unix_ms) => member.set_wall_clock(now, unix_ms),
+            Self::Freshness { stays_fresh, confirm_until } => {
+                member.set_stays_fresh(stays_fresh);
+                if let Some(deadline) = confirm_until {
+                    member.confirm(now, deadline);
+                }
+            }
+            Self::Discovered(name, boot, addresses) => {
+                member.handle_discovered(now, &name, boot, addresses);
+            }
+            Self::Introduction(from, name, records) => {
+                member.handle_introduction(now, (from, &name), records);
+            }
+            Self::Probed(node, address, answered) => {
+                member.handle_probed(now, node, &address, answered);
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! What a host can read of a worker.
+
+use ringfort_engine::{EngineStats, TableError};
+use ringfort_raft::{Configuration, Status};
+use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId};
+
+use crate::control::GroupReport;
+use crate::forward::ForwardStats;
+use crate::space::Holdings;
+use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats};
+
+/// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
+pub struct WorkerView<'a, W>(pub(crate) &'a Worker<W>);
+
+impl<'a, W> WorkerView<'a, W> {
+    /// Number of requests under way.
+    #[must_use]
+    pub fn pending(&self) -> usize {
+        self.0.pending()
+    }
+
+    /// Counters since the start.
+    #[must_use]
+    pub fn stats(&self) -> WorkerStats {
+        self.0.stats()
+    }
+
+    /// Counters and current values of the storage engine.
+    #[must_use]
+    pub fn engine_stats(&self) -> EngineStats {
+        self.0.engine_stats()
+    }
+
+    /// Counters of forwarded requests since the start.
+    #[must_use]
+    pub fn forward_stats(&self) -> ForwardStats {
+        self.0.forward_stats()
+    }
+
+    /// Keys that were evicted from shards while this worker led them.
+    #[must_use]
+    pub fn keys_evicted(&self) -> u64 {
+        self.0.keys_evicted()
+    }
+
+    /// The state of each shard that has a replica here.
+    #[must_use]
+    pub fn shards(&self) -> Vec<ShardSummary> {
+        self.0.shards()
+    }
+
+    /// The leader of each shard of this worker, as far as it is known.
+    #[must_use]
+    pub fn leaders(&self, now: Monotonic) -> Vec<ShardLead> {
+        self.0.leaders(now)
+    }
+
+    /// The sizes of the shards.
+    #[must_use]
+    pub fn holdings(&self) -> Holdings {
+        self.0.holdings()
+    }
+
+    /// Whether every open group has recovered as far as it can by itself.
+    #[must_use]
+    pub fn is_replayed(&self, now: Monotonic) -> bool {
+        self.0.is_replayed(now)
+    }
+
+    /// Counts the open shards by whether they have a leader. `is_up` says whether another node can be reached.
+    #[must_use]
+    pub fn reach(&self, is_up: impl Fn(NodeNumber) -> bool) -> Reach {
+        self.0.reach(is_up)
+    }
+
+    /// Nodes whose disks count as full, including this one.
+    #[must_use]
+    pub fn full_nodes(&self) -> Vec<NodeNumber> {
+        self.0.full_nodes()
+    }
+
+    /// Other nodes that have announced that their memory is full.
+    #[must_use]
+    pub fn nodes_without_memory(&self) -> Vec<NodeNumber> {
+        self.0.nodes_without_memory()
+    }
+
+    /// The first group whose last compaction has failed, with the reason.
+    #[must_use]
+    pub fn failed_compaction(&self) -> Option<(GroupId, &'a TableError)> {
+        self.0.failed_compaction()
+    }
+
+    /// The Raft state of an open group.
+    #[must_use]
+    pub fn group_status(&self, group: GroupId) -> Option<Status> {
+        self.0.group_status(group)
+    }
+
+    /// The newest committed configuration of an open group, with its index.
+    #[must_use]
+    pub fn committed_configuration(&self, group: GroupId) -> Option<(Index, &'a Configuration)> {
+        self.0.committed_configuration(group)
+    }
+
+    /// The last entry that an open group has applied, and a hash of its state. Reads the whole store.
+    #[must_use]
+    pub fn applied_state(&self, group: GroupId) -> Option<(Applied, u128)> {
+        self.0.applied_state(group)
+    }
+
+    /// What the worker reports to the catalog about each group.
+    #[must_use]
+    pub fn reports(&self) -> Vec<(GroupId, Option<GroupReport>)> {
+        self.0.reports()
+    }
+
+    /// The replicas that are to be replaced, with the reasons.
+    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, &'a str)> + use<'a, W> {
+        self.0.quarantined()
+    }
+}

@@ -23,6 +23,10 @@ pub enum NodeGuard {
     CopiesAreRefused,
     /// A replica moves only to a node that has room for it.
     MovesNeedRoom,
+    /// A put is refused if the memory of a node with a replica is full.
+    PutsNeedMemory,
+    /// Eviction chooses among the keys of all workers.
+    EvictionSpansWorkers,
 }
 
 /// Which guards are in place.

@@ -37,6 +37,7 @@ use waits::Waits;
 pub use waits::{Wait, WaitId, WaitResult, Waited};
 
 use crate::eviction::{Candidates, EvictionSurvey};
+use crate::guard::NodeGuard;
 use crate::measurement::Measurement;
 use crate::member::Member;
 use crate::space::Holdings;
@@ -276,7 +277,10 @@ impl<W: Waiter> Coordinator<W> {
                     self.continue_pass(|passes| passes.handle_survey(now, survey, holdings));
                 }
                 Message::Search { at, need } => {
-                    self.send(0, Message::Found(worker.eviction_candidates(at, need)));
+                    let spans = worker.config.guards.has(NodeGuard::EvictionSpansWorkers);
+                    let found =
+                        (spans || self.number == 0).then(|| worker.eviction_candidates(at, need));
+                    self.send(0, Message::Found(found.unwrap_or_default()));
                 }
                 Message::Found(found) => {
                     self.continue_pass(|passes| passes.handle_candidates(now, found));

@@ -12,6 +12,7 @@ use ringfort_types::{
     shard_of_token,
 };
 
+use super::admission::Full;
 use super::large::Command;
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
@@ -264,6 +265,8 @@ impl<W> Worker<W> {
         let growth = growth_of(operations);
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
+        let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
+        let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
         let engine = self.replicas.engine.as_ref();
         let retry_full =
             !open.replica.can_remember(engine, identity, operations, self.config.retry_bytes_max);

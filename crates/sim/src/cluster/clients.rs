@@ -542,7 +542,8 @@ impl Run {
             }
             let mut operation = operation.clone();
             if let Operation::Put { ttl_ms: Some(ttl), .. } = &mut operation {
-                *ttl = (*ttl - slack(*ttl)).saturating_sub(1).max(1);
+                let least = if self.sizes.evicts { 0 } else { *ttl - slack(*ttl) };
+                *ttl = least.saturating_sub(1).max(1);
             }
             let staleness_us = staleness_ms.map(|ms| (ms + slack(ms) + 1) * 1_000);
             self.clients.history.push(Asking {
@@ -560,10 +561,12 @@ impl Run {
         }
     }
 
-    /// How late a key may expire: the contract's bound, the time during which some shard had no leader, and drift.
+    /// How late a key may expire: the contract's bound, the time during which some shard had no leader, and drift. Where nodes
+    /// evict, the history has the least time to live for each key, so the longest one is added.
     pub(super) fn expiry_late_us(&self) -> u64 {
         let drift = calls::TTL_MAX_MS * 1_000 * 3 * self.mix.drift / 1_000_000;
         1_000_000
+            + u64::from(self.sizes.evicts) * calls::TTL_MAX_MS * 1_000
             + drift
             + self.leaderless / 1_000
             + nanos(self.mix.settings.election_timeout) / 500

@@ -66,7 +66,8 @@ impl DiskEngines {
         Self { random, nodes: 0, buffer_bytes: 0, cache_bytes: 0, late: 0, changes: false }
     }
 
-    fn has(&self, node: usize) -> bool {
+    /// Whether a node has an engine on disk.
+    pub(super) fn has(&self, node: usize) -> bool {
         self.nodes >> (node % 64) & 1 == 1
     }
 }

@@ -30,6 +30,7 @@ pub const REQUIRED: &[Count] = &[
     Count::AddressChanges,
     Count::GivenUpNodes,
     Count::CopiesRefused,
+    Count::KeysEvicted,
 ];
 
 /// Effects of lowered limits and of unusual host behaviour (see `buggify`). The full campaign has to contain each of

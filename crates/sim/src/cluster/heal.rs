@@ -103,7 +103,7 @@ impl Run {
     }
 
     /// Waits until the clients have made all planned calls.
-    fn await_clients(&mut self, deadline: u64) -> Result<(), Violation> {
+    pub(super) fn await_clients(&mut self, deadline: u64) -> Result<(), Violation> {
         self.run_until(deadline, |run| {
             match run.clients.is_busy() || !run.clients.script.is_empty() {
                 true => Err(format!(

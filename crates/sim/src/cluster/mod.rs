@@ -31,6 +31,8 @@
 //! - In one seed of three, some or all nodes keep their data in tables on disk ([`disk_engines`]).
 //! - In one seed of three, copies of disks start in the place of their nodes, and have to be refused ([`clones`]).
 //! - In one seed of four, some nodes have little memory or a small disk ([`sizes`]).
+//! - In one seed of eight, memories run full, and in half of those the nodes evict. A last phase then checks the limit
+//!   and the order of eviction ([`full_memory`]).
 //! - Synced bytes are lost or damaged only on a minority of a group's replicas, and only where later log batches prove
 //!   that they were written. A damaged node counts as repaired once a start has found everything.
 //! - Rare but legal behaviour is frequent here: limits are low, and a turn may take only a part of its inputs
@@ -56,6 +58,7 @@ mod engine_files;
 mod faults;
 mod figures;
 mod formed;
+mod full_memory;
 #[cfg(test)]
 mod gossip_scenarios;
 mod heal;
@@ -84,6 +87,8 @@ mod script;
 mod session;
 mod sizes;
 mod threads;
+#[cfg(test)]
+mod wait_scenarios;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -280,7 +285,8 @@ impl Run {
         self.heal()?;
         self.return_all_removed();
         self.lose_a_node()?;
-        self.check_history()
+        self.check_history()?;
+        if self.sizes.fills { self.fill_memory() } else { Ok(()) }
     }
 
     /// Only runs with enough operations count as tested time.

@@ -51,6 +51,14 @@ impl Mutant {
     pub(super) fn needs_tables(self) -> bool {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
     }
+
+    /// Whether the mutant changes only nodes whose memory is full.
+    pub(super) fn needs_full_memory(self) -> bool {
+        matches!(
+            self,
+            Self::WithoutNode(NodeGuard::PutsNeedMemory | NodeGuard::EvictionSpansWorkers)
+        )
+    }
 }
 
 /// The mutants that a campaign has to detect, with their names.
@@ -103,6 +111,8 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a replica is deleted without proof", Mutant::WithoutNode(NodeGuard::RemovalNeedsProof)),
         ("an outdated copy is admitted", Mutant::WithoutNode(NodeGuard::CopiesAreRefused)),
         ("moves ignore the room of nodes", Mutant::WithoutNode(NodeGuard::MovesNeedRoom)),
+        ("puts ignore full memory", Mutant::WithoutNode(NodeGuard::PutsNeedMemory)),
+        ("eviction sees one worker", Mutant::WithoutNode(NodeGuard::EvictionSpansWorkers)),
     ]
 }
 

@@ -27,8 +27,8 @@ use ringfort_node::control::{
 };
 use ringfort_node::{
     DiskOwner, Driver, ForwardStats, Input, KeyRequest, Layout, Member, NodeGuards, OpenOptions,
-    Opened, Part, PartId, ShardSummary, WorkerConfig, WorkerLimits, WorkerStats, WorkerView,
-    creation_submission, expected_groups, open, split_by_worker,
+    Opened, Part, PartId, ShardSummary, WaitResult, WorkerConfig, WorkerLimits, WorkerStats,
+    WorkerView, creation_submission, expected_groups, open, split_by_worker,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
@@ -166,6 +166,8 @@ pub(super) struct Outputs {
     pub(super) commands: Vec<(u64, CommandResult)>,
     /// Errors that the member found in the catalog. There must be none.
     pub(super) findings: Vec<String>,
+    /// A pass of eviction waits for a measurement.
+    pub(super) wants_measurement: bool,
     /// How many inputs the turn took, and how many it left.
     pub(super) taken: (usize, usize),
 }
@@ -186,6 +188,8 @@ pub(super) struct ClusterNode {
     last_operation: u64,
     /// Commands without an answer, with their numbers.
     commands: BTreeMap<CommandId, u64>,
+    /// The result of the latest wait.
+    pub(super) waited: Option<WaitResult>,
     has_groups: bool,
     /// A write to the log has become durable since the host last looked.
     pub(super) has_written: bool,
@@ -265,6 +269,7 @@ impl ClusterNode {
             owners: BTreeMap::new(),
             last_operation: 0,
             commands: BTreeMap::new(),
+            waited: None,
             has_groups,
             has_written: false,
             log_has_space: true,
@@ -408,6 +413,10 @@ impl ClusterNode {
 
     pub(super) fn forward_stats(&self) -> Vec<ForwardStats> {
         self.workers().map(|worker| worker.forward_stats()).collect()
+    }
+
+    pub(super) fn keys_evicted(&self) -> u64 {
+        self.workers().map(|worker| worker.keys_evicted()).sum()
     }
 
     pub(super) fn log_stats(&self) -> LogStats {

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use ringfort_log::LogStats;
 use ringfort_node::{ShardSummary, WorkerStats};
 use ringfort_raft::{PeerStatus, ReplicationState};
+use ringfort_types::Code;
 
 use super::network::NetworkCounts;
 use super::node::{ClusterNode, Reply};
@@ -227,6 +228,12 @@ counts! {
     FullDisks = "full_disks",
     /// Runs with nodes of unequal size.
     UnequalRuns = "runs_with_unequal_nodes",
+    /// Requests and operations of batches that were refused because a disk or a memory was full.
+    StorageFull = "refused_as_storage_full",
+    /// Keys that leaders evicted.
+    KeysEvicted = "keys_evicted",
+    /// Runs that ended by filling the memory of a node.
+    MemoriesFilled = "memories_filled",
     /// Damaged ranges of synced data. They divide into the next four counts.
     Damages = "damaged_places",
     /// Bits flipped.
@@ -364,6 +371,10 @@ impl Totals {
             Err(refusal) => usize::from(refusal.replayed),
         };
         self.add(Count::Replayed, replayed as u64);
+        let of_operations = reply.results.iter().flatten().filter_map(|of| of.as_ref().err());
+        let refusals = of_operations.chain(reply.results.as_ref().err());
+        let full = refusals.filter(|refusal| refusal.code == Code::StorageFull);
+        self.add(Count::StorageFull, full.count() as u64);
     }
 
     pub(super) fn count_shards(&mut self, shards: &[ShardSummary]) {

@@ -1,5 +1,8 @@
 //! Nodes of unequal size. In one seed of four, some machines have little memory or a small disk until the faults end. The smallest of them
 //! have room for puts, and none for moves: they must never receive a shard.
+//!
+//! In one seed of eight, about half of the machines have so little memory that the clients can fill it. In half of these seeds all nodes
+//! evict. Such a run ends with [`full_memory`](super::full_memory).
 
 use std::sync::Arc;
 
@@ -13,6 +16,8 @@ use crate::Random;
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x7369_7a65;
+/// The same for the choice of small memories.
+const SMALL_STREAM: u64 = 0x0073_6d61_6c6c;
 /// Later machines have no limits.
 const MACHINES: usize = 16;
 const MEMORY_LIMIT: u64 = 256 << 20;
@@ -27,6 +32,8 @@ pub(super) enum Size {
     Ample,
     /// Its memory has this many bytes for data.
     Memory(u64),
+    /// Its memory has this limit, half of which is the reserve. The first `base` bytes of data do not count.
+    Small { limit: u64, base: u64 },
     /// Its disk has this many quarters of a segment free, besides the reserve for the log. Moves leave at least four of them free.
     Disk(u64),
 }
@@ -34,10 +41,17 @@ pub(super) enum Size {
 impl Size {
     /// The memory of a node with this many bytes in its stores; `None` if it has no limit.
     pub(super) fn memory(self, stored: u64, workers: u64) -> Option<Memory> {
-        let Self::Memory(room) = self else { return None };
         let empty =
             Memory { limit: MEMORY_LIMIT, used: 0, workers, holds_data: true, is_shared: false };
-        Some(Memory { used: MEMORY_LIMIT - empty.reserve() - room + stored, ..empty })
+        match self {
+            Self::Memory(room) => {
+                Some(Memory { used: MEMORY_LIMIT - empty.reserve() - room + stored, ..empty })
+            }
+            Self::Small { limit, base } => {
+                Some(Memory { limit, used: stored.saturating_sub(base), ..empty })
+            }
+            Self::Ample | Self::Disk(_) => None,
+        }
     }
 
     /// The disk as the node measures it.
@@ -57,12 +71,35 @@ impl Size {
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
     machines: Vec<Size>,
+    /// All nodes evict from their start, so any key with a time to live may go early.
+    pub(super) evicts: bool,
+    /// The run ends by filling the memory of a node.
+    pub(super) fills: bool,
+    /// That node and its size, once it is chosen.
+    pub(super) filled: Option<(usize, Size)>,
     /// The map of the last check.
     checked: Option<Arc<ClusterMap>>,
 }
 
 impl Sizes {
     pub(super) fn choose(options: &RunOptions) -> Self {
+        let mut sizes = Self::choose_unequal(options);
+        let mut random = Random::new(options.seed ^ SMALL_STREAM);
+        let has_small = random.one_in(8);
+        sizes.fills = has_small || options.mutant.is_some_and(Mutant::needs_full_memory);
+        if has_small {
+            sizes.evicts = random.one_in(2);
+            sizes.machines.resize(MACHINES, Size::Ample);
+            for size in &mut sizes.machines {
+                if *size == Size::Ample && random.one_in(2) {
+                    *size = Size::Small { limit: 1 << random.between(14, 18), base: 0 };
+                }
+            }
+        }
+        sizes
+    }
+
+    fn choose_unequal(options: &RunOptions) -> Self {
         let mut random = Random::new(options.seed ^ STREAM);
         let always = options.mutant == Some(Mutant::WithoutNode(NodeGuard::MovesNeedRoom));
         if !(random.one_in(4) || always) {
@@ -75,7 +112,7 @@ impl Sizes {
             3 => Size::Disk(random.between(5, 32)),
             _ => Size::Ample,
         };
-        Self { machines: (0..MACHINES).map(size).collect(), checked: None }
+        Self { machines: (0..MACHINES).map(size).collect(), ..Self::default() }
     }
 
     /// Changes the size of a machine.
@@ -88,7 +125,11 @@ impl Sizes {
 
 impl Run {
     pub(super) fn size_of(&self, node: usize) -> Size {
-        self.sizes.machines.get(node).copied().filter(|_| !self.healed).unwrap_or_default()
+        match self.sizes.filled {
+            Some((filled, size)) if filled == node => size,
+            _ if self.healed => Size::Ample,
+            _ => self.sizes.machines.get(node).copied().unwrap_or_default(),
+        }
     }
 
     /// Checks that no shard has got a voter on a node without room for it.

@@ -99,6 +99,9 @@ impl Run {
     fn began(&mut self, node: usize, mut process: ClusterNode, findings: &[String]) {
         let now = self.machines[node].clock.at(self.now);
         process.handle_member(now, MemberInput::WallClock(self.unix_ms()));
+        if self.sizes.evicts {
+            process.start_eviction();
+        }
         self.totals.add(Count::Starts, 1);
         self.totals.add(Count::StoresConverted, process.converted as u64);
         let cached =
@@ -168,6 +171,7 @@ impl Run {
         let gossip = process.member().gossip_stats();
         self.totals.add(Count::Suspicions, gossip.suspicions);
         self.totals.add(Count::DeclaredDown, gossip.failures);
+        self.totals.add(Count::KeysEvicted, process.keys_evicted());
         self.totals.add(Count::FramesLost, process.frames_dropped);
     }
 
@@ -225,16 +229,37 @@ impl Run {
         let house = self.random.one_in(HOUSEKEEPING_TICKS);
         self.hand_over(node);
         self.store_ledger(node);
-        let size = self.size_of(node);
         let machine = &mut self.machines[node];
         if let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) {
             process.handle_tick();
             if house {
-                let free = machine.disk.free().unwrap_or(FREE);
-                process.handle_space(free, machine.disk.used() + free, size);
+                self.measure_room(node);
             }
             self.plan_turns(node);
         }
+    }
+
+    /// Measures the disk and the memory of a node for all its workers.
+    pub(super) fn measure_room(&mut self, node: usize) {
+        let ((free, total), size) = (self.disk_space(node), self.size_of(node));
+        if let Some(process) = &mut self.machines[node].process {
+            process.handle_space(free, total, size);
+        }
+    }
+
+    fn measure_for_eviction(&mut self, node: usize) {
+        let ((free, total), size) = (self.disk_space(node), self.size_of(node));
+        let machine = &mut self.machines[node];
+        if let Some(process) = &mut machine.process {
+            process.handle_space_for_eviction(machine.clock.at(self.now), free, total, size);
+        }
+    }
+
+    /// The free space of a node's disk, and its size.
+    fn disk_space(&self, node: usize) -> (u64, u64) {
+        let disk = &self.machines[node].disk;
+        let free = disk.free().unwrap_or(FREE);
+        (free, disk.used() + free)
     }
 
     pub(super) fn turn(&mut self, node: usize, boot: u64, thread: Thread) -> Result<(), Violation> {
@@ -268,6 +293,9 @@ impl Run {
         self.count_intake(intake, out.taken.0, out.taken.1);
         if let Err(stopped) = result {
             return self.stopped(node, &stopped);
+        }
+        if out.wants_measurement {
+            self.measure_for_eviction(node);
         }
         for request in out.disk {
             let lane = request.lane;

@@ -155,6 +155,8 @@ const QUICK: &[&str] = &[
     "a sleeper is forgotten",
     "the old voter leaves first",
     "an outdated copy is admitted",
+    "puts ignore full memory",
+    "eviction sees one worker",
 ];
 
 #[test]

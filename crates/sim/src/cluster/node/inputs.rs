@@ -106,12 +106,8 @@ impl ClusterNode {
 
     /// Takes the free space of the disk and the size of the machine, as the server's housekeeping does.
     pub(in crate::cluster) fn handle_space(&mut self, free: u64, total: u64, size: Size) {
-        let holdings: Vec<_> = self.drivers.iter().map(|driver| driver.view().holdings()).collect();
-        let data = holdings.iter().map(|of| of.stored).sum();
-        let for_flushes = holdings.iter().map(Holdings::for_flushes).sum();
-        let (segment, workers) = (self.options.log.segment_bytes, self.drivers.len() as u64);
-        let space = size.limit(Space { free, total, segment, for_flushes, workers });
-        let memory = size.memory(data, workers).map_or_else(MemoryShare::default, Memory::share);
+        let (Measurement { space, memory }, data) = self.measurement(free, total, size);
+        let Space { segment, workers, .. } = space;
         for inbox in &mut self.inboxes {
             inbox.push(WorkerInput::Driver(Input::Measured(Measurement { space, memory })));
         }
@@ -120,6 +116,46 @@ impl ClusterNode {
         let growth = if is_short { 0 } else { growth * workers };
         let target = log_target(self.options.log.log_bytes_target, data, growth, segment);
         self.log_inbox.push(LogInput::Target { bytes: target, is_low: is_short });
+    }
+
+    /// The same for a pass of eviction. As in the server, it comes before the worker's next turn.
+    pub(in crate::cluster) fn handle_space_for_eviction(
+        &mut self,
+        now: Monotonic,
+        free: u64,
+        total: u64,
+        size: Size,
+    ) {
+        let free = if self.log_has_space { free } else { 0 };
+        let input = Input::MeasuredForEviction(Some(self.measurement(free, total, size).0));
+        self.drivers[0].handle(now, input).expect("only a disk can fail");
+    }
+
+    /// The disk and the memory as the node measures them, and the bytes in its stores.
+    fn measurement(&self, free: u64, total: u64, size: Size) -> (Measurement, u64) {
+        let holdings: Vec<_> = self.workers().map(|worker| worker.holdings()).collect();
+        let data = holdings.iter().map(|of| of.stored).sum();
+        let for_flushes = holdings.iter().map(Holdings::for_flushes).sum();
+        let (segment, workers) = (self.options.log.segment_bytes, self.drivers.len() as u64);
+        let space = size.limit(Space { free, total, segment, for_flushes, workers });
+        let memory = size.memory(data, workers).map_or_else(MemoryShare::default, Memory::share);
+        (Measurement { space, memory }, data)
+    }
+
+    /// Lets the node evict keys from now on.
+    pub(in crate::cluster) fn start_eviction(&mut self) {
+        self.inboxes[0].push(WorkerInput::Driver(Input::StartEviction));
+    }
+
+    /// Begins a wait. Its result is put into `waited`.
+    #[cfg(test)]
+    pub(in crate::cluster) fn wait(
+        &mut self,
+        now: Monotonic,
+        wait: ringfort_node::Wait,
+        deadline: Monotonic,
+    ) {
+        self.drivers[0].wait(now, wait, deadline).expect("the first driver has the member");
     }
 
     /// Requests flushes of stores, as the log does when it is long.

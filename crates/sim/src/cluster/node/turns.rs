@@ -126,11 +126,11 @@ impl ClusterNode {
                     self.inboxes[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
                 }
                 Output::Part(worker, part) => self.inboxes[worker].push(WorkerInput::Part(part)),
-                Output::Admission(_)
-                | Output::MeasureForEviction
-                | Output::Evicting(_)
-                | Output::HandedOver
-                | Output::WaitEnded(..) => {}
+                Output::MeasureForEviction => out.wants_measurement = true,
+                Output::Evicting(shortage) => out.messages.push(format!("evicts: {shortage:?}")),
+                Output::WaitEnded(_, result) => self.waited = Some(result),
+                // There is no operator's status, and no process waits for its hand-over.
+                Output::Admission(_) | Output::HandedOver => {}
                 Output::ProbeAddress(node, address) => out.probes.push((node, address)),
                 Output::Introduce(node, records) => out.introductions.push((node, records)),
                 Output::Message(message) => out.messages.push(message),

@@ -11,6 +11,7 @@ use ringfort_request::{
 use ringfort_route::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
 
+use super::admission::Full;
 use super::large::Command;
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
@@ -263,6 +264,8 @@ impl<W> Worker<W> {
         let growth = growth_of(operations);
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
+        let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
+        let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
         let engine = self.replicas.engine.as_ref();
         let retry_full =
             !open.replica.can_remember(engine, identity, operations, self.config.retry_bytes_max);

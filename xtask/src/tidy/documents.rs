@@ -7,25 +7,42 @@ use super::{Finding, TextFile};
 /// How README and `.ci/run` run the tests, to the letter.
 const TEST_COMMAND: &str = "cargo test --workspace";
 
-/// Relative links of a document must lead to a file or directory of the tree.
-pub(super) fn check_links(file: &TextFile, paths: &[String]) -> Vec<Finding> {
+/// Relative links of a document must lead to a file or directory of the tree, and their anchors to a heading.
+pub(super) fn check_links(file: &TextFile, files: &[TextFile], paths: &[String]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut fenced = false;
-    for (number, line) in file.text.lines().enumerate() {
-        if line.trim_start().starts_with("```") {
-            fenced = !fenced;
-        }
-        if fenced {
-            continue;
-        }
+    for (number, line) in prose(&file.text) {
         for target in link_targets(line) {
-            if !leads_somewhere(&file.path, &target, paths) {
+            if !leads_somewhere(&file.path, &target, files, paths) {
                 let what = format!("the link to {target} leads nowhere");
-                findings.push(Finding::new(&file.path, number + 1, what));
+                findings.push(Finding::new(&file.path, number, what));
             }
         }
     }
     findings
+}
+
+/// The lines outside fenced blocks, with their numbers from 1.
+fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut fenced = false;
+    (1..).zip(text.lines()).filter(move |(_, line)| {
+        fenced ^= line.trim_start().starts_with("```");
+        !fenced
+    })
+}
+
+/// The anchors that GitHub gives to headings: lower case, hyphens for spaces, no punctuation, and a number for a repetition.
+fn anchors(text: &str) -> Vec<String> {
+    let mut anchors = Vec::new();
+    for (_, line) in prose(text).filter(|(_, line)| line.starts_with('#')) {
+        let Some(title) = line.trim_start_matches('#').strip_prefix(' ') else { continue };
+        let mut plain = title.trim().to_lowercase().replace(' ', "-");
+        plain.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
+        let numbered = (1..=anchors.len()).map(|number| format!("{plain}-{number}"));
+        let free =
+            std::iter::once(plain.clone()).chain(numbered).find(|one| !anchors.contains(one));
+        anchors.extend(free);
+    }
+    anchors
 }
 
 /// What stands in `](…)` and in `[label]: …`, outside inline code.
@@ -47,28 +64,36 @@ fn link_targets(line: &str) -> Vec<String> {
     targets
 }
 
-fn leads_somewhere(document: &str, target: &str, paths: &[String]) -> bool {
-    let elsewhere = ["http://", "https://", "mailto:", "#"];
-    if elsewhere.iter().any(|prefix| target.starts_with(prefix)) {
+fn leads_somewhere(document: &str, target: &str, files: &[TextFile], paths: &[String]) -> bool {
+    if ["http://", "https://", "mailto:"].iter().any(|prefix| target.starts_with(prefix)) {
         return true;
     }
-    let target = target.split('#').next().unwrap_or_default();
+    let (relative, anchor) = target.split_once('#').unwrap_or((target, ""));
+    let Some(path) = resolve(document, relative) else { return false };
+    if !anchor.is_empty() && path.ends_with(".md") {
+        let page = files.iter().find(|file| file.path == path);
+        return page.is_some_and(|page| anchors(&page.text).iter().any(|known| known == anchor));
+    }
+    let directory = format!("{path}/");
+    path.is_empty() || paths.iter().any(|known| *known == path || known.starts_with(&directory))
+}
+
+/// The path from the root that a link of a document names. `None` if it leaves the tree.
+fn resolve(document: &str, relative: &str) -> Option<String> {
     let mut parts: Vec<&str> = document.split('/').collect();
-    parts.pop();
-    for part in target.split('/') {
+    if !relative.is_empty() {
+        parts.pop();
+    }
+    for part in relative.split('/') {
         match part {
             "" | "." => {}
             ".." => {
-                if parts.pop().is_none() {
-                    return false;
-                }
+                parts.pop()?;
             }
             part => parts.push(part),
         }
     }
-    let path = parts.join("/");
-    let directory = format!("{path}/");
-    path.is_empty() || paths.iter().any(|known| *known == path || known.starts_with(&directory))
+    Some(parts.join("/"))
 }
 
 /// Decisions are `docs/rfd/NNNN-title.md`, each number once.
@@ -136,6 +161,7 @@ mod tests {
     #[test]
     fn links_lead_somewhere() {
         let known = paths(&["README.md", "docs/a.md", "docs/rfd/0001-x.md"]);
+        let files = [file("README.md", "# Top\n## Here\n")];
         for (document, text, findings) in [
             ("README.md", "[a](docs/a.md) [b](docs/) [c](#here) [d](https://x/y)", 0),
             ("docs/a.md", "[a](../README.md#top) [b](rfd/0001-x.md \"title\")", 0),
@@ -147,8 +173,22 @@ mod tests {
             ("README.md", "`[a](nowhere)` is code", 0),
             ("README.md", "```\n[a](nowhere)\n```", 0),
         ] {
-            let found = check_links(&file(document, text), &known);
+            let found = check_links(&file(document, text), &files, &known);
             assert_eq!(found.len(), findings, "{text}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn anchors_name_headings() {
+        let text = "# From 0.1 to `a_b`, c-d\n## Full\n### Full\n```sh\n# comment\n```\n";
+        let (files, known) = ([file("docs/a.md", text)], paths(&["docs/a.md"]));
+        for (anchor, findings) in
+            [("from-01-to-a_b-c-d", 0), ("full", 0), ("full-1", 0), ("full-2", 1), ("comment", 1)]
+        {
+            for (document, page) in [("README.md", "docs/a.md"), ("docs/a.md", "")] {
+                let link = file(document, &format!("[a]({page}#{anchor})"));
+                assert_eq!(check_links(&link, &files, &known).len(), findings, "{link:?}");
+            }
         }
     }
 

@@ -85,7 +85,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
             findings.extend(packages::check(file));
         }
         if file.path.ends_with(".md") {
-            findings.extend(documents::check_links(file, paths));
+            findings.extend(documents::check_links(file, files, paths));
         }
         findings.extend(leaks::check(file));
     }

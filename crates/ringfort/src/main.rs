@@ -23,6 +23,8 @@ mod host;
 mod logging;
 mod output;
 mod paths;
+#[cfg(test)]
+mod reference;
 mod scheduling;
 mod starting;
 mod usage;

@@ -13,6 +13,7 @@ mod guide;
 mod kv;
 mod library;
 mod offline;
+mod reference;
 mod router;
 mod secured;
 mod server;

@@ -14,6 +14,7 @@
 //! - [`LossyProxy`]: delivers all requests and loses some answers. A [`counter`] shows whether retries count twice.
 //! - [`NameServer`]: answers DNS queries on loopback, or fails to.
 //! - [`strace`]: reads traces and checks that no answer leaves before the sync that covers it.
+//! - [`manual`]: reads pages of the manual, and compares those that are generated.
 //! - [`transcript`]: runs the commands of a document and compares their output.
 //!
 //! # Rules
@@ -28,6 +29,7 @@ pub mod counter;
 pub mod http;
 pub mod load;
 mod lossy_proxy;
+pub mod manual;
 mod name_server;
 mod ports;
 mod process;

@@ -50,30 +50,18 @@ fn the_example_names_every_setting_with_its_default() {
     }
 }
 
-/// `docs/configuration.md` has a row for each setting, in the order of the table, with the default that a node takes.
 #[test]
-fn the_manual_names_every_setting_with_its_default() {
-    let manual = ringfort_testkit::binary::workspace_dir().unwrap().join("docs/configuration.md");
-    let manual = std::fs::read_to_string(manual).unwrap();
-    let mut documented = Vec::new();
-    for row in manual.lines().filter_map(|line| line.strip_prefix("| `")) {
-        let cells: Vec<_> = row.split(" | ").collect();
-        let [key, default, meaning] = cells[..] else { panic!("a row has three cells: {row}") };
-        assert!(meaning.len() > 10, "{row}");
-        let key = key.trim_end_matches(" †").trim_end_matches('`');
-        documented.push((key.to_owned(), default.trim_matches('`').to_owned()));
-    }
-    let default = load("", &[], &[]).unwrap();
-    let settings = default.rows().map(|(key, value, _)| {
-        let value = match value {
-            serde_json::Value::Null => "none".into(),
-            serde_json::Value::Array(items) if items.is_empty() => "none".into(),
-            serde_json::Value::String(text) => text,
-            other => other.to_string(),
-        };
-        (key.to_owned(), value)
-    });
-    assert_eq!(documented, settings.collect::<Vec<_>>());
+fn the_example_of_a_router_has_the_defaults() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("r.toml");
+    std::fs::write(&path, include_str!("../../ringfort-router.example.toml")).unwrap();
+    let values = |file| {
+        let sources =
+            Sources { role: super::Role::Router, file, environment: Vec::new(), flags: Vec::new() };
+        let effective = Effective::load(&sources).unwrap();
+        effective.rows().map(|(key, value, _)| (key, value)).collect::<Vec<_>>()
+    };
+    assert_eq!(values(Some(path)), values(None));
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 mod text;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use ringfort_testkit::ServerOptions;
 use ringfort_testkit::http::{HttpClient, Request, Response};
-use ringfort_testkit::{ServerOptions, binary};
 
 pub(crate) use text::{Family, parse};
 
@@ -115,25 +115,6 @@ fn metrics_are_prometheus_text_and_count_what_happened() -> Result<()> {
         let found = after.get(name).map(|family| family.kind.as_str());
         ensure!(found == Some(kind), "{name} is {found:?}");
     }
-    Ok(())
-}
-
-/// An alert on a metric that does not exist never comes.
-#[test]
-fn the_metrics_of_the_manual_exist() -> Result<()> {
-    let manual = binary::workspace_dir()?.join("docs/operations.md");
-    let manual = std::fs::read_to_string(manual)?;
-    let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let words = manual.split(|c| !is_name(c));
-    let named: BTreeSet<_> = words
-        .filter(|word| word.starts_with("ringfort_") || word.starts_with("process_"))
-        .collect();
-    ensure!(named.len() >= 10, "{named:?}");
-    // Engines on disk have more metrics than the one in memory.
-    let server = ServerOptions::new().set("storage.engine", "lsm").start()?;
-    let families = scrape(&mut server.client())?;
-    let missing: Vec<_> = named.iter().filter(|name| !families.contains_key(**name)).collect();
-    ensure!(missing.is_empty(), "docs/operations.md names {missing:?}");
     Ok(())
 }
 

@@ -1,0 +1,41 @@
+//! Pages of the manual, by their path below `docs/`.
+//!
+//! A generated page has an introduction that people write, a marker, and the generated part up to its end.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::binary::workspace_dir;
+
+/// Generates all pages again.
+const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p ringfort reference";
+
+fn path_of(page: &str) -> Result<PathBuf> {
+    Ok(workspace_dir()?.join("docs").join(page))
+}
+
+/// The text of a page.
+///
+/// # Errors
+/// It cannot be read.
+pub fn read(page: &str) -> Result<String> {
+    std::fs::read_to_string(path_of(page)?).with_context(|| format!("cannot read docs/{page}"))
+}
+
+/// Compares the generated part of a page with `generated`. With `UPDATE_GOLDENFILES=1`, replaces it instead.
+///
+/// # Errors
+/// The page differs, has no marker, or cannot be read or written.
+pub fn check_generated(page: &str, generated: &str) -> Result<()> {
+    let marker = format!("<!-- The following is generated: {UPDATE} -->\n");
+    let text = read(page)?;
+    let (introduction, found) =
+        text.split_once(&marker).with_context(|| format!("docs/{page} lacks {marker}"))?;
+    if std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
+        return std::fs::write(path_of(page)?, format!("{introduction}{marker}{generated}"))
+            .with_context(|| format!("cannot write docs/{page}"));
+    }
+    ensure!(found == generated, "docs/{page} differs from its source. Run: {UPDATE}");
+    Ok(())
+}

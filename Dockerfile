@@ -1,4 +1,4 @@
-# A static executable on an empty image. docs/deploy.md says how to run it.
+# A static executable on an empty image. docs/operate/deploy.md says how to run it.
 ARG BUILD_IMAGE=rust:1-slim-bookworm
 
 FROM ${BUILD_IMAGE} AS source

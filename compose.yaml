@@ -1,5 +1,5 @@
 # Three nodes on this machine. `docker compose up --detach --build`, then: curl -X PUT -d hello http://127.0.0.1:7400/v1/kv/greeting
-# docs/deploy.md explains it.
+# docs/operate/deploy.md explains it.
 
 x-node: &node
   image: ringfort

@@ -1,4 +1,4 @@
-"""Calls every gRPC method of Ringfort. docs/grpc.md shows how to generate the client.
+"""Calls every gRPC method of Ringfort. docs/reference/grpc.md shows how to generate the client.
 
 It writes and removes keys that begin with "tour/". Changes of the cluster are dry runs.
 """

@@ -33,12 +33,12 @@ cargo xtask COMMAND
                            1,000,000 records; --quick: one short round, 100,000 records
   compare-cluster [--parts speed,equal-load,syncs,idle,catch-up] [--rounds N] [--seconds S]
           [--missed-writes N] [-o table|json]
-                           compare three nodes with three etcd members: see docs/benchmarks.md
+                           compare three nodes with three etcd members: see docs/reference/benchmarks.md
   compare-builds --beside PATH [--rounds N] [--seconds S] [-o table|json]
                            compare three nodes of one executable with three of another
   engines [--records N] [--rounds N] [--seconds S] [--quick] [-o table|json]
                            compare the storage engines of the executable, and write the result to
-                           docs/benchmarks.md; --quick: a short run that only prints
+                           docs/reference/benchmarks.md; --quick: a short run that only prints
   security [--rounds N] [--seconds S]
                            measure what TLS, tokens and passwords cost a single node
   router [--parts cost,overload] [--rounds N] [--seconds S] [--connections N]

@@ -1,4 +1,4 @@
-//! The recipe "Copying data" of `docs/operations.md` copies all keys, or fails.
+//! The recipe "Copying data" of `docs/develop/recipes.md` copies all keys, or fails.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ use crate::support::{Ran, Target, executable, finish};
 /// Runs the recipe between the nodes with these client ports.
 fn copy(source: u16, target: u16) -> Ran {
     let page =
-        std::fs::read_to_string(workspace_dir().unwrap().join("docs/operations.md")).unwrap();
+        std::fs::read_to_string(workspace_dir().unwrap().join("docs/develop/recipes.md")).unwrap();
     let recipe = page.split_once("## Copying data").unwrap().1.split("```").nth(1).unwrap();
     let recipe =
         recipe.strip_prefix("sh").unwrap().replace(":7400", ":$1").replace(":8400", ":$TARGET");

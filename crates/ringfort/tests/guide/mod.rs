@@ -1,23 +1,24 @@
-//! The configuration files of `docs/operations.md` are what `check-config` takes.
+//! The configuration files of `docs/operate` are what `check-config` takes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use ringfort_testkit::binary::workspace_dir;
+use ringfort_testkit::manual;
 use serde_json::{Value, json};
 
 use crate::support::{Ran, command, finish};
 
-/// The blocks fenced as TOML, by the name in their first line.
+const DEPLOY: &str = "operate/deploy.md";
+const SECURE: &str = "operate/secure.md";
+
+/// The blocks fenced as TOML that have a name in their first line.
 pub(crate) fn files() -> BTreeMap<String, String> {
-    let guide =
-        std::fs::read_to_string(workspace_dir().unwrap().join("docs/operations.md")).unwrap();
-    let blocks = guide.split("\n```toml\n").skip(1);
-    let named = blocks.map(|block| {
+    let guide = [DEPLOY, SECURE].map(|page| manual::read(page).unwrap()).concat();
+    let named = guide.split("\n```toml\n").skip(1).filter_map(|block| {
         let (text, _) = block.split_once("\n```\n").unwrap();
-        let name = text.lines().next().and_then(|line| line.strip_prefix("# ")).unwrap();
-        (name.to_owned(), text.to_owned())
+        let name = text.lines().next()?.strip_prefix("# ")?;
+        Some((name.to_owned(), text.to_owned()))
     });
     named.collect()
 }
@@ -66,11 +67,10 @@ fn tls_between_nodes_takes_what_the_guide_makes() {
         .collect();
     assert_eq!(keys, ["security.peer_ca", "security.peer_cert", "security.peer_key"]);
 
-    let guide =
-        std::fs::read_to_string(workspace_dir().unwrap().join("docs/operations.md")).unwrap();
+    let guide = manual::read(SECURE).unwrap();
     let commands =
         guide.split("\n```sh\n").skip(1).map(|block| block.split_once("\n```").unwrap().0);
-    let commands = commands.filter(|commands| commands.contains("openssl")).collect::<String>();
+    let commands = Vec::from_iter(commands.filter(|block| block.contains("openssl"))).join("\n");
     match Command::new("openssl").arg("version").output() {
         Ok(version) if version.status.success() => {}
         _ => return eprintln!("not run: there is no openssl"),
@@ -90,8 +90,7 @@ fn tls_between_nodes_takes_what_the_guide_makes() {
 fn a_secured_node_takes_what_the_guide_makes() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("a-secure.toml"), &files()["a-secure.toml"]).unwrap();
-    let guide =
-        std::fs::read_to_string(workspace_dir().unwrap().join("docs/operations.md")).unwrap();
+    let guide = manual::read(SECURE).unwrap();
     let commands = guide.split_once("## Turn on security").unwrap().1.split("```").nth(1).unwrap();
     let script = format!("ringfort() {{ \"$0\" \"$@\"; }}{}", commands.strip_prefix("sh").unwrap());
     let mut shell = Command::new("bash");

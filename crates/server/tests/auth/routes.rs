@@ -29,7 +29,9 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "cluster/nodes/{id}/drain" => "cluster",
         "auth/enable" | "auth/disable" | "auth/users" | "auth/users/{name}" | "auth/roles"
         | "auth/roles/{name}" | "auth/keys" | "auth/keys/{id}" => "auth",
-        _ => bail!("{method} {path} is new: declare its permission here and in docs/security.md"),
+        _ => bail!(
+            "{method} {path} is new: declare its permission here and in docs/operate/secure.md"
+        ),
     })
 }
 

@@ -14,7 +14,7 @@ const TOUR: &str = "examples/python/tour.py";
 
 /// The block of the manual in this language.
 fn documented(language: &str) -> Result<String> {
-    let page = std::fs::read_to_string(binary::workspace_dir()?.join("docs/grpc.md"))?;
+    let page = std::fs::read_to_string(binary::workspace_dir()?.join("docs/reference/grpc.md"))?;
     let (_, rest) = page.split_once(&format!("```{language}\n")).context("no such block")?;
     Ok(rest.split_once("```").context("the block has no end")?.0.to_owned())
 }

@@ -24,10 +24,16 @@ fn check(page: &str, least: usize) -> Result<()> {
 
 #[test]
 fn the_guide_shows_what_happens() -> Result<()> {
-    check("docs/guide.md", 20)
+    check("docs/start/quick-start.md", 2)?;
+    check("docs/develop/keys.md", 20)?;
+    check("docs/develop/retries.md", 3)?;
+    check("docs/develop/batches.md", 6)?;
+    check("docs/develop/recipes.md", 7)?;
+    check("docs/operate/monitor.md", 2)
 }
 
 #[test]
 fn the_reference_shows_what_happens() -> Result<()> {
-    check("docs/http-api.md", 3)
+    check("docs/reference/http.md", 5)?;
+    check("docs/reference/errors.md", 2)
 }

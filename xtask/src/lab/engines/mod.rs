@@ -1,7 +1,7 @@
 //! `cargo xtask engines`: compares the storage engines on one node, with data that fits into their caches and data that does not.
 //!
 //! The engines run one after the other in each round, always with an empty directory. The medians over all rounds are printed. A
-//! complete run also replaces the tables and the chart in `docs/benchmarks.md`.
+//! complete run also replaces the tables and the chart in `docs/reference/benchmarks.md`.
 
 mod chart;
 mod copy;

@@ -8,8 +8,8 @@ use anyhow::Context;
 use super::chart;
 use super::report::Report;
 
-const PAGE: &str = "docs/benchmarks.md";
-const CHART: &str = "docs/engines.svg";
+const PAGE: &str = "docs/reference/benchmarks.md";
+const CHART: &str = "docs/reference/engines.svg";
 const CHART_TITLE: &str = "Operations per second by storage engine, longer is better";
 const BEGIN: &str = "<!-- The following is written by cargo xtask engines. -->\n";
 const END: &str = "<!-- End of the written part. -->\n";

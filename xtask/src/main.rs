@@ -18,6 +18,9 @@ cargo xtask COMMAND
                            the committed code
   dist                     build the release executable target/dist/ringfort with a profile of
                            three nodes under load
+  slow-tests [--parts campaign,upgrade,containers,rocksdb] [--seeds N]
+                           run what CI cannot afford: N new seeds of the simulator, upgrade-test,
+                           deploy-test, and the tests with RocksDB
   deploy-test [--build-image NAME] [--no-build]
                            build the Docker image, run compose.yaml, and replace its containers under
                            load (needs a Docker daemon); --no-build: take the image that is there
@@ -65,6 +68,7 @@ fn main() -> ExitCode {
         "tidy" => tidy::run(&root, rest),
         "proto" => proto::run(&root, rest),
         "dist" => lab::dist(&root, rest),
+        "slow-tests" => lab::slow_tests(&root, rest),
         "deploy-test" => lab::deploy_test(&root, rest),
         "upgrade-test" => lab::upgrade_test(&root, rest),
         "peers" => lab::peers(rest),

@@ -18,6 +18,7 @@ mod restart;
 mod router;
 mod security;
 mod servers;
+mod slow;
 mod still;
 mod upgrade;
 
@@ -33,4 +34,5 @@ pub(crate) use perf::perf;
 pub(crate) use restart::restart;
 pub(crate) use router::router;
 pub(crate) use security::security;
+pub(crate) use slow::slow_tests;
 pub(crate) use upgrade::upgrade_test;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Finding, TextFile};
 
 /// How README and `.ci/run` run the tests, to the letter.
-const TEST_COMMAND: &str = "cargo test --workspace";
+const TEST_COMMAND: &str = "cargo test --workspace --no-fail-fast";
 
 /// Relative links of a document must lead to a file or directory of the tree, and their anchors to a heading.
 pub(super) fn check_links(file: &TextFile, files: &[TextFile], paths: &[String]) -> Vec<Finding> {
@@ -205,9 +205,9 @@ mod tests {
 
     #[test]
     fn readme_and_ci_run_the_same_tests() {
-        let readme = file("README.md", "Run\n\n    cargo test --workspace\n");
-        let same = file(".ci/run", "cargo test --workspace\n");
-        let other = file(".ci/run", "cargo test --workspace --release\n");
+        let readme = file("README.md", &format!("Run\n\n    {TEST_COMMAND}\n"));
+        let same = file(".ci/run", &format!("{TEST_COMMAND}\n"));
+        let other = file(".ci/run", &format!("{TEST_COMMAND} --release\n"));
         assert!(check_test_command(&[readme.clone(), same]).is_empty());
         assert_eq!(check_test_command(&[readme, other]).len(), 1);
         assert_eq!(check_test_command(&[]).len(), 2);

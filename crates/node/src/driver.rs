@@ -282,7 +282,6 @@ impl<W: Waiter> Driver<W> {
     /// Handles the [`Output::Part`] of another worker. The result comes as [`Output::Response`].
     pub fn handle_part(&mut self, now: Monotonic, part: Part<W>) {
         self.now = self.now.max(now);
-        self.meter.handle_request();
         self.coordinator.handle_part(now, &mut self.worker, part);
     }
 

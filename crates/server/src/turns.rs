@@ -127,19 +127,15 @@ impl Turns {
 
     fn turn(&self) {
         let host = &*self.host;
-        // Calls first: they see everything applied that the turn before took note of.
-        let (calls, inputs): (Vec<_>, Vec<_>) = host
-            .inbox()
-            .take()
-            .into_iter()
-            .partition(|input| matches!(input, WorkerInput::Call(_)));
-        for input in calls {
-            if let WorkerInput::Call(call) = input {
-                call(host);
-            }
-        }
-        for input in inputs {
+        // Requests of other workers first: they see everything applied that the turn before took note of.
+        let is_request =
+            |input: &WorkerInput| matches!(input, WorkerInput::Call(_) | WorkerInput::Part(_));
+        let (requests, others): (Vec<_>, Vec<_>) =
+            host.inbox().take().into_iter().partition(is_request);
+        for input in requests.into_iter().chain(others) {
             match input {
+                WorkerInput::Call(call) => call(host),
+                WorkerInput::Part(part) => host.driver().handle_part(clock::now(), *part),
                 WorkerInput::Driver(input) => self.handle(input),
                 WorkerInput::Frame { input, permit, until_durable } => {
                     self.handle(input);
@@ -147,8 +143,6 @@ impl Turns {
                         host.unsynced.borrow_mut().hold(permit);
                     }
                 }
-                WorkerInput::Part(part) => host.driver().handle_part(clock::now(), *part),
-                WorkerInput::Call(_) => {}
             }
         }
         let mut driver = host.driver();

@@ -3,6 +3,7 @@
 //! Each wait is a condition on the node's [`Member`], which is tested after every turn of the first worker. It ends when the condition
 //! holds, or at its deadline with what is known then.
 
+use std::mem::discriminant;
 use std::time::Duration;
 
 use ringfort_request::{Code, Principal, Refusal};
@@ -19,7 +20,7 @@ const SILENT_AFTER: Duration = Duration::from_millis(2500);
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest wait for other nodes to show a change. One that takes longer has probably just failed.
 const OTHERS_MAX: Duration = Duration::from_secs(1);
-/// Further waits end with their first test, as at their deadline.
+/// Further waits of a kind end with their first test, as at their deadline. A flood of sessions therefore cuts no revocation short.
 const WAITS_MAX: usize = 4096;
 
 /// What to wait for.
@@ -105,7 +106,7 @@ impl Waits {
         deadline: Monotonic,
     ) -> WaitId {
         let deadline = match wait {
-            _ if self.open.len() >= WAITS_MAX => now,
+            _ if self.is_full_for(&wait) => now,
             Wait::AllNodes => deadline.min(now + 2 * SILENT_AFTER),
             Wait::Session { .. } => level_deadline(now, deadline),
             _ => deadline,
@@ -117,6 +118,11 @@ impl Waits {
         let id = WaitId(self.last);
         self.open.push(Open { id, wait, since: now, deadline, asking: None });
         id
+    }
+
+    fn is_full_for(&self, wait: &Wait) -> bool {
+        let same = self.open.iter().filter(|open| discriminant(&open.wait) == discriminant(wait));
+        self.open.len() >= WAITS_MAX && same.count() >= WAITS_MAX
     }
 
     /// When a wait needs a turn although nothing happens.
@@ -280,4 +286,27 @@ impl Knowledge<'_> {
 fn no_leader() -> Refusal {
     let detail = "the leader of the catalog did not answer in time: a majority of the nodes that hold the catalog must run";
     Refusal::not_applied(Code::Unavailable, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_sessions_leaves_room_for_a_revocation() {
+        let session = Wait::Session { principal: Principal::default(), random: 0 };
+        let (now, deadline) = (Monotonic(0), Monotonic(1));
+        let mut waits = Waits::new(NodeNumber(0), now);
+        while !waits.is_full_for(&session) {
+            waits.open.push(Open {
+                id: WaitId(0),
+                wait: session.clone(),
+                since: now,
+                deadline,
+                asking: None,
+            });
+        }
+        assert_eq!(waits.open.len(), WAITS_MAX);
+        assert!(!waits.is_full_for(&Wait::Enforced(Epoch(1))));
+    }
 }

@@ -129,10 +129,11 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
             if is_dry_run && !matches!(command, Command::Remove(_)) {
                 done.detail = wording::planned(&done.detail);
             }
-            if given_up.is_some_and(|id| situation.is_last_to_keep_level(id)) {
+            let raised = situation.raise_level();
+            if given_up.is_some_and(|id| raised.is_some() || situation.is_last_to_keep_level(id)) {
                 done.detail += wording::LEVEL_RISES;
             }
-            updates.extend(situation.raise_level());
+            updates.extend(raised);
             Decision::Write { updates, done }
         }
         Ok(decision) => decision,

@@ -19,8 +19,7 @@ use super::sizes::Size;
 
 /// The memory of the node, besides the data that it has already. Puts are refused at half of it, and eviction keeps a quarter.
 const LIMIT: u64 = 1 << 20;
-/// A value of 8,000 bytes.
-const VALUE: &str = "0.0.8000";
+const VALUE_BYTES: usize = 8_000;
 /// The least time for a call. Other nodes then learn of a full memory before its reserve is used up.
 const PACE: u64 = 40 * MILLI;
 /// Permanent keys that stay to the end.
@@ -45,6 +44,10 @@ struct Filled {
 impl Run {
     /// Fills the memory of the node that has the most shards, among those that keep their data in memory.
     pub(super) fn fill_memory(&mut self) -> Result<(), Violation> {
+        // Under a lowered limit, no node would forward such a put.
+        if self.mix.unapplied_bytes_max < 2 * VALUE_BYTES {
+            return Ok(());
+        }
         let in_memory = self.running().filter(|node| !self.disk_engines.has(*node));
         let all = in_memory.map(|node| (node, self.shards_on(node)));
         let most = all.filter(|(_, of)| !of.is_empty()).max_by_key(|(_, shards)| shards.len());
@@ -172,7 +175,7 @@ impl Run {
 }
 
 fn put(ttl_ms: Option<u64>) -> Operation {
-    Operation::Put { value: VALUE.to_owned(), condition: Condition::Always, ttl_ms }
+    Operation::Put { value: format!("0.0.{VALUE_BYTES}"), condition: Condition::Always, ttl_ms }
 }
 
 #[cfg(test)]

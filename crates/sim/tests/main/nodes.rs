@@ -16,6 +16,8 @@ const SECONDS: u64 = 30;
 const FIXED: u64 = 8;
 /// Seeds whose nodes all have an engine on disk.
 const ON_DISK: [u64; 4] = [5, 7, 14, 15];
+/// Seeds in which memories run full.
+const SMALL_MEMORIES: [u64; 3] = [37, 48, 61];
 /// The number of random seeds.
 const FRESH: u64 = 8;
 
@@ -118,6 +120,18 @@ fn nodes_with_engines_on_disk() {
     }
     show("engines on disk", &totals);
     for count in [Count::EngineJobs, Count::FlushesFailed, Count::SnapshotsInstalled] {
+        assert!(totals.of(count) > 0, "{count:?} never occurred");
+    }
+}
+
+#[test]
+fn nodes_with_small_memories() {
+    let mut totals = Totals::default();
+    for seed in SMALL_MEMORIES {
+        totals.merge(&run_seed(seed).totals);
+    }
+    show("small memories", &totals);
+    for count in [Count::StorageFull, Count::KeysEvicted, Count::MemoriesFilled] {
         assert!(totals.of(count) > 0, "{count:?} never occurred");
     }
 }

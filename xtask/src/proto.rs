@@ -13,7 +13,7 @@ use protox::prost_reflect::prost_types::FileDescriptorProto;
 const PEER_SCHEMAS: &str = "crates/proto/proto";
 const PEER_GENERATED: &str = "crates/proto/src/generated";
 const PUBLIC_SCHEMAS: &str = "proto";
-const PUBLIC_GENERATED: &str = "crates/door/src/grpc/generated";
+const PUBLIC_GENERATED: &str = "crates/api/src/grpc/generated";
 const HEADER: &str = "// Written by `cargo xtask proto`: change the schema, not this file.\n\n";
 
 /// The content of files, by their path in the workspace.

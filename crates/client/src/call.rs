@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use ringfort_route::{RetryDecision, RetrySafety, RetryState};
+use ringfort_retry::{RetryDecision, RetrySafety, RetryState};
 use tokio::time::Instant;
 
 use crate::attempt::Attempt;

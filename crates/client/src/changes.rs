@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::{HeaderValue, Method};
-use ringfort_route::RetrySafety;
+use ringfort_retry::RetrySafety;
 use ringfort_types::request::{ChangeOutcome, ClusterChange, SettingsUpdate};
 use ringfort_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Method, StatusCode};
-use ringfort_route::RetrySafety;
+use ringfort_retry::RetrySafety;
 use ringfort_types::Key;
 use ringfort_types::limits::{TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 

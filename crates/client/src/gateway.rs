@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use ringfort_route::RetrySafety;
+use ringfort_retry::RetrySafety;
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Get, Got, List, OperationResult, Page,
     SettingsUpdate, Trace, Write,

@@ -8,7 +8,7 @@
 //! and prefers the one that answered last. If an attempt fails and a retry is safe, the next endpoint follows, for two rounds or until the
 //! deadline. An endpoint that does not respond gets an equal share of the remaining time. An idempotency key makes a write safe to retry.
 //!
-//! The crate `ringfort_route` decides what is retried and whether a write may have been applied. All calls of a client share one retry
+//! The crate `ringfort_retry` decides what is retried and whether a write may have been applied. All calls of a client share one retry
 //! budget.
 //!
 //! # Invariants

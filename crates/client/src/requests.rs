@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderValue, Method, StatusCode};
-use ringfort_route::RetrySafety;
+use ringfort_retry::RetrySafety;
 use ringfort_types::request::{
     BatchResults, Condition, Consistency, Done, Found, Got, Identity, Operation, OperationResult,
 };

@@ -1,10 +1,10 @@
-//! Connects the calls of a client with the retry policy of `ringfort_route`.
+//! Connects the calls of a client with the retry policy of `ringfort_retry`.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringfort_route::{BudgetConfig, RetryDecision, RetryPolicy, RetryState};
+use ringfort_retry::{BudgetConfig, RetryDecision, RetryPolicy, RetryState};
 use ringfort_types::Monotonic;
 use tokio::time::Instant;
 
@@ -90,9 +90,9 @@ pub(crate) fn retry_after(failure: &Failure) -> Option<Duration> {
 /// Calls `handle` with the failure in the types of the retry policy.
 pub(crate) fn with_route_failure<T>(
     failure: &Failure,
-    handle: impl FnOnce(&ringfort_route::Failure<'_>) -> T,
+    handle: impl FnOnce(&ringfort_retry::Failure<'_>) -> T,
 ) -> T {
-    use ringfort_route::Failure as Route;
+    use ringfort_retry::Failure as Route;
     match failure {
         Failure::NotSent(_) | Failure::TimedOut { sent: false, .. } => handle(&Route::NotSent),
         Failure::Lost(_) | Failure::TimedOut { sent: true, .. } => handle(&Route::Lost),
@@ -104,7 +104,7 @@ pub(crate) fn with_route_failure<T>(
 
 #[cfg(test)]
 mod tests {
-    use ringfort_route::RetrySafety::{self, Idempotent, NotIdempotent, Read};
+    use ringfort_retry::RetrySafety::{self, Idempotent, NotIdempotent, Read};
     use ringfort_types::{Code, Outcome, Refusal, Version};
 
     use super::*;

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::call::Answer;
 use crate::error::{Failure, Rejection};
-use ringfort_route::RetrySafety;
+use ringfort_retry::RetrySafety;
 
 pub(crate) const TIMEOUT: HeaderName = HeaderName::from_static("ringfort-timeout-ms");
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

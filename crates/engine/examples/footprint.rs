@@ -12,7 +12,7 @@ mod support;
 use std::time::Instant;
 
 use mimalloc::MiMalloc;
-use ringfort_env::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation};
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation};
 use support::filled;
 
 #[global_allocator]
@@ -69,7 +69,7 @@ impl Disk for Directory {
     fn execute(&mut self, operation: &DiskOperation) -> Result<DiskAnswer, DiskError> {
         use std::os::unix::fs::FileExt;
         let run = || -> std::io::Result<DiskAnswer> {
-            let path = |name: &ringfort_env::FileName| self.0.join(name.as_str());
+            let path = |name: &ringfort_disk::FileName| self.0.join(name.as_str());
             match operation {
                 DiskOperation::Create(file) => drop(std::fs::File::create_new(path(file))?),
                 DiskOperation::WriteAt { file, offset, bytes } => {

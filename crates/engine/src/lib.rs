@@ -5,7 +5,7 @@
 //! here; their meaning (versions, expiry, remembered answers) belongs to the state machine.
 //!
 //! An engine does no I/O itself, unless its documentation says so. It queues
-//! [`DiskRequest`](ringfort_env::DiskRequest)s, and the host passes their completions back.
+//! [`DiskRequest`](ringfort_disk::DiskRequest)s, and the host passes their completions back.
 //!
 //! # Invariants
 //!

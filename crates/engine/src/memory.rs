@@ -31,7 +31,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskCompletion, DiskError, DiskOperation, DiskRequest, FileName};
+use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskOperation, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
 use self::content::Content;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
+use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
 use crate::heads::{Scanned, ValueHead};

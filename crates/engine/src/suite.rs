@@ -18,7 +18,7 @@ mod tables;
 
 use std::sync::Arc;
 
-use ringfort_env::{Disk, DiskCompletion};
+use ringfort_disk::{Disk, DiskCompletion};
 use ringfort_types::GroupId;
 
 pub use differential::{Differential, Restarts, differential, differential_with};

@@ -14,7 +14,7 @@ mod segment_scan;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfort_env::{DiskAnswer, DiskError, DiskOperation};
+use ringfort_disk::{DiskAnswer, DiskError, DiskOperation};
 use ringfort_types::GroupId;
 
 use crate::Base;

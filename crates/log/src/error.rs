@@ -1,6 +1,6 @@
 //! Errors of opening a log.
 
-use ringfort_env::{DiskError, FileName};
+use ringfort_disk::{DiskError, FileName};
 
 /// Why a log could not be opened. Durable data is unchanged, and opening can be tried again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

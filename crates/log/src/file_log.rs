@@ -22,8 +22,8 @@ mod fill;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfort_env::OperationId;
-use ringfort_env::{DiskCompletion, DiskError, DiskOperation, DiskRequest, Lane};
+use ringfort_disk::OperationId;
+use ringfort_disk::{DiskCompletion, DiskError, DiskOperation, DiskRequest, Lane};
 use ringfort_types::{GroupId, Monotonic};
 
 use crate::builder::{Batch, BatchBuilder, SegmentContext};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfort_env::{DiskCompletion, DiskRequest};
+use ringfort_disk::{DiskCompletion, DiskRequest};
 use ringfort_types::{Entry, GroupId, Index, Monotonic};
 
 use crate::{

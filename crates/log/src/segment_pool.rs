@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::{DiskAnswer, DiskError, DiskErrorKind, DiskOperation};
+use ringfort_disk::{DiskAnswer, DiskError, DiskErrorKind, DiskOperation};
 use ringfort_types::Monotonic;
 
 use crate::format::SegmentId;

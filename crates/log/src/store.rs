@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::recovery::PayloadPlace;
-use ringfort_env::{DiskCompletion, DiskError, DiskRequest, FileName};
+use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, Entry, GroupId, HardState, Index, Monotonic, ReplicaId, Term};
 
 /// A source of submissions: a worker, numbered from 0.

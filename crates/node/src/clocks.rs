@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use ringfort_env::{Disk, DiskOperation, DiskRequest, FileName, Lane, OperationId};
+use ringfort_disk::{Disk, DiskOperation, DiskRequest, FileName, Lane, OperationId};
 use ringfort_raft::Position;
 use ringfort_replica::ClockMark;
 use ringfort_types::{GroupId, Index, Monotonic, ReplicaId, ShardTime, Term};
@@ -164,7 +164,7 @@ mod tests {
     use std::collections::BTreeMap as Files;
 
     use bytes::Bytes;
-    use ringfort_env::{DiskAnswer, DiskError, DiskErrorKind};
+    use ringfort_disk::{DiskAnswer, DiskError, DiskErrorKind};
 
     use super::*;
 

@@ -10,8 +10,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_engine::{Job, JobDone};
-use ringfort_env::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_request::{Context, RequestResult};

@@ -29,7 +29,7 @@
 //! use ringfort_node::{Driver, Input, KeyRequest, Output, Stages, Waiter, WorkerError};
 //! use ringfort_request::{Context, RequestResult};
 //! use ringfort_types::Monotonic;
-//! # use ringfort_env::DiskRequest;
+//! # use ringfort_disk::DiskRequest;
 //! # use ringfort_node::control::{CommandId, CommandResult, Record};
 //! # use ringfort_node::host::Job;
 //! # use ringfort_node::{AdmissionReport, DiskOwner, Part, Shortage, WaitId, WaitResult, WorkerMessage};
@@ -188,7 +188,7 @@ pub use open::{
 };
 pub use outbox::Untaken;
 pub use readiness::{Contact, Routes};
-pub use ringfort_route::NO_LEADER;
+pub use ringfort_retry::NO_LEADER;
 pub use room::NodeRoom;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use stages::Stages;

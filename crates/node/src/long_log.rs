@@ -9,8 +9,8 @@
 //!
 //! The last part is left to the replica, which may have to send its entries to others.
 
+use ringfort_disk::Disk;
 use ringfort_engine::StorageEngine;
-use ringfort_env::Disk;
 use ringfort_log::{RecoveredGroup, load_payloads_of};
 use ringfort_raft::Configuration;
 use ringfort_replica::{ApplyOutput, Machine, MachineError};

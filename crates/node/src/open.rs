@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::iter;
 use std::sync::Arc;
 
+use ringfort_disk::{Disk, DiskError};
 use ringfort_engine::{EngineError, Generation, Retention, StorageEngine};
-use ringfort_env::{Disk, DiskError};
 use ringfort_log::{
     Base, Damage, DamageKind, GroupWrite, RecoveredGroup, RecoveredLog, SourceId, Submission,
     SubmissionId, load_payloads_of,

@@ -1,18 +1,18 @@
 //! The router's copy of users, roles and signing keys, and how long it is trusted.
 //!
 //! The copy only proves who a caller is. The node checks that proof against its own accounts, so an old copy gives no access to the
-//! cluster. It could refuse new credentials, which is why the door asks for a refresh first. Refreshes are coalesced: one runs at a
+//! cluster. It could refuse new credentials, which is why the API asks for a refresh first. Refreshes are coalesced: one runs at a
 //! time, and it serves all that were asked for before it began.
 
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Method, StatusCode};
+use ringfort_api::{ACCOUNTS_FOR_ROUTERS, refusal_of};
 use ringfort_auth::{Accounts, Authenticator, FORWARDED_ANONYMOUS, Trust};
 use ringfort_client::{Envelope, Gateway};
-use ringfort_door::{ACCOUNTS_FOR_ROUTERS, refusal_of};
+use ringfort_listener::clock;
 use ringfort_request::{Code, Refusal};
-use ringfort_serving::clock;
 use ringfort_types::Monotonic;
 use tokio::sync::Mutex;
 

@@ -1,4 +1,4 @@
-//! The door's backend: passes requests to the nodes, in the name of their caller.
+//! The API's backend: passes requests to the nodes, in the name of their caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
+use ringfort_api::{
+    Administration, CLUSTER_FOR_ROUTERS, ClusterReport, Keys, LocalFuture, MetricsFormat,
+    Observation, Serving, Upstream,
+};
 use ringfort_auth::{
     Authenticator, Caller, Change, FORWARDED_ANONYMOUS, Receipt, Token, forwarded_scope,
 };
 use ringfort_client::{Envelope, Gateway};
-use ringfort_door::{
-    Administration, CLUSTER_FOR_ROUTERS, ClusterReport, Keys, LocalFuture, MetricsFormat,
-    Observation, Serving, Upstream,
-};
+use ringfort_listener::clock;
+use ringfort_listener::inflight::BytesInFlight;
+use ringfort_listener::metrics::encoding;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
     OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
-use ringfort_serving::clock;
-use ringfort_serving::inflight::BytesInFlight;
-use ringfort_serving::metrics::encoding;
 use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId};
 
 use crate::metrics::RouterMetrics;
@@ -104,7 +104,7 @@ impl Keys for RouterBackend {
 
 impl Administration for RouterBackend {
     async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
-        // The door needs the whole view also for a user who may see only nodes and shards.
+        // The API needs the whole view also for a user who may see only nodes and shards.
         let path = if context.principal.0.is_some() { CLUSTER_FOR_ROUTERS } else { "/v1/cluster" };
         self.forward(context, async |nodes, envelope| view::fetch(nodes, envelope, path).await)
             .await
@@ -137,7 +137,7 @@ impl Administration for RouterBackend {
     async fn update_cluster(
         &self,
         _: &Context,
-        _: ringfort_door::ClusterUpdate,
+        _: ringfort_api::ClusterUpdate,
         _: bool,
     ) -> Result<ChangeOutcome, Refusal> {
         Err(only_relayed())
@@ -196,7 +196,7 @@ impl Serving for RouterBackend {
         self.worker().figures().requests.observe(observation);
     }
 
-    /// Without a map, a shard that no view has: the door answers `unavailable`.
+    /// Without a map, a shard that no view has: the API answers `unavailable`.
     fn shard_of(&self, key: &Key) -> ShardId {
         self.gateway().shard_of(key).unwrap_or(ShardId(u32::MAX))
     }
@@ -231,7 +231,7 @@ fn time_left(deadline: Monotonic) -> Duration {
     deadline.since(clock::now())
 }
 
-/// These requests exist only over HTTP, and the door gives them to [`Upstream::relay`].
+/// These requests exist only over HTTP, and the API gives them to [`Upstream::relay`].
 fn only_relayed() -> Refusal {
     Refusal::not_applied(Code::Internal, "the request was not relayed to a node")
 }

@@ -3,12 +3,12 @@
 //! ```text
 //!              worker thread (one or more)
 //!             ┌──────────────────────────────────────────────────────┐
-//!  clients ──▶│ door ─▶ backend ─▶ admission ─▶ ringfort_client      │──▶ the leader of the key's shard
+//!  clients ──▶│ API ──▶ backend ─▶ admission ─▶ ringfort_client      │──▶ the leader of the key's shard
 //!             └──┬──────────────────────────────────────────┬────────┘
 //!                └── accounts: one copy for all workers ◀───┘
 //! ```
 //!
-//! The door is that of a node, so both parse a request in the same way. The client library has the map, health checks, circuit
+//! The API is that of a node, so both parse a request in the same way. The client library has the map, health checks, circuit
 //! breakers, sessions and retries. A request never leaves its worker's thread.
 //!
 //! # Invariants

@@ -8,10 +8,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_client::Health;
-use ringfort_serving::metrics::credentials::CredentialMetrics;
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
-use ringfort_serving::metrics::process::ProcessMetrics;
-use ringfort_serving::metrics::requests::RequestMetrics;
+use ringfort_listener::metrics::credentials::CredentialMetrics;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_listener::metrics::process::ProcessMetrics;
+use ringfort_listener::metrics::requests::RequestMetrics;
 
 use crate::shared::Shared;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use ringfort_client::Endpoint;
+use ringfort_listener::listeners::ListenerOptions;
+use ringfort_listener::options::AuthOptions;
 use ringfort_request::Limits;
-use ringfort_serving::listeners::ListenerOptions;
-use ringfort_serving::options::AuthOptions;
 
 use crate::node_tls::NodeTlsFiles;
 

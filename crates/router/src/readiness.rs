@@ -1,8 +1,8 @@
 //! Whether a router can serve.
 
 use ringfort_client::Health;
+use ringfort_listener::clock;
 use ringfort_request::ReadyCheck;
-use ringfort_serving::clock;
 
 use crate::shared::Shared;
 

@@ -5,11 +5,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_client::{Client, Endpoint, Security, Tls};
-use ringfort_serving::certificates::{CertificateWatch, Certificates};
-use ringfort_serving::connections::Stop;
-use ringfort_serving::inflight::InFlight;
-use ringfort_serving::listeners::{ClientListeners, ListenError};
-use ringfort_serving::{limits, panics};
+use ringfort_listener::certificates::{CertificateWatch, Certificates};
+use ringfort_listener::connections::Stop;
+use ringfort_listener::inflight::InFlight;
+use ringfort_listener::listeners::{ClientListeners, ListenError};
+use ringfort_listener::{limits, panics};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

@@ -3,10 +3,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfort_client::Gateway;
-use ringfort_serving::certificates::Certificates;
-use ringfort_serving::connections::{OpenConnections, Stop};
-use ringfort_serving::inflight::InFlight;
-use ringfort_serving::metrics::requests::RequestMetrics;
+use ringfort_listener::certificates::Certificates;
+use ringfort_listener::connections::{OpenConnections, Stop};
+use ringfort_listener::inflight::InFlight;
+use ringfort_listener::metrics::requests::RequestMetrics;
 use tokio::sync::watch;
 
 use crate::accounts::AccountsCopy;

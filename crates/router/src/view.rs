@@ -4,8 +4,8 @@ use std::error::Error;
 
 use bytes::Bytes;
 use http::{Method, Request, Uri};
+use ringfort_api::{ClusterReport, refusal_of};
 use ringfort_client::{Envelope, Gateway};
-use ringfort_door::{ClusterReport, refusal_of};
 use ringfort_request::{Code, Refusal};
 use ringfort_types::ClusterId;
 

@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringfort_serving::connections::{self, Stop};
-use ringfort_serving::limits::ConnectionSlots;
-use ringfort_serving::listeners::ClientListener;
+use ringfort_listener::connections::{self, Stop};
+use ringfort_listener::limits::ConnectionSlots;
+use ringfort_listener::listeners::ClientListener;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 

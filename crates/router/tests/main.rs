@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use ringfort_api::HttpOptions;
 use ringfort_client::Endpoint;
-use ringfort_door::HttpOptions;
+use ringfort_listener::certificates::Certificates;
+use ringfort_listener::listeners::ListenerOptions;
+use ringfort_listener::options::AuthOptions;
 use ringfort_request::Limits;
 use ringfort_router::{Router, RouterOptions};
-use ringfort_serving::certificates::Certificates;
-use ringfort_serving::listeners::ListenerOptions;
-use ringfort_serving::options::AuthOptions;
 use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{ServerOptions, free_ports, wait_until};
 

@@ -13,10 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_auth::{Accounts, Caller, Change, ROOT, Receipt, SigningKey, Token, unix_seconds};
+use ringfort_listener::clock;
 use ringfort_node::control::{AccountsRecord, Command, CommandRequest};
 use ringfort_node::{Wait, Waited};
 use ringfort_request::{Code, Refusal};
-use ringfort_serving::clock;
 use ringfort_types::{Epoch, Monotonic, NodeId, Version, join_names};
 
 use crate::accounts::{self, RESET_FILE};

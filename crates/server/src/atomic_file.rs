@@ -1,7 +1,7 @@
 //! Replaces a file of the data directory: after a crash there is the old one or the new one.
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
 
 /// Replaces a file, atomically and durably. `new` is the name of the new file until it is complete.
 pub(crate) fn replace(

@@ -1,19 +1,19 @@
-//! The door's backend: hands requests to the worker that owns their shard, on this thread or another.
+//! The API's backend: hands requests to the worker that owns their shard, on this thread or another.
 
 use std::rc::Rc;
 
-use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{
+use ringfort_api::{
     Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, RecoveryView,
     Serving, UpgradeView,
 };
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
+use ringfort_listener::clock;
+use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
     OperationResult, Page, ReadyCheck, Refusal, RequestResult, Response, SettingsUpdate, Write,
 };
-use ringfort_serving::clock;
-use ringfort_serving::inflight::BytesInFlight;
 use ringfort_types::{ClusterId, Key, Monotonic, Outcome, SessionId, ShardId};
 
 use crate::account_changes;

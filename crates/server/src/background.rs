@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
-use ringfort_env::{Disk, DiskCompletion, DiskRequest};
+use ringfort_disk::{Disk, DiskCompletion, DiskRequest};
 
 use crate::disk::FileDisk;
 use crate::fatal;

@@ -1,6 +1,6 @@
 //! The copy of the catalog that an earlier start left in the data directory.
 
-use ringfort_env::{Disk, FileName};
+use ringfort_disk::{Disk, FileName};
 use ringfort_node::control::{CATALOG_FILE, CacheError, CatalogCopy, DeltaError, SettingsError};
 
 use crate::start_error::StartError;

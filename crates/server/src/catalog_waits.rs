@@ -1,8 +1,8 @@
 //! Passes a [`Wait`] to the first worker's driver, from any thread, and returns its result.
 
+use ringfort_listener::{clock, random};
 use ringfort_node::{Wait, WaitResult, Waited};
 use ringfort_request::{Code, Context, Refusal};
-use ringfort_serving::{clock, random};
 use ringfort_types::{Monotonic, SessionId};
 use tokio::sync::oneshot;
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_door::ClusterUpdate;
+use ringfort_api::ClusterUpdate;
+use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_node::control::{
     Command, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult, NodeChange,
@@ -12,7 +13,6 @@ use ringfort_node::control::{
 };
 use ringfort_node::host::{ReplicationFactor, Zone};
 use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
-use ringfort_serving::clock;
 use ringfort_types::{Monotonic, NodeNumber};
 use tokio::sync::oneshot;
 

@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ringfort_env::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, FileName};
-use ringfort_serving::clock;
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_listener::clock;
 
 use self::handles::Handles;
 

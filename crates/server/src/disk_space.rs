@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ringfort_env::{DiskError, DiskErrorKind};
+use ringfort_disk::{DiskError, DiskErrorKind};
+use ringfort_listener::clock;
 use ringfort_node::host::Headroom;
 use ringfort_node::{Fullness, FullnessWatch, Space};
 use ringfort_request::ReadyCheck;
-use ringfort_serving::clock;
 
 /// Advice for a full disk.
 const HELP: &str = "free space there, enlarge the disk, or delete keys; puts are then accepted again without a restart";
@@ -154,7 +154,7 @@ fn refused(full: Fullness) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_env::DiskOperation;
+    use ringfort_disk::DiskOperation;
 
     use super::*;
 

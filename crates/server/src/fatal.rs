@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-pub(crate) use ringfort_serving::panics::guard;
+pub(crate) use ringfort_listener::panics::guard;
 use ringfort_types::NodeId;
 
 /// Exit code of a process whose disk failed. It did not do what it was asked: 3, as everywhere.

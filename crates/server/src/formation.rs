@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use ringfort_listener::clock;
+use ringfort_listener::limits;
 use ringfort_node::control::formation::{
     Formation, FormationConfig, FormationEffect, FormationResponse, IncomingId, InitError,
     Introduction, JoinRequest, RequestId, is_dns_seed,
@@ -25,8 +27,6 @@ use ringfort_node::control::{
 use ringfort_proto::cluster as wire;
 use ringfort_proto::decode_message;
 use ringfort_proto::peer::Refused;
-use ringfort_serving::clock;
-use ringfort_serving::limits;
 use ringfort_types::{BootId, ClusterId, NodeNumber};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use ringfort_env::{Disk, DiskError, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
 use ringfort_node::control::{Identity, IdentityContent, IdentityError as ContentError};
 use ringfort_types::NodeId;
 
@@ -94,7 +94,7 @@ pub(crate) fn write(disk: &mut dyn Disk, content: &IdentityContent) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use ringfort_env::DiskAnswer;
+    use ringfort_disk::DiskAnswer;
 
     use super::*;
     use crate::disk::FileDisk;

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringfort_listener::inflight::{BytesInFlight, InFlight};
 use ringfort_node::PartId;
 use ringfort_request::{Code, Refusal, RequestResult, Response};
-use ringfort_serving::inflight::{BytesInFlight, InFlight};
 use tokio::sync::oneshot;
 
 /// The reservations for the values that the parts of one request have read. They end with the last clone.

@@ -3,7 +3,7 @@
 //! ```text
 //!   worker thread (one or more)          log thread            background thread
 //!   ┌─────────────────────────┐    ┌──────────────────┐     ┌──────────────────┐
-//!   │ connections ▸ HTTP door │    │ FileLog          │     │ prepares segments│
+//!   │ connections ▸ HTTP API  │    │ FileLog          │     │ prepares segments│
 //!   │        │                │    │  one write, one  │     │ snapshots,       │
 //!   │  node::Worker ──────────┼──▶ │  fdatasync for   │ ──▶ │ deletions        │
 //!   │  shards, engine         │ ◀──┼─ all that waits  │ ◀── │                  │
@@ -18,7 +18,7 @@
 //!
 //! A failed write or sync of the log ends the process at once: no write may be acknowledged after it.
 //!
-//! Listeners, client connections and their limits are in `ringfort-serving`, which routers use too.
+//! Listeners, client connections and their limits are in `ringfort-listener`, which routers use too.
 //!
 //! `cluster_recovery` has the recovery from a lost majority: the offline command, and its part in a start and in a running node.
 //!
@@ -112,7 +112,7 @@ pub use options::{
     NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions, WhenFull,
 };
 pub use peers::{PeerTlsFiles, TlsError};
-pub use ringfort_serving::certificates::Certificates;
+pub use ringfort_listener::certificates::Certificates;
 pub use server::Server;
 pub use start_error::StartError;
 

@@ -3,13 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_listener::clock;
 use ringfort_node::NodeGuards;
 use ringfort_node::control::IdentityContent;
 use ringfort_node::lineage::{
     LINEAGE_FILE, LINEAGE_FILE_NEW, Ledger, LedgerOwner, REFUSAL_FILE, StoredRefusal,
 };
-use ringfort_serving::clock;
 use ringfort_types::{BootId, Incarnation};
 
 use crate::atomic_file::{self, run};

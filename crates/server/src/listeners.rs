@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringfort_door::{BuildInfo, HttpOptions};
-use ringfort_serving::accept::SharedListener;
-use ringfort_serving::certificates::Certificates;
-use ringfort_serving::listeners::{self, ClientListeners, ListenerOptions};
+use ringfort_api::{BuildInfo, HttpOptions};
+use ringfort_listener::accept::SharedListener;
+use ringfort_listener::certificates::Certificates;
+use ringfort_listener::listeners::{self, ClientListeners, ListenerOptions};
 use ringfort_tls::{RouterTrust, load_router_trust};
 
 use crate::options::ServerOptions;

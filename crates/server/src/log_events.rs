@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use ringfort_env::DiskError;
+use ringfort_disk::DiskError;
 use ringfort_node::Input;
 use ringfort_node::host::{Headroom, SourceId};
 

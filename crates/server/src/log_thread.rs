@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 
-use ringfort_env::{Disk, DiskCompletion, DiskError, DiskOperation, DiskRequest, Lane};
+use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskOperation, DiskRequest, Lane};
+use ringfort_listener::clock;
 use ringfort_node::Input;
 use ringfort_node::host::{FileLog, Headroom, LogEvent, LogStore, SourceId, Submission};
 use ringfort_node::log_target;
-use ringfort_serving::clock;
 
 use crate::background::Job;
 use crate::disk::FileDisk;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use ringfort_listener::options::{AuthOptions, ClientTlsOptions};
 use ringfort_node::WORKERS_MAX;
-pub use ringfort_serving::options::{AuthOptions, ClientTlsOptions};
 use ringfort_types::{NodeId, limits};
 
 use crate::peers::PeerTlsFiles;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfort_listener::clock;
 use ringfort_node::{Contact, Reach, Routes};
 use ringfort_request::ReadyCheck;
-use ringfort_serving::clock;
 use ringfort_types::{Monotonic, NodeNumber};
 
 use crate::host::{Host, NodeWorker};

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use ringfort_listener::{clock, random};
 use ringfort_node::control::{ControlPlane, CreatedGroups};
 use ringfort_node::host::{FileLog, Guards, LogOptions, recover};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,
 };
 use ringfort_request::Limits;
-use ringfort_serving::{clock, random};
 use ringfort_types::Levels;
 use tokio::sync::watch;
 

@@ -1,9 +1,9 @@
 //! Gathers the metrics of all threads when `/metrics` is requested.
 
-use ringfort_door::MetricsFormat;
+use ringfort_api::MetricsFormat;
+use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_node::host::EngineStats;
 use ringfort_node::{ForwardStats, WorkerStats};
-use ringfort_serving::metrics::credentials::CredentialMetrics;
 use ringfort_types::GroupId;
 
 use crate::host::Host;

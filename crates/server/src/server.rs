@@ -5,12 +5,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
 
+use ringfort_listener::certificates::{CertificateWatch, Certificates};
+use ringfort_listener::clock;
+use ringfort_listener::limits;
 use ringfort_node::control::{CreatedGroups, IdentityContent};
 use ringfort_node::creation_submission;
 use ringfort_node::host::{GroupWrite, Headroom};
-use ringfort_serving::certificates::{CertificateWatch, Certificates};
-use ringfort_serving::clock;
-use ringfort_serving::limits;
 use tokio::sync::{mpsc, watch};
 
 use crate::accounts::AccountsCopy;

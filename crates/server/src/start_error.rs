@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use ringfort_env::{DiskError, DiskErrorKind};
+use ringfort_disk::{DiskError, DiskErrorKind};
+use ringfort_listener::listeners::ListenError;
 use ringfort_node::OpenError;
 use ringfort_node::host::LogError;
-use ringfort_serving::listeners::ListenError;
 
 use crate::data_dir::DataDirError;
 use crate::identity::IdentityError;

@@ -5,7 +5,7 @@
 //! passes through this file.
 //!
 //! ```text
-//!   accepted ─┬─ sends a request ──────────► door over `StartingBackend` ─► one answer, then the connection ends
+//!   accepted ─┬─ sends a request ──────────► API ─ over `StartingBackend` ─► one answer, then the connection ends
 //!             └─ silent until the node serves ────────────────────────────► handed off to a worker, as if accepted there
 //! ```
 //!
@@ -20,19 +20,19 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
-use ringfort_door::{
-    Administration, ClusterReport, HttpDoor, HttpOptions, Keys, MetricsFormat, Observation, Serving,
+use ringfort_api::{
+    Administration, ClusterReport, HttpApi, HttpOptions, Keys, MetricsFormat, Observation, Serving,
 };
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
+use ringfort_listener::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
+use ringfort_listener::handshake::{handshake, peer_of};
+use ringfort_listener::limits::ConnectionSlots;
+use ringfort_listener::listeners::ClientListener;
+use ringfort_listener::{clock, limits};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
     OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
-use ringfort_serving::accept::{self, Handoffs, REFUSED_TIMEOUT, Slot, no_handoffs};
-use ringfort_serving::handshake::{handshake, peer_of};
-use ringfort_serving::limits::ConnectionSlots;
-use ringfort_serving::listeners::ClientListener;
-use ringfort_serving::{clock, limits};
 use ringfort_tls::Acceptor;
 use ringfort_types::{ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, shard_of_token};
 use tokio::net::TcpStream;
@@ -110,7 +110,7 @@ impl StartupResponder {
         for (listener, handoffs) in self.listeners.into_iter().zip(self.handoffs) {
             let http = HttpOptions { starting: true, ..listener.http };
             let head_timeout = http.head_timeout;
-            let door = Rc::new(HttpDoor::new(Rc::clone(&backend), http));
+            let api = Rc::new(HttpApi::new(Rc::clone(&backend), http));
             let tls = listener.tls.map(Rc::new);
             let phases = self.phases.clone();
             let until = reached(phases.clone(), Phase::Serving);
@@ -119,8 +119,8 @@ impl StartupResponder {
                     Slot::Served => head_timeout,
                     Slot::Refused => REFUSED_TIMEOUT,
                 };
-                let (door, tls) = (Rc::clone(&door), tls.clone());
-                serve_one(stream, door, tls, handoffs.clone(), timeout, phases.clone())
+                let (api, tls) = (Rc::clone(&api), tls.clone());
+                serve_one(stream, api, tls, handoffs.clone(), timeout, phases.clone())
             };
             let accept =
                 accept::accept(listener.socket, no_handoffs(), self.slots, until, serve_one);
@@ -139,7 +139,7 @@ impl StartupResponder {
 /// silent for longer than `timeout` is closed, to make room for others.
 async fn serve_one(
     stream: TcpStream,
-    door: Rc<HttpDoor<StartingBackend>>,
+    api: Rc<HttpApi<StartingBackend>>,
     tls: Option<Rc<Acceptor>>,
     handoffs: HandoffSender,
     timeout: Duration,
@@ -157,7 +157,7 @@ async fn serve_one(
         },
     };
     if has_request {
-        return answer(stream, door, tls.as_deref()).await;
+        return answer(stream, api, tls.as_deref()).await;
     }
     let sent = stream.into_std().map(|stream| handoffs.try_send(stream).is_ok());
     if !sent.is_ok_and(|sent| sent) {
@@ -165,8 +165,8 @@ async fn serve_one(
     }
 }
 
-/// Answers one request. The door closes the connection after it.
-async fn answer(stream: TcpStream, door: Rc<HttpDoor<StartingBackend>>, tls: Option<&Acceptor>) {
+/// Answers one request. The API closes the connection after it.
+async fn answer(stream: TcpStream, api: Rc<HttpApi<StartingBackend>>, tls: Option<&Acceptor>) {
     let (peer, stream) = match tls {
         None => (peer_of(&stream), Either::Left(stream)),
         Some(acceptor) => {
@@ -174,7 +174,7 @@ async fn answer(stream: TcpStream, door: Rc<HttpDoor<StartingBackend>>, tls: Opt
             (peer, Either::Right(stream))
         }
     };
-    if let Err(error) = door.serve_connection(stream, peer, pending()).await {
+    if let Err(error) = api.serve_connection(stream, peer, pending()).await {
         tracing::debug!("a connection ended early: {error}");
     }
 }
@@ -266,7 +266,7 @@ impl Administration for StartingBackend {
     async fn update_cluster(
         &self,
         _: &Context,
-        _: ringfort_door::ClusterUpdate,
+        _: ringfort_api::ClusterUpdate,
         _: bool,
     ) -> Result<ChangeOutcome, Refusal> {
         Err(self.not_applied())

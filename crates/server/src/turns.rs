@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use ringfort_listener::clock;
 use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage};
-use ringfort_serving::clock;
 use ringfort_types::Monotonic;
 use tokio::sync::oneshot;
 

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_door::{
+use ringfort_api::{
     ClusterReport, ClusterSettingsView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
+use ringfort_listener::clock;
 use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
 use ringfort_node::{ShardLead, ShardSummary};
 use ringfort_request::{Code, Refusal};
-use ringfort_serving::clock;
 use ringfort_types::{
     Epoch, FullDisk, FullMemory, GroupId, Index, Lagging, Monotonic, NodeCondition, NodeNumber,
     ReplicaId, ShardId, Term, token_range_of_shard,

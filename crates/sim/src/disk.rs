@@ -28,7 +28,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfort_env::{
+use ringfort_disk::{
     Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, DiskRequest,
     FileName, Lane,
 };

@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn decisions_have_a_number_and_a_title() {
-        let good = paths(&["docs/rfd/0001-one-door.md", "docs/rfd/README.md", "docs/x.md"]);
+        let good = paths(&["docs/rfd/0001-one-api.md", "docs/rfd/README.md", "docs/x.md"]);
         assert!(check_rfd_names(&good).is_empty());
         for bad in ["docs/rfd/1-a.md", "docs/rfd/0002-A.md", "docs/rfd/0003.md", "docs/rfd/a.txt"] {
             assert_eq!(check_rfd_names(&paths(&[bad])).len(), 1, "{bad}");

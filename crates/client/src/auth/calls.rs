@@ -1,7 +1,7 @@
 //! The calls. All but `whoami` and `token` need the permission `auth`.
 
 use http::{HeaderValue, Method};
-use ringfort_route::RetrySafety::{self, Idempotent, NotIdempotent};
+use ringfort_retry::RetrySafety::{self, Idempotent, NotIdempotent};
 use ringfort_types::Code;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use ringfort_route::{RetryDecision, RetrySafety, RetryState};
+use ringfort_retry::{RetryDecision, RetrySafety, RetryState};
 use ringfort_types::{Code, Key};
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringfort_route::CircuitBreaker;
+use ringfort_retry::CircuitBreaker;
 use ringfort_types::Monotonic;
 use tokio::sync::Notify;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use http::header::{ETAG, IF_NONE_MATCH, VIA};
 use http::{HeaderValue, Method, StatusCode};
-use ringfort_route::RetrySafety;
+use ringfort_retry::RetrySafety;
 use tokio::time::Instant;
 
 use super::map::{Map, Unusable, rotated};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ringfort_disk::{
+    Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
+};
 use ringfort_engine::{
     CompletedFlush, Generation, MemoryEngine, MemoryOptions, StorageEngine, WriteBatch,
     WriteOperation,
-};
-use ringfort_env::{
-    Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
 };
 use ringfort_types::{Applied, GroupId, Index, Term};
 

@@ -5,7 +5,7 @@
 //!  snap-00000007-000000000000002a.tmp      incomplete: being written, or left by a crash
 //! ```
 
-use ringfort_env::FileName;
+use ringfort_disk::FileName;
 use ringfort_types::GroupId;
 
 use crate::store::Generation;

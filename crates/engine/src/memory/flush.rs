@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use ringfort_env::{
+use ringfort_disk::{
     DiskCompletion, DiskError, DiskErrorKind, DiskOperation, DiskRequest, FileName, Lane,
     OperationId,
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskErrorKind, FileName};
+use ringfort_disk::{Disk, DiskErrorKind, FileName};
 use ringfort_types::GroupId;
 
 use super::content::{Content, ContentBuilder};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, FileName};
 
 /// Files in memory. Use the simulator's disk to test power losses and disk errors.
 #[derive(Clone, Debug, Default)]

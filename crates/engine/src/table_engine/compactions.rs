@@ -4,7 +4,7 @@
 //! waits for the next flush or for [`retry_compaction`](crate::StorageEngine::retry_compaction), so
 //! a full disk causes no loop.
 
-use ringfort_env::{DiskError, DiskErrorKind};
+use ringfort_disk::{DiskError, DiskErrorKind};
 use ringfort_types::GroupId;
 
 use super::TableEngine;

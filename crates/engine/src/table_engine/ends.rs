@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ringfort_env::{DiskError, DiskErrorKind};
+use ringfort_disk::{DiskError, DiskErrorKind};
 use ringfort_types::GroupId;
 
 use super::TableEngine;

@@ -1,6 +1,6 @@
 //! The errors of tables as those of an engine.
 
-use ringfort_env::{DiskError, DiskErrorKind, FileName};
+use ringfort_disk::{DiskError, DiskErrorKind, FileName};
 
 use crate::store::EngineError;
 use crate::tables::{TableError, TablesId};

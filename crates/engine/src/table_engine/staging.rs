@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringfort_env::{DiskError, DiskErrorKind};
+use ringfort_disk::{DiskError, DiskErrorKind};
 use ringfort_types::{Applied, GroupId};
 
 use super::TableEngine;

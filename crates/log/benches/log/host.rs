@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ringfort_env::{
+use ringfort_disk::{
     Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
 };
 use ringfort_log::{FileLog, LogEvent, LogStore};

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use host::{Directory, Host, instant};
-use ringfort_env::{DiskAnswer, DiskCompletion};
+use ringfort_disk::{DiskAnswer, DiskCompletion};
 use ringfort_log::{
     Base, FileLog, GroupWrite, LogEvent, LogOptions, LogStore, SourceId, Submission, SubmissionId,
     recover,

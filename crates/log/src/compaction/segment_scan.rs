@@ -9,7 +9,7 @@
 //! found, all others are.
 
 use bytes::{Bytes, BytesMut};
-use ringfort_env::{DiskAnswer, DiskError, DiskOperation};
+use ringfort_disk::{DiskAnswer, DiskError, DiskOperation};
 
 use crate::chunk_size::{CHUNK_BYTES, ChunkSize};
 use crate::format::{

@@ -1,7 +1,7 @@
 //! Filling batches with pending submissions and rewritten entries, and switching to the next
 //! segment.
 
-use ringfort_env::{DiskErrorKind, DiskOperation};
+use ringfort_disk::{DiskErrorKind, DiskOperation};
 
 use super::FileLog;
 use crate::LogEvent;

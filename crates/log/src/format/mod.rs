@@ -35,7 +35,7 @@ pub(crate) use record::{
 pub(crate) use salvage::intact_records;
 pub(crate) use state::{StateRecord, TermRun, state_bytes};
 
-use ringfort_env::FileName;
+use ringfort_disk::FileName;
 
 /// The version that this executable writes, and the newest one that it reads.
 pub const FORMAT_VERSION: u16 = 1;

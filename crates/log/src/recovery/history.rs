@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_env::Disk;
+use ringfort_disk::Disk;
 
 use super::reader::SegmentReader;
 use super::reads::Reads;

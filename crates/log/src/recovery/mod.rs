@@ -21,7 +21,7 @@ mod scan;
 mod slots;
 mod survey;
 
-use ringfort_env::{Disk, FileName};
+use ringfort_disk::{Disk, FileName};
 use ringfort_types::Monotonic;
 
 use crate::format::SegmentId;

@@ -1,7 +1,7 @@
 //! Payloads of recovered entries. If the log is long and memory is scarce, most of them stay on disk until their group is opened.
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskErrorKind, DiskOperation};
+use ringfort_disk::{Disk, DiskErrorKind, DiskOperation};
 
 use super::history::UNPROVEN;
 use super::replay::Source;

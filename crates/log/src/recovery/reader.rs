@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ringfort_env::FileName;
+use ringfort_disk::FileName;
 
 use super::reads::Reads;
 use crate::LogError;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
-use ringfort_env::{Disk, DiskError, DiskErrorKind};
+use ringfort_disk::{Disk, DiskError, DiskErrorKind};
 
 use crate::LogError;
 use crate::chunk_size::{ChunkSize, PAGE_BYTES};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskErrorKind, DiskOperation};
+use ringfort_disk::{Disk, DiskErrorKind, DiskOperation};
 use ringfort_types::{Entry, GroupId, HardState, Monotonic};
 
 use super::Location;

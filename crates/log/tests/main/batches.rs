@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_env::{DiskErrorKind, Lane};
+use ringfort_disk::{DiskErrorKind, Lane};
 use ringfort_log::{GroupWrite, LogOptions, LogStore, SourceId, Submission};
 use ringfort_types::{GroupId, HardState};
 

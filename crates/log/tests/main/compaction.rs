@@ -1,7 +1,7 @@
 //! Groups that never compact their logs must not keep old segments forever. Unreadable places count
 //! as damage.
 
-use ringfort_env::{FileName, Lane};
+use ringfort_disk::{FileName, Lane};
 use ringfort_log::{DamageKind, LogStore};
 use ringfort_types::GroupId;
 

@@ -1,6 +1,6 @@
 //! Power losses and process crashes at every relevant moment.
 
-use ringfort_env::Lane;
+use ringfort_disk::Lane;
 use ringfort_log::{Base, GroupWrite, LogStore};
 use ringfort_sim::{PowerLoss, Random, SimDisk};
 use ringfort_types::{Applied, GroupId};

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_log::{
     Base, GroupWrite, LogError, RecoveredLog, SourceId, Submission, SubmissionId, recover,
 };

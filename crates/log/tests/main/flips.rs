@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_env::{Disk, FileName};
+use ringfort_disk::{Disk, FileName};
 use ringfort_log::{DamageKind, GroupWrite, LogOptions, RecoveredLog};
 use ringfort_sim::{Random, SimDisk};
 use ringfort_types::{Entry, GroupId, HardState, Index, Term};

@@ -1,7 +1,7 @@
 //! Segments: full disks, freeing, recycling, rewriting, and their limits.
 
 use bytes::Bytes;
-use ringfort_env::{Disk, FileName, Lane};
+use ringfort_disk::{Disk, FileName, Lane};
 use ringfort_log::{GroupWrite, Headroom, LogError, LogOptions, LogStore};
 use ringfort_sim::PowerLoss;
 use ringfort_types::{Entry, GroupId, Index, ReplicaId};

@@ -1,6 +1,6 @@
 //! Ready segments: how many are needed, and the order in which they are used.
 
-use ringfort_env::Lane;
+use ringfort_disk::Lane;
 use ringfort_log::{LogOptions, LogStore};
 use ringfort_sim::{PowerLoss, Random};
 use ringfort_types::{GroupId, Index};

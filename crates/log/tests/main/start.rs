@@ -1,6 +1,6 @@
 //! What a start recovers, refuses and reports.
 
-use ringfort_env::{Disk, DiskOperation, FileName, Lane};
+use ringfort_disk::{Disk, DiskOperation, FileName, Lane};
 use ringfort_log::{
     DamageKind, GroupWrite, LogError, LogOptions, LogStore, RecoveredGroup, RecoveredLog,
     load_payloads_of, recover,

@@ -25,10 +25,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_engine::{EngineError, Generation, Retention, SnapshotId, StorageEngine};
-use ringfort_env::{
+use ringfort_disk::{
     Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
 };
+use ringfort_engine::{EngineError, Generation, Retention, SnapshotId, StorageEngine};
 use ringfort_log::{Base, DamageKind, RecoveredGroup};
 use ringfort_types::GroupId;
 

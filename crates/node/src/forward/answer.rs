@@ -2,7 +2,7 @@
 
 use ringfort_proto::ForwardResult;
 use ringfort_request::{BatchResults, Code, Page, Refusal, Request, RequestResult, Response};
-use ringfort_route::{Eligible, Failure, RetryState};
+use ringfort_retry::{Eligible, Failure, RetryState};
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::{Entry, Forwardable, Forwarder, State};

@@ -14,7 +14,7 @@
 //!
 //! - Each attempt has its own id, which is never reused. An answer to an earlier attempt is dropped.
 //! - An attempt counts as handed to a connection from the moment it is polled.
-//! - The crate `route` decides whether an attempt is repeated, and which outcome is reported.
+//! - The crate `retry` decides whether an attempt is repeated, and which outcome is reported.
 //! - Requests for a shard without a leader wait as long as an election may take. After that they are refused, because the shard has no
 //!   quorum. New leaders become known without requests.
 //! - Requests under way are limited in number and in bytes.
@@ -23,7 +23,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringfort_request::{Code, Page, Refusal, RequestResult};
-use ringfort_route::{BudgetConfig, Eligible, Failure, RetryPolicy, RetryState, Routes};
+use ringfort_retry::{BudgetConfig, Eligible, Failure, RetryPolicy, RetryState, Routes};
 use ringfort_types::{Epoch, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use crate::outbox::Untaken;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::mem::size_of;
 
 use ringfort_request::{Consistency, Operation, Principal, Request, Trace};
-use ringfort_route::{Eligible, RetrySafety};
+use ringfort_retry::{Eligible, RetrySafety};
 use ringfort_types::{Monotonic, ShardId};
 
 /// A request for another node.

@@ -1,7 +1,7 @@
 //! The states of a request between its acceptance and its answer: queued, sent, parked, and queued again.
 
 use ringfort_request::Request;
-use ringfort_route::{Eligible, Failure, RetryDecision, Target};
+use ringfort_retry::{Eligible, Failure, RetryDecision, Target};
 use ringfort_types::{Monotonic, ReplicaId, ShardId};
 
 use super::{Entry, Forwardable, Forwarded, Forwarder, Returned, State, is_due};

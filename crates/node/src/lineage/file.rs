@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_env::{Disk, DiskError, FileName};
+use ringfort_disk::{Disk, DiskError, FileName};
 use serde::{Deserialize, Serialize};
 
 use super::marks::{Lineage, Mark};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskError};
+use ringfort_disk::{Disk, DiskError};
 use ringfort_types::{BootId, ClusterId, Incarnation, Monotonic};
 
 use super::file::{self, Content, Found, LINEAGE_FILE};

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
 use ringfort_types::{BootId, ClusterId, Incarnation, Monotonic};
 
 use super::marks::STARTS_MAX;

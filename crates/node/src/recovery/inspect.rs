@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ringfort_disk::Disk;
 use ringfort_engine::StorageEngine;
-use ringfort_env::Disk;
 use ringfort_log::{DamageKind, RecoveredGroup, RecoveredLog};
 use ringfort_replica::Machine;
 use ringfort_types::{Epoch, GroupId, Version};

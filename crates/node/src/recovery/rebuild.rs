@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use ringfort_disk::{Disk, DiskCompletion};
 use ringfort_engine::{Generation, Retention, StorageEngine};
-use ringfort_env::{Disk, DiskCompletion};
 use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, RecoveredGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};

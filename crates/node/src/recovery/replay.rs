@@ -1,7 +1,7 @@
 //! Brings the store of a stopped replica up to date, in memory.
 
+use ringfort_disk::{Disk, DiskError};
 use ringfort_engine::{EngineError, Generation, StorageEngine};
-use ringfort_env::{Disk, DiskError};
 use ringfort_log::{Base, DamageKind, RecoveredGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::DecodeError;
@@ -128,9 +128,9 @@ pub(super) fn replay(
 
 #[cfg(test)]
 mod tests {
+    use ringfort_disk::FileName;
     use ringfort_engine::suite::MemoryDisk;
     use ringfort_engine::{MemoryEngine, MemoryOptions};
-    use ringfort_env::FileName;
     use ringfort_log::Damage;
     use ringfort_replica::NewHistory;
     use ringfort_types::{Index, Term, Version};

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use ringfort_request::{OperationResult, Page, Refusal, RequestResult, Response};
-use ringfort_route::RetryState;
+use ringfort_retry::RetryState;
 use ringfort_types::{NodeNumber, Outcome, ShardId};
 
 use super::Worker;

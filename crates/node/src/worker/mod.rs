@@ -8,10 +8,10 @@
 
 use std::collections::VecDeque;
 
+use ringfort_disk::DiskError;
 use ringfort_engine::{StorageEngine, StoreSize};
-use ringfort_env::DiskError;
 use ringfort_log::SourceId;
-use ringfort_route::BudgetConfig;
+use ringfort_retry::BudgetConfig;
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use admission::DiskAdmission;

@@ -8,7 +8,7 @@ use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_request::{
     Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Write,
 };
-use ringfort_route::NO_LEADER;
+use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
 
 use super::admission::Full;

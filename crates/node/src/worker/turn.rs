@@ -1,8 +1,8 @@
 //! One turn of a worker: turns everything that was passed in into log entries, submissions to the log, messages and answers. It orders the
 //! work of the other parts and owns no state.
 
+use ringfort_disk::{DiskCompletion, DiskRequest};
 use ringfort_engine::{Job, JobDone};
-use ringfort_env::{DiskCompletion, DiskRequest};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Ticket};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ringfort_env::{Disk, FileName};
+use ringfort_disk::{Disk, FileName};
 use ringfort_sim::SimDisk;
 use ringfort_types::ShardId;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_env::Lane;
+use ringfort_disk::Lane;
 
 use ringfort_node::Memory;
 use ringfort_node::control::CreatedGroups;

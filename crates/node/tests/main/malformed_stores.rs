@@ -1,10 +1,10 @@
 //! Stores with correct checksums and invalid content close their shard, and no other.
 
 use bytes::Bytes;
+use ringfort_disk::{Disk, DiskCompletion, DiskOperation, FileName};
 use ringfort_engine::{
     Generation, MemoryEngine, MemoryOptions, StorageEngine, WriteBatch, WriteOperation,
 };
-use ringfort_env::{Disk, DiskCompletion, DiskOperation, FileName};
 use ringfort_sim::SimDisk;
 use ringfort_types::{GroupId, ShardId};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::Lane;
+use ringfort_disk::Lane;
 use ringfort_node::control::CreatedGroups;
 use ringfort_node::{Untaken, WorkerLimits};
 use ringfort_proto::peer::{CoalescedHeartbeat, CoalescedHeartbeatAck, Frame};

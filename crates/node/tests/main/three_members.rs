@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::Lane;
+use ringfort_disk::Lane;
 use ringfort_node::control::{
     CommandResult, ControlPlane, CreatedGroups, GroupReport, HeldReplica,
 };

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
     CompletedFlush, EngineError, EngineStats, Generation, MemoryEngine, Range, Retention,
     ScanControl, SnapshotId, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
     WriteOperation,
 };
-use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
 /// Records the batches of one store.

@@ -1,6 +1,6 @@
 //! The recoveries of the cluster, for `GET /v1/cluster`.
 
-use ringfort_door::RecoveryView;
+use ringfort_api::RecoveryView;
 use ringfort_node::Member;
 use ringfort_node::control::{CatalogCopy, RecoveryRecord};
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::sync::Arc;
 
-use ringfort_env::FileName;
+use ringfort_disk::FileName;
 
 /// Files that are kept open with nothing left to sync: the log's newest segments, and flushes about to be renamed.
 pub(super) const SYNCED_MAX: usize = 16;

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringfort_env::{Disk, DiskError, DiskErrorKind};
+use ringfort_disk::{Disk, DiskError, DiskErrorKind};
 use ringfort_node::host::{
     EngineError, MemoryEngine, MemoryOptions, StorageEngine, TableEngine, TableError, TableOptions,
     TableStore, TablesId,

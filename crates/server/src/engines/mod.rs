@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringfort_listener::limits;
 use ringfort_node::host::{EngineError, StorageEngine, TableStore};
 use ringfort_node::{
     ConversionError, ConversionProgress, EngineFiles, ExclusiveEngine, WorkerPart, convert_stores,
 };
-use ringfort_serving::limits;
 use ringfort_types::GroupId;
 
 use self::descriptors::Descriptors;

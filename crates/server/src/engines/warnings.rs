@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringfort_listener::limits;
 use ringfort_node::host::TableError;
-use ringfort_serving::limits;
 use ringfort_types::GroupId;
 
 use super::descriptors;

@@ -5,9 +5,9 @@ mod reusable;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringfort_listener::clock;
 use ringfort_node::{Fullness, FullnessWatch, Memory, MemoryReport, MemoryShare, memory_remedy};
 use ringfort_request::ReadyCheck;
-use ringfort_serving::clock;
 
 use self::limits::{Bound, MemoryLimits, Source, deciding};
 use self::reusable::Reusable;

@@ -1,7 +1,7 @@
 //! Metrics of the data directory's disk.
 
 use prometheus_client::encoding::DescriptorEncoder;
-use ringfort_serving::metrics::encoding::{Encoded, gauge};
+use ringfort_listener::metrics::encoding::{Encoded, gauge};
 
 use crate::disk_space::DiskFigures;
 

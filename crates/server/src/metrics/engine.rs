@@ -3,8 +3,8 @@
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_node::host::{EngineStats, SharedTableStats};
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 
 /// The figures of a node's engine.
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! Requests that this node had other nodes answer.
 
 use prometheus_client::encoding::DescriptorEncoder;
+use ringfort_listener::metrics::encoding::{Encoded, counter};
 use ringfort_node::ForwardStats;
-use ringfort_serving::metrics::encoding::{Encoded, counter};
 
 type Of = fn(&ForwardStats) -> u64;
 
@@ -34,7 +34,7 @@ pub(super) fn encode(workers: &[ForwardStats], encoder: &mut DescriptorEncoder<'
 
 #[cfg(test)]
 mod tests {
-    use ringfort_door::MetricsFormat;
+    use ringfort_api::MetricsFormat;
 
     use super::*;
     use crate::metrics::{NodeMetrics, write};

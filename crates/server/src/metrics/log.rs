@@ -7,9 +7,9 @@ use std::time::Duration;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_listener::metrics::histogram::{Latencies, Sizes};
 use ringfort_node::host::LogStats;
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
-use ringfort_serving::metrics::histogram::{Latencies, Sizes};
 use ringfort_types::Monotonic;
 
 /// How long a slow sync counts as recent.

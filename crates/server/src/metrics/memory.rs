@@ -1,7 +1,7 @@
 //! Metrics of the memory limit.
 
 use prometheus_client::encoding::DescriptorEncoder;
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 
 use crate::memory::MemoryFigures;
 

@@ -4,13 +4,13 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use ringfort_door::TaskView;
+use ringfort_api::TaskView;
+use ringfort_listener::metrics::credentials::CredentialMetrics;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_listener::metrics::process::ProcessMetrics;
+use ringfort_listener::metrics::requests::RequestMetrics;
 use ringfort_node::host::{LogStats, Status};
 use ringfort_node::{ForwardStats, ShardSummary, WorkerStats};
-use ringfort_serving::metrics::credentials::CredentialMetrics;
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
-use ringfort_serving::metrics::process::ProcessMetrics;
-use ringfort_serving::metrics::requests::RequestMetrics;
 
 use super::engine::EngineMetrics;
 use super::gossip::GossipMetrics;

@@ -5,8 +5,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_node::control::ClusterMap;
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 
 use crate::peers::{LinkStats, PeerStats};
 
@@ -165,7 +165,7 @@ impl LinkMetrics {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_door::MetricsFormat;
+    use ringfort_api::MetricsFormat;
 
     use super::*;
     use crate::metrics::{NodeMetrics, write};

@@ -6,9 +6,9 @@
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_node::ShardSummary;
 use ringfort_node::host::{Counters, Status};
-use ringfort_serving::metrics::encoding::{Encoded, counter, gauge};
 
 /// Sums and maxima over the groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
+use ringfort_listener::metrics::encoding::Encoded;
+use ringfort_listener::metrics::histogram::Latencies;
 use ringfort_node::Stages;
-use ringfort_serving::metrics::encoding::Encoded;
-use ringfort_serving::metrics::histogram::Latencies;
 
 /// The stages of one worker's requests.
 #[derive(Clone, Debug, Default)]

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringfort_listener::accept::{self as acceptor, Slot, no_handoffs};
+use ringfort_listener::limits::ConnectionSlots;
 use ringfort_proto::MESSAGE_BYTES_MAX;
 use ringfort_proto::peer::Frame;
-use ringfort_serving::accept::{self as acceptor, Slot, no_handoffs};
-use ringfort_serving::limits::ConnectionSlots;
 use ringfort_types::{BootId, NodeNumber};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;

@@ -1,7 +1,7 @@
 //! Which certificates make a router, and when a router serves.
 
 use anyhow::{Context, Result, ensure};
-use ringfort_door::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS};
+use ringfort_api::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS};
 use ringfort_testkit::certificates::SanType;
 use ringfort_testkit::{Router, ServerOptions, wait_until};
 use serde_json::Value;

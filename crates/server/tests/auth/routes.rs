@@ -1,8 +1,8 @@
 //! Every route of the server's own table, for every kind of identity and every verb.
 
 use anyhow::{Result, bail, ensure};
+use ringfort_api::ROUTES;
 use ringfort_auth::Verb;
-use ringfort_door::ROUTES;
 use ringfort_testkit::ServerOptions;
 use ringfort_testkit::certificates::Authority;
 use ringfort_testkit::http::HttpClient;

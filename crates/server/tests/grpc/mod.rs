@@ -3,7 +3,7 @@
 mod python;
 
 use anyhow::{Context, Result, ensure};
-use ringfort_door::METHODS;
+use ringfort_api::METHODS;
 use ringfort_testkit::{Cluster, Router, Server, binary, wait_until};
 
 use self::python::Python;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringfort_door::ROUTES;
+use ringfort_api::ROUTES;
 use ringfort_testkit::http::{Request, Response};
 use ringfort_testkit::{Router, Server, ServerOptions};
 use serde_json::{Value, json};

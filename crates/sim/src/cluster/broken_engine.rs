@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
     CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range, Retention,
     ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
     ValueHead, WriteBatch, WriteOperation,
 };
-use ringfort_env::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, GroupId};
 
 /// The artificial fault.

@@ -12,7 +12,7 @@
 //! FoundationDB's BUGGIFY and its randomized knobs (Zhou et al., "FoundationDB: A Distributed Unbundled Transactional Key Value
 //! Store", 2021, section 4), without its macro: see `docs/rfd/0006-buggify-by-parameters.md`.
 
-use ringfort_env::{DiskCompletion, Lane};
+use ringfort_disk::{DiskCompletion, Lane};
 use ringfort_types::GroupId;
 
 use super::Run;

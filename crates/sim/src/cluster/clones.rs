@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::mem::swap;
 
 use bytes::Bytes;
+use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
 use ringfort_engine::suite::ModelTables;
-use ringfort_env::{Disk, DiskError, DiskOperation, FileName};
 use ringfort_node::lineage::{LINEAGE_FILE, LINEAGE_FILE_NEW, Ledger, LedgerOwner, Lineage};
 use ringfort_node::{NodeGuard, NodeGuards};
 use ringfort_types::BootId;

@@ -8,11 +8,11 @@
 
 use std::sync::Arc;
 
+use ringfort_disk::Disk as _;
 use ringfort_engine::suite::TablesDefect;
 use ringfort_engine::{
     Job, JobDone, JobLane, StorageEngine, TableEngine, TableOptions, TableStore,
 };
-use ringfort_env::Disk as _;
 use ringfort_node::{
     ConversionError, EngineFiles, ExclusiveEngine, OpenError, WorkerPart, convert_stores,
 };

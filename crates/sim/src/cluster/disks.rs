@@ -1,6 +1,6 @@
 //! Disk faults other than stalls and failed syncs: a full disk and damaged data.
 
-use ringfort_env::FileName;
+use ringfort_disk::FileName;
 
 use super::Run;
 use super::faults::Undo;

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
 use ringfort_engine::{
     EngineError, MemoryEngine, MemoryOptions, StorageEngine, TableEngine, TableOptions,
 };
-use ringfort_env::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
 use ringfort_node::EngineFiles;
 
 /// The files of an engine on one machine.

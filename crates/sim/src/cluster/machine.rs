@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use ringfort_disk::{DiskOperation, DiskRequest, FileName, Lane};
 use ringfort_engine::suite::ModelTables;
-use ringfort_env::{DiskOperation, DiskRequest, FileName, Lane};
 use ringfort_node::control::NodeInfo;
 use ringfort_types::{ReplicaId, ShardId};
 

@@ -1,7 +1,7 @@
 //! Simulates a whole cluster with its clients: one thread, one seed, random faults.
 //!
 //! ```text
-//!   clients ──requests──▶ node: door ▸ workers ▸ log ──▶ simulated disk
+//!   clients ──requests──▶ node: API  ▸ workers ▸ log ──▶ simulated disk
 //!      ▲                        │  ▲ member
 //!      └── answers, or silence  ▼  │ encoded frames
 //!                             simulated network

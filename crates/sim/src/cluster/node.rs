@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::Job;
-use ringfort_env::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, recover};
 use ringfort_node::control::{
     Addresses, ClusterMap, CommandId, CommandRequest, CommandResult, ControlPlane, CreatedGroups,

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use ringfort_disk::{DiskCompletion, Lane};
 use ringfort_engine::{Job, JobDone};
-use ringfort_env::{DiskCompletion, Lane};
 
 use super::clients::Wake;
 use super::clones::Cloning;

@@ -1,6 +1,6 @@
 //! Scripted changes of a cluster under load: failures that other systems had. No other faults occur.
 
-use ringfort_env::{Disk, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_node::control::{
     CATALOG_FILE, Command, NodeChange, SettingsChange, TaskKind, TaskState,
 };

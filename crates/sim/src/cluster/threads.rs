@@ -1,7 +1,7 @@
 //! The host: starts processes, runs their threads, completes disk operations, and delivers frames.
 
 use bytes::BytesMut;
-use ringfort_env::{Disk, DiskCompletion, DiskOperation, Lane};
+use ringfort_disk::{Disk, DiskCompletion, DiskOperation, Lane};
 use ringfort_node::control::CreatedGroups;
 use ringfort_node::{Connection, MemberInput, NodeGuards, Untaken};
 use ringfort_proto::peer::{Channel, Frame};

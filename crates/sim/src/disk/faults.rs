@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ringfort_env::{DiskError, DiskErrorKind, DiskOperation, FileName, Lane};
+use ringfort_disk::{DiskError, DiskErrorKind, DiskOperation, FileName, Lane};
 
 use super::{Inode, SimDisk, lane_number};
 

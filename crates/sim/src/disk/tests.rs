@@ -1,7 +1,7 @@
 //! The simulated disk loses unsynced data, and nothing else.
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskErrorKind, DiskOperation, DiskRequest, FileName, Lane, OperationId};
+use ringfort_disk::{Disk, DiskErrorKind, DiskOperation, DiskRequest, FileName, Lane, OperationId};
 
 use super::{PowerLoss, SimDisk};
 

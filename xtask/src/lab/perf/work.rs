@@ -68,7 +68,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_log::", Some(Work::LogRecord)),
     ("ringfort_engine::", Some(Work::Apply)),
     ("ringfort_types::key::", Some(Work::Routing)),
-    ("ringfort_route::", Some(Work::Routing)),
+    ("ringfort_retry::", Some(Work::Routing)),
     ("Worker<W>>::place_of", Some(Work::Routing)),
     // Raft. For shared functions, the caller determines the work.
     ("ringfort_raft::log::", CALLER),
@@ -124,7 +124,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_server::metrics", Some(Work::WakeUps)),
     ("ringfort_server::inbox", Some(Work::WakeUps)),
     ("Host::run_ticks", Some(Work::WakeUps)),
-    ("ringfort_door::", Some(Work::Http)),
+    ("ringfort_api::", Some(Work::Http)),
     ("httparse::", Some(Work::Http)),
     ("hyper_util::", Some(Work::Http)),
     ("hyper::", Some(Work::Http)),
@@ -156,9 +156,9 @@ mod tests {
 
     #[test]
     fn a_socket_is_whose_code_uses_it() {
-        let door = "<ringfort_door::http::stream::Stream<I> as AsyncWrite>::poll_write";
+        let api = "<ringfort_api::http::stream::Stream<I> as AsyncWrite>::poll_write";
         let task = "tokio::runtime::task::raw::poll";
-        assert_eq!(work_of(&SEND, &[POLL_WRITE, door, "hyper::x", task]), Work::Http);
+        assert_eq!(work_of(&SEND, &[POLL_WRITE, api, "hyper::x", task]), Work::Http);
         let link = "ringfort_server::peers::link::run::{{closure}}";
         assert_eq!(work_of(&SEND, &[POLL_WRITE, link, task]), Work::Frames);
         let accept = "ringfort_server::peers::accept::serve_one::{{closure}}";
@@ -173,7 +173,7 @@ mod tests {
     fn a_sync_is_a_sync_while_it_waits() {
         let sync =
             ["__schedule", "schedule", "io_schedule", "ext4_sync_file", "__x64_sys_fdatasync"];
-        let log = "<ringfort_server::disk::FileDisk as ringfort_env::disk::Disk>::execute";
+        let log = "<ringfort_server::disk::FileDisk as ringfort_disk::operation::Disk>::execute";
         assert_eq!(work_of(&sync, &[log]), Work::WriteAndSync);
         let idle = ["__schedule", "schedule", "do_epoll_wait", "__x64_sys_epoll_wait"];
         assert_eq!(work_of(&idle, &["mio::poll"]), Work::WakeUps);

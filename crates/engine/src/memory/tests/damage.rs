@@ -8,7 +8,7 @@ use crate::suite::{MemoryDisk, Random};
 const GROUP: GroupId = GroupId(5);
 const GENERATION: Generation = Generation(3);
 
-fn name() -> ringfort_env::FileName {
+fn name() -> ringfort_disk::FileName {
     files::complete(GROUP, GENERATION)
 }
 

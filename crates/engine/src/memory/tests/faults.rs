@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use ringfort_env::{DiskAnswer, DiskErrorKind, FileName};
+use ringfort_disk::{DiskAnswer, DiskErrorKind, FileName};
 
 use super::*;
 use crate::store::WriteOperation;
@@ -183,7 +183,7 @@ fn a_flush_encodes_and_writes_one_part_at_a_time() {
     let mut writes = 0;
     while let Some(request) = engine.poll_disk() {
         assert!(engine.poll_disk().is_none(), "one operation at a time");
-        assert_eq!(request.lane, ringfort_env::Lane::Background);
+        assert_eq!(request.lane, ringfort_disk::Lane::Background);
         if let DiskOperation::WriteAt { bytes, .. } = &request.operation {
             assert!(bytes.len() <= (256 << 10) + 1024);
             writes += 1;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use ringfort_env::{DiskAnswer, DiskErrorKind};
+use ringfort_disk::{DiskAnswer, DiskErrorKind};
 use ringfort_sim::{PowerLoss, SimDisk};
 
 use super::*;

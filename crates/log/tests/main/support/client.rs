@@ -1,7 +1,7 @@
 //! A client of the log with submissions of one source, and helpers for tests.
 
 use bytes::Bytes;
-use ringfort_env::{Disk, FileName};
+use ringfort_disk::{Disk, FileName};
 use ringfort_log::{Base, GroupWrite, LogStore, RecoveredLog, SourceId, Submission, SubmissionId};
 use ringfort_sim::PowerLoss;
 use ringfort_types::{Applied, Entry, GroupId, Index, ReplicaId, Term};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_env::{DiskError, DiskOperation, Lane};
+use ringfort_disk::{DiskError, DiskOperation, Lane};
 use ringfort_log::{
     FileLog, Headroom, LogError, LogEvent, LogOptions, LogStore, RecoveredLog, Submission,
 };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_env::FileName;
+use ringfort_disk::FileName;
 use ringfort_sim::{Random, SimDisk};
 use ringfort_types::GroupId;
 

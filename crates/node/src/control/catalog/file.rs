@@ -13,7 +13,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::{DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_disk::{
+    DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
+};
 use ringfort_types::Monotonic;
 
 use super::file_format::CATALOG_FILE;
@@ -153,7 +155,7 @@ impl CatalogFile {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_env::OperationId;
+    use ringfort_disk::OperationId;
 
     use super::*;
 

@@ -297,7 +297,7 @@ fn a_newer_leader_in_a_response_receives_all_waiting_requests() {
 #[test]
 fn a_node_that_does_not_respond_is_avoided() {
     let mut forwarder = led();
-    for _ in 0..ringfort_route::TIMEOUTS_MAX {
+    for _ in 0..ringfort_retry::TIMEOUTS_MAX {
         forwarder.begin(at(0), request(write(Identity::None), at(100)), || 1).unwrap();
         assert_eq!(sent(&mut forwarder, at(0))[0].0, 1);
     }
@@ -311,7 +311,7 @@ fn a_node_that_does_not_respond_is_avoided() {
 #[test]
 fn a_node_is_not_avoided_because_of_short_timeouts() {
     let mut forwarder = led();
-    for _ in 0..ringfort_route::TIMEOUTS_MAX {
+    for _ in 0..ringfort_retry::TIMEOUTS_MAX {
         forwarder.begin(at(0), request(write(Identity::None), at(100)), || 1).unwrap();
     }
     let asked = sent(&mut forwarder, at(0));

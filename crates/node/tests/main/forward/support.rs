@@ -8,7 +8,7 @@ use ringfort_placement::{DesiredNodes, Replica, Role, ShardPlacement};
 use ringfort_request::{
     Condition, Consistency, Get, Identity, List, Operation, Principal, Request, Trace, Write,
 };
-use ringfort_route::BudgetConfig;
+use ringfort_retry::BudgetConfig;
 use ringfort_types::{Epoch, Key, Monotonic, NodeId, NodeNumber, ReplicaId, ShardId};
 
 /// The node that forwards requests. Its worker is number 3.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use ringfort_env::{Disk as _, DiskOperation, Lane};
+use ringfort_disk::{Disk as _, DiskOperation, Lane};
 use ringfort_proto::peer::{Consensus, Frame, Snapshot, consensus::Body};
 use ringfort_sim::{PowerLoss, SimDisk, SimNode};
 use ringfort_types::{GroupId, Index};

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringfort_env::{Disk as _, DiskOperation, Lane};
+use ringfort_disk::{Disk as _, DiskOperation, Lane};
 use ringfort_node::LifecycleError;
 use ringfort_node::control::CreatedGroups;
 use ringfort_raft::{Change, Learner};

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_disk::{Disk as _, DiskOperation};
 use ringfort_engine::StoreSize;
-use ringfort_env::{Disk as _, DiskOperation};
 use ringfort_node::ShardLead;
 use ringfort_node::control::{CatalogCopy, ClusterMap, ClusterSettings, HeldReplica};
 use ringfort_node::host::LeaderHint;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_disk::{Disk as _, DiskOperation, FileName};
 use ringfort_engine::suite::ModelTables;
-use ringfort_env::{Disk as _, DiskOperation, FileName};
 use ringfort_node::control::CreatedGroups;
 use ringfort_raft::{Change, Learner};
 use ringfort_request::{Consistency, Get};

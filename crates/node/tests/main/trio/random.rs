@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::Lane;
+use ringfort_disk::Lane;
 use ringfort_raft::{Change, Learner};
 use ringfort_request::{Condition, Consistency, Get, Identity, Operation, Response, Write};
 use ringfort_sim::{PowerLoss, Random};

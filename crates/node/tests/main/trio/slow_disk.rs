@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_env::{DiskOperation, Lane, OperationId};
+use ringfort_disk::{DiskOperation, Lane, OperationId};
 use ringfort_request::{Condition, Identity, Operation, Write};
 use ringfort_types::Key;
 

@@ -2,7 +2,7 @@
 //! starts in each case.
 
 use bytes::Bytes;
-use ringfort_env::{Disk, DiskError, DiskOperation, FileName};
+use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
 use ringfort_node::control::{CATALOG_FILE, CatalogCopy};
 
 use crate::SimDisk;

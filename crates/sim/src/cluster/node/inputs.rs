@@ -1,7 +1,7 @@
 //! The inputs of a process: frames, requests, disk completions, time. They wait in the inboxes of its threads.
 
+use ringfort_disk::DiskCompletion;
 use ringfort_engine::JobDone;
-use ringfort_env::DiskCompletion;
 use ringfort_log::LogStore;
 use ringfort_node::control::CommandRequest;
 use ringfort_node::{

@@ -1,6 +1,6 @@
 //! The turns of the threads.
 
-use ringfort_env::{DiskOperation, DiskRequest, OperationId};
+use ringfort_disk::{DiskOperation, DiskRequest, OperationId};
 use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
 use ringfort_node::{DiskOwner, Input, Output, WorkerMessage};
 use ringfort_request::{RequestResult, Response};

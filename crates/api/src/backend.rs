@@ -1,0 +1,238 @@
+//! The traits that the API calls, and that a node or a router implements. A handler requires only the one that it uses.
+
+use std::future::Future;
+use std::time::Duration;
+
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+};
+use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, SessionId, ShardId};
+
+use crate::report::{ClusterReport, RecoveryView, UpgradeView};
+use crate::upstream::Upstream;
+
+/// A change of the cluster that [`ClusterChange`] lacks. Repeating it has no further effect.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ClusterUpdate {
+    /// Changes the values of a node by which replicas are placed. `None`: the value stays as it is.
+    Node {
+        /// The node.
+        node: NodeId,
+        /// Its failure domain, with the characters of a node id.
+        zone: Option<String>,
+        /// Its weight, 0.01 to 1,000.
+        capacity: Option<f64>,
+    },
+    /// Raises the feature level, also if nodes hold the upgrade.
+    FinishUpgrade,
+}
+
+/// The kinds of requests, for metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OperationKind {
+    /// GET or HEAD of a key.
+    Get,
+    /// PUT of a key.
+    Put,
+    /// DELETE of a key.
+    Delete,
+    /// A listing.
+    List,
+    /// A batch.
+    Batch,
+    /// Cluster routes, health, metrics, documents, and whatever has no route.
+    Other,
+}
+
+impl OperationKind {
+    /// Every kind, in the order of their numbers.
+    pub const ALL: [Self; 6] =
+        [Self::Get, Self::Put, Self::Delete, Self::List, Self::Batch, Self::Other];
+
+    /// The kind as a label.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Get => "get",
+            Self::Put => "put",
+            Self::Delete => "delete",
+            Self::List => "list",
+            Self::Batch => "batch",
+            Self::Other => "other",
+        }
+    }
+}
+
+/// How metrics are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetricsFormat {
+    /// The text format of Prometheus, version 0.0.4: the default.
+    Prometheus,
+    /// The text format of OpenMetrics, version 1.0.0.
+    OpenMetrics,
+}
+
+/// One answered request, for metrics.
+#[derive(Clone, Copy, Debug)]
+pub struct Observation {
+    /// What it was.
+    pub kind: OperationKind,
+    /// The HTTP status of its answer.
+    pub status: u16,
+    /// What a refused write's answer says of it. The operations of a batch that was answered say it one by one.
+    pub outcome: Option<Outcome>,
+    /// From the last byte of its head read to its answer handed over.
+    pub elapsed: Duration,
+}
+
+/// What stands behind an API. Lives on one worker's thread: neither the backend nor its futures are `Send`.
+///
+/// Every call answers by its context's deadline, with a refusal whose outcome is true; a future
+/// that is dropped (the client went away) changes nothing about a write that is under way.
+pub trait Backend: Keys + Administration {}
+
+impl<B: Keys + Administration> Backend for B {}
+
+/// The requests of applications: reading and writing keys.
+pub trait Keys: Serving {
+    /// Reads one key.
+    fn get(&self, context: &Context, get: Get) -> impl Future<Output = Result<Got, Refusal>>;
+
+    /// Writes one key.
+    fn write(
+        &self,
+        context: &Context,
+        write: Write,
+    ) -> impl Future<Output = Result<OperationResult, Refusal>>;
+
+    /// Executes many operations. An atomic batch that is not executed is one refusal; else every operation has its own.
+    fn batch(
+        &self,
+        context: &Context,
+        batch: Batch,
+    ) -> impl Future<Output = Result<BatchResults, Refusal>>;
+
+    /// Opens a session for the context's user. It is valid on every node and for all keys.
+    ///
+    /// # Errors
+    /// `conflict`: not all nodes are known to support sessions.
+    fn open_session(&self, context: &Context) -> impl Future<Output = Result<SessionId, Refusal>>;
+
+    /// Lists keys in order.
+    fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;
+}
+
+/// The requests of operators: the state of the cluster, its changes, and users and roles.
+pub trait Administration: Serving {
+    /// The cluster as this node knows it. Recoveries and upgrade may be missing: the API adds them for the one route that shows them.
+    fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterReport, Refusal>>;
+
+    /// The recoveries of the cluster, the oldest first.
+    fn recoveries(&self) -> impl Future<Output = Result<Vec<RecoveryView>, Refusal>> {
+        std::future::ready(Ok(Vec::new()))
+    }
+
+    /// How far an upgrade is. `None`: unknown.
+    fn upgrade(&self) -> impl Future<Output = Result<Option<UpgradeView>, Refusal>> {
+        std::future::ready(Ok(None))
+    }
+
+    /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the nodes show the change; its progress
+    /// is in [`Administration::cluster`]. A dry run changes nothing and answers the same.
+    ///
+    /// # Errors
+    /// `conflict`: the state of the cluster forbids the change. `invalid_argument`: an unknown node or a value out of range.
+    /// `unavailable`: the leader of the catalog did not answer in time.
+    fn change_cluster(
+        &self,
+        context: &Context,
+        change: ClusterChange,
+        dry_run: bool,
+    ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
+
+    /// Changes settings.
+    ///
+    /// # Errors
+    /// As for [`Administration::change_cluster`].
+    fn change_settings(
+        &self,
+        context: &Context,
+        update: SettingsUpdate,
+        dry_run: bool,
+    ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
+
+    /// Changes a node, or finishes an upgrade.
+    ///
+    /// # Errors
+    /// As for [`Administration::change_cluster`].
+    fn update_cluster(
+        &self,
+        context: &Context,
+        update: ClusterUpdate,
+        dry_run: bool,
+    ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
+
+    /// Forms a cluster of this node and those that it has met and that wait for one, and answers once it is formed.
+    ///
+    /// # Errors
+    /// The node has a cluster already, or too few nodes agreed by the deadline (they may yet).
+    fn init_cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterId, Refusal>>;
+
+    /// Changes users, roles or signing keys. The answer comes when every reachable node enforces the change. The accounts that are changed
+    /// have to [confirm](ringfort_auth::Accounts::confirm) the caller.
+    fn change_accounts(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        change: Change,
+    ) -> impl Future<Output = Result<Receipt, Refusal>>;
+
+    /// Signs a token for a caller.
+    fn issue_token(
+        &self,
+        context: &Context,
+        caller: &Caller,
+    ) -> impl Future<Output = Result<Token, Refusal>>;
+}
+
+/// What the API needs to serve any request: clock, limits, callers, admission, health and metrics.
+pub trait Serving: 'static {
+    /// Memory reserved for a request's body, or a large answer; dropping it gives the memory back.
+    type Admission: Send + 'static;
+
+    /// The monotonic clock that contexts are made of.
+    fn now(&self) -> Monotonic;
+
+    /// Limits that the API enforces before it buffers.
+    fn limits(&self) -> Limits;
+
+    /// The nodes behind this backend, if it is a router.
+    fn upstream(&self) -> Option<&dyn Upstream> {
+        None
+    }
+
+    /// Finds the callers of requests. The API checks their permissions before it calls any other method with a context.
+    fn authenticator(&self) -> &Authenticator;
+
+    /// Whether the node can serve, check by check.
+    fn readiness(&self) -> impl Future<Output = Vec<ReadyCheck>>;
+
+    /// All metrics in one of the formats.
+    fn metrics(&self, format: MetricsFormat) -> impl Future<Output = String>;
+
+    /// Reserves memory for a request's body before it is buffered; it is given back when the guard is dropped, which
+    /// is when the request is answered or its client is gone. It is taken in steps, as the body arrives. An answer with much
+    /// of what was read reserves memory as well, until its client has received it.
+    ///
+    /// # Errors
+    /// The limit is reached: `overloaded`.
+    fn admit(&self, bytes: usize) -> Result<Self::Admission, Refusal>;
+
+    /// Notes an answered request.
+    fn observe(&self, observation: Observation);
+
+    /// The shard of a key, for routes that explain.
+    fn shard_of(&self, key: &Key) -> ShardId;
+}

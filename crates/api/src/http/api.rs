@@ -1,0 +1,246 @@
+//! The API: what happens to every request whatever its route.
+
+use std::convert::Infallible;
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::Poll;
+
+use http::header::{AUTHORIZATION, EXPECT};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use hyper::body::Incoming;
+use ringfort_request::{Code, Refusal};
+
+use super::body::{Body, Outgoing};
+use super::call::Call;
+use super::cors::{self, Cors};
+use super::head::Head;
+use super::link::Link;
+use super::options::{HttpOptions, Surface};
+use super::protocols::Protocols;
+use super::reply::{Content, Framing, Reply};
+use super::request_id::RequestIds;
+use super::route::{self, Route};
+use super::upload::Arriving;
+use super::{host, kv};
+use crate::access::Access;
+use crate::rules::admission;
+use crate::rules::outcome::Progress;
+use crate::{Backend, Observation, grpc};
+
+/// An API for HTTP and gRPC over a backend, on one worker's thread. See [`HttpApi::serve_connection`].
+pub struct HttpApi<B> {
+    pub(crate) backend: Rc<B>,
+    pub(crate) options: HttpOptions,
+    pub(crate) protocols: Protocols,
+    pub(crate) request_ids: RequestIds,
+    pub(crate) readiness: grpc::Readiness,
+}
+
+impl<B: Backend> HttpApi<B> {
+    /// Opens an API.
+    #[must_use]
+    pub fn new(backend: Rc<B>, options: HttpOptions) -> Self {
+        Self {
+            backend,
+            protocols: Protocols::new(&options),
+            request_ids: RequestIds::new(options.request_id_seed),
+            readiness: grpc::Readiness::default(),
+            options,
+        }
+    }
+
+    async fn answer(
+        &self,
+        call: &Call<'_>,
+        cors: &Cors,
+        body: &mut Arriving,
+    ) -> Result<Reply, Refusal> {
+        host::check(call.parts, &self.options.hosts)?;
+        call.refuse_cut_target()?;
+        let path = call.parts.uri.path();
+        let route = Route::find(path).or_else(|unknown| {
+            Route::find_internal(path).filter(|_| call.access.is_router()).ok_or(unknown)
+        })?;
+        if self.options.surface == Surface::Health && !route.is_health() {
+            return Err(route::unknown(path));
+        }
+        if let Some(connections) = self.options.full.filter(|_| !route.is_health()) {
+            return Err(admission::refuse_connection(connections));
+        }
+        if let Cors::Preflight(_) = cors {
+            return Ok(Reply {
+                status: StatusCode::NO_CONTENT,
+                ..Reply::new(Content::None, Body::Empty)
+            });
+        }
+        let info = route.info();
+        let method = call.parts.method.as_str();
+        let known = info.methods.iter().find(|(known, _)| *known == method);
+        let Some((_, parameters)) = known else {
+            return Ok(method_not_allowed(call, info));
+        };
+        call.progress.kind.set(route.kind(&call.parts.method));
+        if self.options.surface == Surface::Client {
+            let deadline = || call.arrived + Head::timeout_of(&call.parts.headers);
+            let admitted =
+                call.access.admit(&*self.backend, info.permission, call.arrived, deadline).await;
+            // The users of its cluster are not known yet. After a 401, a client would not try another node.
+            let is_undecided = admitted.is_err() || matches!(route, Route::Auth(_));
+            if self.options.starting && route != Route::Init && is_undecided {
+                let detail = "the node is starting: it does not know users and roles yet";
+                return Err(Refusal::new(Code::Unavailable, detail));
+            }
+            admitted?;
+        }
+        match route {
+            Route::Key(raw) => kv::serve(&*self.backend, call, raw, parameters, body).await,
+            // Everything else is rare or large: its state lives in a box, not in every request's future.
+            _ => Box::pin(self.answer_rest(call, route, parameters, body)).await,
+        }
+    }
+
+    /// Logs a refusal, and returns its answer.
+    fn refuse(&self, call: &Call<'_>, request_id: &HeaderValue, mut refusal: Refusal) -> Reply {
+        call.progress.complete(&mut refusal);
+        self.log_refusal(call.parts, &call.access, request_id, &refusal);
+        Reply::refusal(&refusal, b"")
+    }
+
+    /// Writes a refusal to the log, and to the audit log if it belongs there.
+    pub(crate) fn log_refusal(
+        &self,
+        parts: &Parts,
+        access: &Access<'_>,
+        request_id: &HeaderValue,
+        refusal: &Refusal,
+    ) {
+        if refusal.code == Code::Internal {
+            tracing::error!(?request_id, %refusal, "internal error");
+        } else {
+            tracing::debug!(?request_id, %refusal, "refused");
+        }
+        let action = || format!("{} {:.200}", parts.method, parts.uri.path());
+        access.audit_refusal(&*self.backend, refusal, action);
+    }
+}
+
+/// Answers one request. A function of its own, with what it needs by value, so that nothing is moved from one future
+/// into the next.
+pub(crate) async fn serve<B: Backend>(
+    api: Rc<HttpApi<B>>,
+    link: Rc<Link>,
+    request: Request<Incoming>,
+) -> Result<Response<Outgoing>, Infallible> {
+    let (mut parts, incoming) = request.into_parts();
+    if grpc::is_call(&parts) {
+        return Ok(Box::pin(grpc::serve(api, link, parts, incoming)).await);
+    }
+    let _open = link.open_request();
+    let arrived = api.backend.now();
+    let mut body = Arriving::new(incoming, parts.version);
+    let progress = Progress::new(!parts.method.is_safe());
+    let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
+    let access =
+        Access::new(&link.client, parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
+    let call = Call { parts: &parts, cut_at_hash, arrived, progress: &progress, access };
+    let cors = Cors::of(&parts, &api.options.allowed_origins);
+    let request_id = api.request_ids.next();
+    let reply = match caught(pin!(api.answer(&call, &cors, &mut body))).await {
+        Ok(Ok(reply)) => reply,
+        Ok(Err(refusal)) => api.refuse(&call, &request_id, refusal),
+        Err(panicked) => {
+            let mut refusal = panicked.report(&request_id);
+            progress.complete(&mut refusal);
+            Reply::refusal(&refusal, b"")
+        }
+    };
+    if body.is_open() {
+        body.skip_short_rest(&parts.headers).await;
+    }
+    // Behind a target with a `#` heads are not looked at any more: no further request is taken.
+    let input_left = body.is_open() || cut_at_hash;
+    if input_left {
+        link.input_left.set(true);
+    }
+    // A certificate belongs to its connection. The client may have a newer one.
+    if reply.code == Some(Code::Unauthenticated)
+        && link.client.peer.certificate.is_some()
+        && !call.access.is_router()
+    {
+        link.ends.set(true);
+    }
+    let is_only_answer = api.options.is_for_one_answer();
+    let frame = Framing {
+        request_id,
+        head_only: parts.method == Method::HEAD,
+        is_read: matches!(parts.method, Method::GET | Method::HEAD),
+        close: input_left || is_only_answer || link.is_last_answer(),
+        kind: progress.kind.get(),
+        passes: is_only_answer,
+        version: parts.version,
+    };
+    if body.is_open() && parts.version == Version::HTTP_2 && !parts.headers.contains_key(EXPECT) {
+        tokio::task::spawn_local(body.drop_rest());
+    }
+    // The request's map of headers becomes the answer's, and hyper's next request's after that: no allocation.
+    let mut headers = std::mem::take(&mut parts.headers);
+    headers.clear();
+    let outcome = reply.outcome;
+    let mut response = reply.into_response(headers, frame);
+    cors.write(response.headers_mut());
+    let answered = api.backend.now();
+    link.active_at.set(answered);
+    api.backend.observe(Observation {
+        kind: progress.kind.get(),
+        status: response.status().as_u16(),
+        outcome,
+        elapsed: answered.since(arrived),
+    });
+    let link = (parts.version == Version::HTTP_2).then(|| link.clone());
+    Ok(response.map(|body| Outgoing::new(body, link)))
+}
+
+fn method_not_allowed(call: &Call<'_>, info: &route::RouteInfo) -> Reply {
+    let Parts { method, .. } = call.parts;
+    let detail = cors::explain_refusal(call.parts)
+        .unwrap_or_else(|| format!("this route does not support {method}, only {}", info.allow));
+    let mut refusal = Refusal::new(Code::MethodNotAllowed, detail);
+    call.progress.complete(&mut refusal);
+    Reply { allow: Some(info.allow), ..Reply::refusal(&refusal, b"") }
+}
+
+/// A handler's panic, as text.
+pub(crate) struct Panicked(String);
+
+impl Panicked {
+    /// Logs the panic, and returns what the client is told.
+    pub(crate) fn report(self, request_id: &HeaderValue) -> Refusal {
+        let Self(message) = self;
+        tracing::error!(?request_id, message, "a request's handler panicked");
+        let detail = "internal error; the log of the node has details under the request id";
+        Refusal::new(Code::Internal, detail)
+    }
+}
+
+/// Runs a handler such that its panic ends nothing but the handler.
+pub(crate) async fn caught<F: Future>(mut handler: Pin<&mut F>) -> Result<F::Output, Panicked> {
+    poll_fn(|cx| {
+        // The handler is never polled again after a panic, and what it shares with others (cells of numbers and flags) is
+        // never left half changed.
+        match catch_unwind(AssertUnwindSafe(|| handler.as_mut().poll(cx))) {
+            Ok(Poll::Pending) => Poll::Pending,
+            Ok(Poll::Ready(output)) => Poll::Ready(Ok(output)),
+            Err(payload) => {
+                let message = payload
+                    .downcast_ref::<&str>()
+                    .map(|text| (*text).to_owned())
+                    .or_else(|| payload.downcast_ref::<String>().cloned());
+                Poll::Ready(Err(Panicked(message.unwrap_or_default())))
+            }
+        }
+    })
+    .await
+}

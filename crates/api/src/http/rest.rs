@@ -1,0 +1,122 @@
+//! Routes other than those of one key: what they have in common, and the documents a node gives about itself.
+
+use http::Method;
+use ringfort_request::{Code, ReadyCheck, Refusal};
+use serde::Serialize;
+
+use super::body::Body;
+use super::call::Call;
+use super::head::Head;
+use super::options::BuildInfo;
+use super::query::Query;
+use super::reply::{Content, Reply};
+use super::route::Route;
+use super::upload::Arriving;
+use super::{HttpApi, accept, auth, batch, change, cluster, list, relay, session, update};
+use crate::Backend;
+
+/// The API's own description.
+pub const OPENAPI: &str = include_str!("openapi.json");
+
+/// The answer to `GET /`. It needs no credentials, so it says nothing about the cluster.
+const INDEX: &str = concat!(
+    r#"{"name":"ringfort","openapi":"/openapi.json","keys":"/v1/kv","cluster":"/v1/cluster","#,
+    r#""ready":"/readyz","version":"/version"}"#
+);
+
+impl<B: Backend> HttpApi<B> {
+    /// Answers a request for anything but one key.
+    pub(crate) async fn answer_rest(
+        &self,
+        call: &Call<'_>,
+        route: Route<'_>,
+        parameters: &[&'static str],
+        body: &mut Arriving,
+    ) -> Result<Reply, Refusal> {
+        let backend = &*self.backend;
+        match route {
+            Route::List => return list::serve(backend, call, parameters, body).await,
+            Route::Batch => return batch::serve(backend, call, parameters, body).await,
+            _ => {}
+        }
+        let head = Head::parse(&call.parts.headers)?;
+        head.refuse_identity()?;
+        let query = Query::parse(call.parts.uri.query(), parameters)?;
+        if let Some(upstream) = backend.upstream().filter(|_| route.is_relayed()) {
+            return relay::serve(backend, upstream, call, route, &head, body).await;
+        }
+        match route {
+            Route::Node(raw) if call.parts.method == Method::PATCH => {
+                return update::node(backend, call, raw, &query, &head, body).await;
+            }
+            Route::FinishUpgrade => {
+                return update::finish_upgrade(backend, call, &query, &head, body).await;
+            }
+            Route::Node(raw) | Route::Drain(raw) => {
+                let node = (raw, matches!(route, Route::Drain(_)));
+                return change::node(backend, call, node, &query, &head, body).await;
+            }
+            Route::Settings if call.parts.method == Method::PATCH => {
+                return change::settings(backend, call, &query, &head, body).await;
+            }
+            Route::Auth(route) => return auth::serve(backend, call, route, &head, body).await,
+            Route::Sessions => return session::open(backend, call, &head, body).await,
+            Route::Init => return change::init(backend, call, &head, body).await,
+            _ => {}
+        }
+        body.expect_none(backend, call.deadline(&head)).await?;
+        Ok(match route {
+            Route::Index => Reply::json(INDEX.as_bytes().to_vec()),
+            Route::Live => Reply::json(b"{\"live\":true}".to_vec()),
+            Route::Ready => readiness(&backend.readiness().await),
+            Route::Metrics => {
+                let format = accept::metrics_format(&call.parts.headers);
+                let text = backend.metrics(format).await;
+                Reply::new(Content::Metrics(format), Body::Full(text.into()))
+            }
+            Route::AccountsForRouters => {
+                let record = backend.authenticator().accounts().to_bytes();
+                let whole = |record| Reply::new(Content::Octets, Body::Full(record));
+                Reply { is_secret: true, ..cluster::tagged_as(record, &head, whole) }
+            }
+            Route::OpenApi => Reply::new(Content::Json, Body::Full(OPENAPI.into())),
+            Route::Version => Reply::json(version(&self.options.build)),
+            _ => cluster::read(backend, call, route, &query, &head).await?,
+        })
+    }
+}
+
+/// `{"ready":true,"checks":[…]}`, or a problem with the same two members. Some checks inform, and do not decide.
+fn readiness(checks: &[ReadyCheck]) -> Reply {
+    #[derive(Serialize)]
+    struct Check<'a> {
+        name: &'a str,
+        ok: bool,
+        detail: &'a str,
+    }
+
+    let failed = checks.iter().filter(|check| check.decides() && !check.ok).map(|check| check.name);
+    let failed = failed.collect::<Vec<_>>().join(", ");
+    let ready = failed.is_empty();
+    let checks: Vec<_> = checks
+        .iter()
+        .map(|check| Check { name: check.name, ok: check.ok, detail: &check.detail })
+        .collect();
+    let checks = serde_json::to_string(&checks).unwrap_or_default();
+    if ready {
+        return Reply::json(format!("{{\"ready\":true,\"checks\":{checks}}}").into_bytes());
+    }
+    let refusal = Refusal::new(Code::Unavailable, format!("not ready: {failed}"));
+    let members = format!(",\"ready\":false,\"checks\":{checks}");
+    Reply::refusal(&refusal, members.as_bytes())
+}
+
+fn version(build: &BuildInfo) -> Vec<u8> {
+    let document = serde_json::json!({
+        "name": "ringfort",
+        "version": build.version,
+        "revision": build.revision,
+        "target": build.target,
+    });
+    document.to_string().into_bytes()
+}

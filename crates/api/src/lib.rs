@@ -1,0 +1,25 @@
+//! The API: it speaks HTTP and gRPC to clients, over a [`Backend`]: the traits [`Keys`], [`Administration`] and [`Serving`]. The API
+//! knows its protocol and nothing of storage; a backend knows no protocol.
+
+mod access;
+mod backend;
+mod grpc;
+mod http;
+mod report;
+mod rules;
+mod upstream;
+
+pub use access::Permission;
+pub use backend::{
+    Administration, Backend, ClusterUpdate, Keys, MetricsFormat, Observation, OperationKind,
+    Serving,
+};
+pub use grpc::{METHODS, MethodInfo, v1};
+pub use http::{
+    BuildInfo, ConnectionError, Hosts, HttpApi, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
+};
+pub use report::{
+    ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView, RecoveryView,
+    ReplicaView, ShardView, TablesView, TaskView, UpgradeView,
+};
+pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};

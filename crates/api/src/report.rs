@@ -1,0 +1,321 @@
+//! The document of `GET /v1/cluster`. A node builds it, the API writes it, and a router reads it.
+//!
+//! The types are the JSON: fields have the names and the order of its members. The messages of gRPC are converted from them, and the
+//! client library reads the JSON into its released types. A router may be newer or older than its nodes, so a missing member has its
+//! default, an unknown member is ignored, and states are text.
+
+use std::collections::BTreeMap;
+
+use ringfort_types::{NodeCondition, Token};
+use serde::{Deserialize, Serialize};
+
+/// The cluster as one node knows it.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ClusterReport {
+    /// The id of the cluster: 32 hexadecimal digits.
+    pub cluster_id: String,
+    /// The epoch of the map.
+    pub epoch: u64,
+    /// The number of replicas that each shard should have.
+    pub replication_factor: u32,
+    /// The node that responded.
+    pub answered_by: String,
+    /// Whether the catalog has a leader that this node can reach, which every change of the cluster requires. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<bool>,
+    /// All nodes.
+    pub nodes: Vec<NodeView>,
+    /// All shards, sorted by id.
+    pub shards: Vec<ShardView>,
+    /// Warnings for the operator, such as differing settings, damage, or too few nodes.
+    pub warnings: Vec<String>,
+    /// What the cluster is doing with its nodes, the most important task first.
+    pub tasks: Vec<TaskView>,
+    /// The settings that can be changed while the cluster runs.
+    pub settings: ClusterSettingsView,
+    /// The condition of each member, and of the latest nodes that have left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<ConditionView>,
+    /// The storage engines, by node id. Nodes that have not reported theirs are missing.
+    pub engines: BTreeMap<String, String>,
+    /// Figures of the storage engine of the node that responded. `None`: the engine has no tables on disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tables: Option<TablesView>,
+    /// The recoveries of the cluster, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recoveries: Vec<RecoveryView>,
+    /// How far an upgrade is. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeView>,
+}
+
+impl ClusterReport {
+    /// Fills in what follows from nodes and shards: the replicas and leaders of each node, and which shards are under-replicated.
+    #[must_use]
+    pub fn with_counts(mut self) -> Self {
+        for node in &mut self.nodes {
+            let replicas = self.shards.iter().flat_map(|shard| &shard.replicas);
+            node.replicas = replicas.filter(|replica| replica.node == node.id).count();
+            let leaders = self.shards.iter().filter_map(|shard| shard.leader.as_ref());
+            node.leaders = leaders.filter(|leader| **leader == node.id).count();
+        }
+        let is_available = |id: &str| {
+            self.nodes.iter().any(|node| node.id == id && !matches!(&*node.state, "down" | "left"))
+        };
+        let works = |replica: &&ReplicaView| {
+            matches!(&*replica.role, "leader" | "follower") && is_available(&replica.node)
+        };
+        for shard in &mut self.shards {
+            let working = shard.replicas.iter().filter(works).count();
+            shard.under_replicated = working < self.replication_factor as usize;
+        }
+        self
+    }
+}
+
+/// One node.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct NodeView {
+    /// The node's id.
+    pub id: String,
+    /// `joining`, `active`, `suspect`, `down`, `draining` or `left`.
+    pub state: String,
+    /// The address for clients.
+    pub client: String,
+    /// The address for other nodes.
+    pub peer: String,
+    /// The failure domain.
+    pub zone: String,
+    /// The weight in the placement.
+    pub capacity: f64,
+    /// The version of its executable.
+    pub version: String,
+    /// Milliseconds since the responding node last heard from it. `None`: not since its start, or it is the responding node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heard_ms: Option<u64>,
+    /// The epoch of its map. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u64>,
+    /// The number of replicas that it holds.
+    pub replicas: usize,
+    /// The number of shards that it leads.
+    pub leaders: usize,
+}
+
+/// One shard.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ShardView {
+    /// The shard's number.
+    pub shard: u32,
+    /// The smallest token.
+    #[serde(with = "hexadecimal")]
+    pub first_token: Token,
+    /// The largest token, inclusive.
+    #[serde(with = "hexadecimal")]
+    pub last_token: Token,
+    /// `serving`, `no_leader` or `closed`.
+    pub state: String,
+    /// Why the shard is closed, and the remedy. Empty otherwise.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// The node that leads the shard, if it is known.
+    pub leader: Option<String>,
+    /// The latest known term of the shard's group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
+    /// Whether the shard has fewer voters on available nodes than the replication factor.
+    pub under_replicated: bool,
+    /// The replicas.
+    pub replicas: Vec<ReplicaView>,
+    /// The number of keys. `None`: unknown.
+    pub keys: Option<u64>,
+    /// The size of the keys and values in bytes. `None`: unknown.
+    pub bytes: Option<u64>,
+}
+
+/// One replica of a shard.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ReplicaView {
+    /// The replica's id.
+    pub id: u64,
+    /// The node that holds it.
+    pub node: String,
+    /// `leader`, `follower`, `learner`, `quarantined` (damaged, and to be replaced under another id) or `closed`.
+    pub role: String,
+    /// Why the replica is quarantined or closed. Empty otherwise.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// The number of committed entries that are not durable on the replica yet. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_lag: Option<u64>,
+    /// The number of committed entries that the replica has not applied yet. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apply_lag: Option<u64>,
+}
+
+/// A change of the cluster's nodes or of the placement of its replicas that is under way.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct TaskView {
+    /// `join`, `drain`, `remove`, `replicate` (the replication factor changed), `repair` or `balance`.
+    pub kind: String,
+    /// The node that joins, is drained or is removed. `None`: the task concerns the whole cluster.
+    pub node: Option<String>,
+    /// `moving`, `waiting`, `paused` or `done`.
+    pub state: String,
+    /// The number of replicas that are where they should be.
+    pub replicas_done: u32,
+    /// The number of replicas that the task creates or moves.
+    pub replicas_total: u32,
+    /// The number of bytes that have been copied.
+    pub bytes_done: u64,
+    /// The number of bytes that the task copies.
+    pub bytes_total: u64,
+    /// The estimated time until the end, in milliseconds. `None`: unknown.
+    pub remaining_ms: Option<u64>,
+    /// What the task waits for, as one sentence: the shard, the node, the limit, the disk or the missing quorum. Empty: nothing.
+    pub cause: String,
+    /// What the operator can do about it, as one sentence. Empty: nothing needs to be done.
+    pub remedy: String,
+}
+
+/// The settings of the cluster that can be changed while it runs.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ClusterSettingsView {
+    /// The number of replicas that each shard should have.
+    pub replication_factor: u32,
+    /// `on` or `paused`.
+    pub balancer: String,
+    /// The maximum number of bytes per second that each node sends for moves. 0: automatic.
+    pub move_bytes_per_second: u64,
+    /// The maximum number of replicas that each node receives at the same time.
+    pub moves_max: u32,
+    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: a node of an earlier version has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repair_after_ms: Option<u64>,
+}
+
+/// The condition of a node, as the responding node knows it.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ConditionView {
+    /// The node's id. That of a node that has left ends with `~` and its number.
+    pub node: String,
+    /// As in [`NodeView`].
+    pub state: String,
+    /// Why the node is in this state, and what follows from it.
+    pub reason: String,
+    /// Since when, in milliseconds of Unix time. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_unix_ms: Option<u64>,
+    /// What is wrong with its disk, its processor or its clock.
+    pub problems: Vec<ProblemView>,
+    /// Requests of clients that it receives. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests_per_second: Option<u64>,
+    /// The free space of its disk. `None`: unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
+}
+
+impl From<NodeCondition> for ConditionView {
+    fn from(condition: NodeCondition) -> Self {
+        let problem =
+            |(kind, detail): (&str, String)| ProblemView { kind: kind.to_owned(), detail };
+        Self {
+            node: condition.node.to_string(),
+            state: condition.state.to_owned(),
+            reason: condition.reason,
+            since_unix_ms: condition.since_unix_ms,
+            problems: condition.problems.into_iter().map(problem).collect(),
+            requests_per_second: condition.requests_per_second,
+            disk_free_bytes: condition.disk_free_bytes,
+        }
+    }
+}
+
+/// A problem of a node that runs.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ProblemView {
+    /// A name for programs, such as `slow_disk`.
+    pub kind: String,
+    /// The problem and its remedy, for people.
+    pub detail: String,
+}
+
+/// Figures of a storage engine with tables on disk.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct TablesView {
+    /// Bytes of changes that are not in tables yet.
+    pub buffer_bytes: u64,
+    /// Bytes of cached records and blocks.
+    pub cache_bytes: u64,
+    /// Blocks found in the cache since the start.
+    pub cache_hits: u64,
+    /// Blocks read from the disk since the start.
+    pub cache_misses: u64,
+    /// Size of the tables in bytes.
+    pub bytes: u64,
+    /// Files by level, from the newest data on.
+    pub files: Vec<u64>,
+    /// Completed compactions since the start.
+    pub compactions: u64,
+}
+
+/// A recovery from a lost majority.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct RecoveryView {
+    /// The recovery number, from 1.
+    pub number: u32,
+    /// When it was decided, in seconds since 1970.
+    pub unix_seconds: u64,
+    /// The nodes whose data it kept.
+    pub survivors: Vec<String>,
+    /// The nodes that it removed.
+    pub lost_nodes: Vec<String>,
+    /// Shards that may have lost their latest writes.
+    pub rebuilt_shards: Vec<u32>,
+    /// Shards that lost all keys.
+    pub emptied_shards: Vec<u32>,
+}
+
+/// How far an upgrade is.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct UpgradeView {
+    /// The active feature level.
+    pub feature_level: u8,
+    /// The highest level that the responding node supports.
+    pub newest_feature_level: u8,
+    /// The nodes that keep the level from rising until the upgrade is finished.
+    pub held_by: Vec<String>,
+    /// The nodes that run an earlier version, or do not run, while the level can still rise.
+    pub waits_for: Vec<String>,
+}
+
+/// A token in JSON: a string of 16 hexadecimal digits.
+pub(crate) mod hexadecimal {
+    use ringfort_types::Token;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn text(token: Token) -> String {
+        format!("{:016x}", token.0)
+    }
+
+    pub(super) fn serialize<S: Serializer>(token: &Token, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&text(*token))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Token, D::Error> {
+        u64::from_str_radix(&String::deserialize(from)?, 16).map(Token).map_err(D::Error::custom)
+    }
+}

@@ -10,6 +10,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_cluster::control::{
+    CatalogFile, ClusterMap, CommandId, CommandRequest, CommandResult, GroupReport,
+    MembershipChange, Record,
+};
+use ringfort_cluster::{Meter, SlowNodes, Vitals};
 use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_engine::{Job, JobDone};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
@@ -17,20 +22,15 @@ use ringfort_proto::peer::{Channel, Frame};
 use ringfort_request::{Context, RequestResult};
 use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber};
 
-use crate::control::{
-    CatalogFile, ClusterMap, CommandId, CommandRequest, CommandResult, GroupReport,
-    MembershipChange, Record,
-};
 use crate::coordinator::{
     Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage, Wait,
     WaitId, WaitResult, Waiter,
 };
-use crate::health::{Meter, SlowNodes, Vitals};
 use crate::measurement::{AdmissionReport, Measurement};
 use crate::member::{Member, MemberEffect};
 use crate::member_input::MemberInput;
 use crate::outbox::Untaken;
-use crate::room::NodeRoom;
+use crate::room::room_of;
 use crate::stages::Stages;
 use crate::view::WorkerView;
 use crate::worker::{Worker, WorkerError};
@@ -369,7 +369,7 @@ impl<W: Waiter> Driver<W> {
         }
         let worker = &mut self.worker;
         worker.handle_free(space.free);
-        worker.set_room(NodeRoom::of(&space, memory.memory));
+        worker.set_room(room_of(&space, memory.memory));
         let memory = worker.set_memory(memory);
         let disk_refused = worker.set_growth_max(space.growth_max());
         let report =

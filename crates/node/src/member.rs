@@ -13,21 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_proto::peer::{self, Frame};
-use ringfort_request::{Code, Condition, Operation, RequestResult};
-use ringfort_types::{BootId, Epoch, GroupId, Monotonic, NodeCondition, NodeNumber, Version};
-
-use crate::conditions::Conditions;
-use crate::control::{
+use ringfort_cluster::control::{
     Addresses, CatalogCopy, ClusterMap, CommandId, CommandRequest, CommandResult, ControlEffect,
     ControlPlane, Freshness, GroupReport, IntroductionTimer, MembershipChange, NodeName,
     PeerStatus, ProposalId, ProposalOutcome, Record, RecordUpdate, Task, UpgradeState, Verdict,
     get_answer, get_command, put_answer, put_command,
 };
-use crate::gossip::{GossipStats, Gossiper};
-use crate::health::{Health, SlowNodes, Vitals};
-use crate::readiness::Contact;
-use crate::room::NodeRoom;
+use ringfort_cluster::{
+    Conditions, Contact, GossipStats, Gossiper, Health, NodeRoom, SlowNodes, Vitals,
+};
+use ringfort_proto::peer::{self, Frame};
+use ringfort_request::{Code, Condition, Operation, RequestResult};
+use ringfort_types::{BootId, Epoch, GroupId, Monotonic, NodeCondition, NodeNumber, Version};
+
 use crate::worker::Worker;
 use crate::worker::catalog::record_key;
 
@@ -110,12 +108,12 @@ impl Member {
 
     /// Sets the warnings of this node. All nodes show them.
     pub fn set_warnings(&mut self, warnings: &[String]) {
-        self.gossiper.own.set_warnings(warnings);
+        self.gossiper.set_warnings(warnings);
     }
 
     /// Sets the name of this node's storage engine. All nodes show it.
     pub fn set_engine(&mut self, engine: &'static str) {
-        self.gossiper.own.engine = engine;
+        self.gossiper.set_engine(engine);
     }
 
     /// The storage engine that another node has announced; empty if it has not.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ringfort_cluster::control::{Addresses, NodeName, Record};
 use ringfort_types::{BootId, Monotonic, NodeNumber};
 
-use crate::control::{Addresses, NodeName, Record};
 use crate::member::Member;
 
 /// An input of the member. Drivers without one ignore it.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::iter;
 use std::sync::Arc;
 
+use ringfort_cluster::control::{ClusterMap, CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_disk::{Disk, DiskError};
 use ringfort_engine::{EngineError, Generation, Retention, StorageEngine};
 use ringfort_log::{
@@ -21,7 +22,6 @@ use ringfort_replica::{MachineError, stored_configuration};
 use ringfort_types::{Entry, GroupId, Levels, Monotonic, NodeNumber, ReplicaId};
 
 use crate::clocks::Clocks;
-use crate::control::{ClusterMap, CreatedGroups, InitialGroup, InitialGroups};
 use crate::long_log::{LongLogOptions, apply_long_log};
 use crate::worker::{
     ClosedGroup, RESTORE, RESTORE_LOG, RecoveredReplica, ReplicaSettings, Worker, WorkerConfig,

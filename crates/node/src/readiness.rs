@@ -12,54 +12,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ringfort_cluster::Contact;
+use ringfort_cluster::control::ClusterMap;
 use ringfort_placement::ShardPlacement;
 use ringfort_request::ReadyCheck;
 use ringfort_types::{Monotonic, NodeNumber, ShardId, Term, join_names};
 
-use crate::control::{ClusterMap, ControlPlane, DEAD_AFTER, Verdict};
 use crate::worker::{Reach, ShardLead};
 
 /// Longest time that a shard with enough replicas has no leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// A message names at most this many nodes.
 const NAMED_MAX: usize = 8;
-
-/// How this node and another one reach each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Contact {
-    /// In both directions.
-    Direct,
-    /// The other node accepts connections, and has never sent anything.
-    Unanswered,
-    /// Its frames arrive, but this node has not been able to connect to it for a while.
-    OneWay,
-    /// Only through other nodes.
-    Indirect,
-    /// Not at all.
-    Lost,
-}
-
-impl Contact {
-    /// `link`: whether the connection to the node is up, if one was tried. `broken`: since when it is not.
-    pub(crate) fn of(
-        now: Monotonic,
-        control: &ControlPlane,
-        node: NodeNumber,
-        (link, broken): (Option<bool>, Option<Monotonic>),
-    ) -> Self {
-        let heard = control.heard(node);
-        let is_heard = heard.is_some_and(|at| now.since(at) < DEAD_AFTER);
-        // Until then, the node may have died without the failure detector knowing it.
-        let stays_broken = broken.is_some_and(|since| now.since(since) >= DEAD_AFTER);
-        match (link, control.verdict(node)) {
-            (None | Some(true), _) if is_heard => Self::Direct,
-            _ if is_heard && stays_broken => Self::OneWay,
-            (Some(true), _) if heard.is_none() => Self::Unanswered,
-            (_, Some((Verdict::Alive, _))) if link != Some(false) || stays_broken => Self::Indirect,
-            _ => Self::Lost,
-        }
-    }
-}
 
 /// What a node knows about the ways to the leaders of all shards.
 #[derive(Debug)]

@@ -1,139 +1,24 @@
-//! Whether a node has room for another replica: pure decisions from what the node has measured.
-//!
-//! ```text
-//!   ├─ in use ─┬─ for new replicas ─┬─────────────── spare ───────────────┬─ reserve ─┤
-//!                                   ▲                  ▲         ▲        ▲
-//!                      no move begins that    moves are   no snapshot   puts are
-//!                      would end beyond       stopped     of a move     refused
-//!                      this                               is accepted
-//! ```
-//!
-//! The *spare* room is for the puts of clients, so that a move is never the reason for a refusal. The catalog's leader begins and stops
-//! moves. It learns of room late, so the receiver has a limit of its own.
+//! The [room](NodeRoom) of this node, from what it has measured, and the room that a replica takes.
 
-use std::fmt;
-
+use ringfort_cluster::{NodeRoom, Supply};
 use ringfort_engine::StoreSize;
-use ringfort_proto::peer;
 
 use crate::memory::Memory;
 use crate::space::Space;
 
-/// The spare room, as a fraction of the reserve.
-const SPARE_SHARE: u64 = 4;
-/// Moves are stopped when less than this fraction of the spare room is left.
-const STOP_SHARE: u64 = 2;
-/// A receiver leaves this fraction of the spare room free. That is less than above, so a move that stalls is also stopped.
-const INTAKE_SHARE: u64 = 4;
 /// What a key takes in a store besides its own bytes and its value, roughly.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
 
-/// By how much the data of a node may grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeRoom {
-    memory: Supply,
-    disk: Supply,
-}
-
-/// The room in memory or on disk, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Supply {
-    /// What puts may use.
-    free: u64,
-    /// The part of that which moves leave free.
-    spare: u64,
-}
-
-/// What a node can lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Resource {
-    Memory,
-    Disk,
-}
-
-/// A replica does not fit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lack {
-    pub(crate) resource: Resource,
-    /// How many more bytes the node needs. `None`: unknown.
-    pub(crate) bytes: Option<u64>,
-}
-
-impl NodeRoom {
-    /// The room of a node that announces none.
-    pub const UNLIMITED: Self = Self { memory: Supply::UNLIMITED, disk: Supply::UNLIMITED };
-
-    /// The room of a node with this disk and this memory. With an engine on disk, a replica needs no memory of its own.
-    #[must_use]
-    pub fn of(space: &Space, memory: Memory) -> Self {
-        let supply = |share: u64, workers: u64, reserve: u64| Supply {
-            free: share.saturating_mul(workers),
-            spare: reserve / SPARE_SHARE,
-        };
-        let disk = supply(space.growth_max(), space.workers, space.reserve());
-        let memory = match memory.holds_data {
-            true => supply(memory.share().growth_max, memory.workers, memory.reserve()),
-            false => Supply::UNLIMITED,
-        };
-        Self { memory, disk }
-    }
-
-    /// The room after this many bytes are evicted.
-    pub(crate) fn with_evictable(self, bytes: u64) -> Self {
-        let more = |supply: Supply| Supply { free: supply.free.saturating_add(bytes), ..supply };
-        Self { memory: more(self.memory), disk: more(self.disk) }
-    }
-
-    /// The room if the disk takes nothing, whatever its free space says.
-    pub(crate) fn without_disk(self) -> Self {
-        Self { disk: Supply { free: 0, ..self.disk }, ..self }
-    }
-
-    /// The smaller one of memory and disk.
-    pub(crate) fn free(&self) -> u64 {
-        self.memory.free.min(self.disk.free)
-    }
-
-    /// By how much the data may grow on the disk.
-    pub(crate) fn free_on_disk(&self) -> u64 {
-        self.disk.free
-    }
-
-    /// Whether the disk has less than its spare room, and may soon be full.
-    pub(crate) fn is_short_of_disk(&self) -> bool {
-        self.disk.free < self.disk.spare
-    }
-
-    /// What is missing for a replica of `bytes`, beside others that were `promised` room. On disk it counts twice, because a store is
-    /// written again while its old files exist.
-    pub(crate) fn lack(&self, bytes: u64, promised: u64) -> Option<Lack> {
-        self.supplies().into_iter().find_map(|(resource, supply)| {
-            let copies = if resource == Resource::Disk { 2 } else { 1 };
-            let needed = bytes.saturating_mul(copies).saturating_add(promised);
-            let missing = needed.saturating_add(supply.spare).saturating_sub(supply.free);
-            (missing > 0).then_some(Lack { resource, bytes: Some(missing) })
-        })
-    }
-
-    /// What is so short that the moves to this node have to stop.
-    pub(crate) fn used_up(&self) -> Option<Resource> {
-        let mut supplies = self.supplies().into_iter();
-        supplies.find(|(_, of)| of.free < of.spare / STOP_SHARE).map(|(resource, _)| resource)
-    }
-
-    /// How many bytes of snapshots the node accepts for moves until it measures again.
-    pub(crate) fn intake_max(&self) -> u64 {
-        let left = |of: Supply| of.free.saturating_sub(of.spare / INTAKE_SHARE);
-        left(self.memory).min(left(self.disk))
-    }
-
-    fn supplies(&self) -> [(Resource, Supply); 2] {
-        [(Resource::Memory, self.memory), (Resource::Disk, self.disk)]
-    }
-}
-
-impl Supply {
-    const UNLIMITED: Self = Self { free: u64::MAX, spare: 0 };
+/// The room of a node with this disk and this memory. With an engine on disk, a replica needs no memory of its own.
+#[must_use]
+pub fn room_of(space: &Space, memory: Memory) -> NodeRoom {
+    let supply = |share: u64, workers, reserve| Supply::new(share.saturating_mul(workers), reserve);
+    let disk = supply(space.growth_max(), space.workers, space.reserve());
+    let memory = match memory.holds_data {
+        true => supply(memory.share().growth_max, memory.workers, memory.reserve()),
+        false => Supply::UNLIMITED,
+    };
+    NodeRoom::new(memory, disk)
 }
 
 /// About how much room a replica with this data and so many bytes of remembered answers takes.
@@ -142,79 +27,33 @@ pub(crate) fn room_for(data: StoreSize, retry_bytes: u64) -> u64 {
     data.bytes.saturating_add(overhead).saturating_add(retry_bytes)
 }
 
-impl fmt::Display for Resource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Memory => "memory",
-            Self::Disk => "disk space",
-        })
-    }
-}
-
-impl From<NodeRoom> for peer::Room {
-    fn from(NodeRoom { memory, disk }: NodeRoom) -> Self {
-        Self {
-            measured: true,
-            memory_bytes: memory.free,
-            memory_spare_bytes: memory.spare,
-            disk_bytes: disk.free,
-            disk_spare_bytes: disk.spare,
-        }
-    }
-}
-
-impl From<peer::Room> for NodeRoom {
-    fn from(room: peer::Room) -> Self {
-        Self {
-            memory: Supply { free: room.memory_bytes, spare: room.memory_spare_bytes },
-            disk: Supply { free: room.disk_bytes, spare: room.disk_spare_bytes },
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
 
-    /// The reserves are 32 MiB of memory and 256 MiB of disk.
-    fn room(memory_used: u64, disk_free: u64, holds_data: bool) -> NodeRoom {
-        let (limit, used, free) = (256 * MIB, memory_used * MIB, disk_free * MIB);
-        let space = Space { free, total: 1 << 40, segment: 64 * MIB, for_flushes: 0, workers: 2 };
-        NodeRoom::of(&space, Memory { limit, used, workers: 2, holds_data, is_shared: false })
-    }
-
-    fn lack(room: NodeRoom, mib: u64, promised: u64) -> Option<(Resource, u64)> {
-        let lack = room.lack(mib * MIB, promised * MIB)?;
-        Some((lack.resource, lack.bytes? / MIB))
-    }
-
     #[test]
-    fn a_replica_fits_if_the_spare_room_stays_free() {
-        assert_eq!(lack(room(116, 10_000, true), 100, 0), None);
-        assert_eq!(lack(room(116, 10_000, true), 101, 0), Some((Resource::Memory, 1)));
-        assert_eq!(lack(room(116, 10_000, true), 60, 50), Some((Resource::Memory, 10)));
-        assert_eq!(lack(room(256, 520, false), 100, 0), None, "the engine is on disk");
-        assert_eq!(lack(room(256, 520, false), 101, 0), Some((Resource::Disk, 2)));
-        assert_eq!(lack(room(0, 520, true).without_disk(), 0, 0), Some((Resource::Disk, 64)));
-        assert_eq!(NodeRoom::UNLIMITED.lack(u64::MAX, u64::MAX), None);
-    }
-
-    #[test]
-    fn evictable_data_counts_as_room() {
-        let full = room(224, 256, true);
-        assert_eq!(full.used_up(), Some(Resource::Memory));
-        let evicting = full.with_evictable(200 * MIB);
-        assert_eq!((lack(evicting, 60, 0), evicting.used_up()), (None, None));
-    }
-
-    #[test]
-    fn a_move_that_the_receiver_stalls_is_stopped_while_puts_still_have_room() {
-        let state = |room: NodeRoom| (room.used_up(), room.intake_max() / MIB, room.free() / MIB);
-        assert_eq!(state(room(220, 10_000, true)), (None, 2, 4));
-        assert_eq!(state(room(222, 10_000, true)), (Some(Resource::Memory), 0, 2));
-        assert_eq!(state(room(0, 288, true)), (None, 16, 32));
-        assert_eq!(state(room(0, 272, true)), (Some(Resource::Disk), 0, 16));
+    fn the_room_is_what_all_workers_may_use_before_the_reserves() {
+        let space = Space {
+            free: 520 * MIB,
+            total: 1 << 40,
+            segment: 64 * MIB,
+            for_flushes: 0,
+            workers: 2,
+        };
+        let disk = Supply::new(264 * MIB, 256 * MIB);
+        for (holds_data, supply) in
+            [(true, Supply::new(108 * MIB, 32 * MIB)), (false, Supply::UNLIMITED)]
+        {
+            let memory = Memory {
+                limit: 256 * MIB,
+                used: 116 * MIB,
+                workers: 2,
+                holds_data,
+                is_shared: false,
+            };
+            assert_eq!(room_of(&space, memory), NodeRoom::new(supply, disk));
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! What a host can read of a worker.
 
+use ringfort_cluster::control::GroupReport;
 use ringfort_engine::{EngineStats, TableError};
 use ringfort_raft::{Configuration, Status};
 use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId};
 
-use crate::control::GroupReport;
 use crate::forward::ForwardStats;
 use crate::space::Holdings;
 use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats};

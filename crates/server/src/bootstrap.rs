@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringfort_listener::certificates::Certificates;
-use ringfort_listener::random;
-use ringfort_node::control::formation::FormationConfig;
-use ringfort_node::control::{
+use ringfort_cluster::control::formation::FormationConfig;
+use ringfort_cluster::control::{
     FormationRecord, Identity, IdentityContent, InitialGroups, NodeInfo, NodeName,
 };
+use ringfort_listener::certificates::Certificates;
+use ringfort_listener::random;
 use ringfort_node::host::Zone;
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 use tokio::sync::{mpsc, watch};

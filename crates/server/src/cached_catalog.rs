@@ -1,7 +1,7 @@
 //! The copy of the catalog that an earlier start left in the data directory.
 
+use ringfort_cluster::control::{CATALOG_FILE, CacheError, CatalogCopy, DeltaError, SettingsError};
 use ringfort_disk::{Disk, FileName};
-use ringfort_node::control::{CATALOG_FILE, CacheError, CatalogCopy, DeltaError, SettingsError};
 
 use crate::start_error::StartError;
 
@@ -48,7 +48,7 @@ fn read_file(disk: &mut dyn Disk, name: &str, bytes_max: usize) -> Option<bytes:
 mod tests {
     use std::time::Duration;
 
-    use ringfort_node::control::{
+    use ringfort_cluster::control::{
         BalancerSettings, ClusterSettings, FormationRecord, NodeInfo, NodeName, ReadsBy,
     };
     use ringfort_node::host::{Capacity, ReplicationFactor, Zone};

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_api::ClusterUpdate;
-use ringfort_listener::clock;
-use ringfort_node::Wait;
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Command, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult, NodeChange,
     NodeInfo, SettingsChange, formation::JoinRequest,
 };
+use ringfort_listener::clock;
+use ringfort_node::Wait;
 use ringfort_node::host::{ReplicationFactor, Zone};
 use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
 use ringfort_types::{Monotonic, NodeNumber};

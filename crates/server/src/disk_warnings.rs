@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringfort_node::control::{Identity, IdentityContent};
+use ringfort_cluster::control::{Identity, IdentityContent};
 use ringfort_node::log_takes;
 
 use crate::disk::{self, FileDisk};

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hickory_resolver::proto::rr::{Name, RData};
-use ringfort_node::control::formation::{RESOLVED_MAX, Resolution};
+use ringfort_cluster::control::formation::{RESOLVED_MAX, Resolution};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -14,16 +14,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_listener::clock;
-use ringfort_listener::limits;
-use ringfort_node::control::formation::{
+use ringfort_cluster::control::formation::{
     Formation, FormationConfig, FormationEffect, FormationResponse, IncomingId, InitError,
     Introduction, JoinRequest, RequestId, is_dns_seed,
 };
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Addresses, CATALOG_FILE, CatalogCopy, FormationMessage, FormationRecord, IdentityContent,
     NodeInfo, NodeName,
 };
+use ringfort_listener::clock;
+use ringfort_listener::limits;
 use ringfort_proto::cluster as wire;
 use ringfort_proto::decode_message;
 use ringfort_proto::peer::Refused;

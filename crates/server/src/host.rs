@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use ringfort_cluster::control::{ClusterMap, Configured};
 use ringfort_listener::certificates::Certificates;
 use ringfort_listener::clock;
 use ringfort_listener::connections::OpenConnections;
 use ringfort_listener::inflight::InFlight;
-use ringfort_node::control::{ClusterMap, Configured};
 use ringfort_node::host::TableStore;
 use ringfort_node::{Driver, Input, KeyRequest, Laggards, Layout, Part, WorkerView};
 use ringfort_request::{Code, Context, Limits, Refusal};

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use ringfort_cluster::control::{Identity, IdentityContent, IdentityError as ContentError};
 use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
-use ringfort_node::control::{Identity, IdentityContent, IdentityError as ContentError};
 use ringfort_types::NodeId;
 
 use crate::atomic_file::{self, run};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_node::control::{NodeName, Record};
+use ringfort_cluster::control::{NodeName, Record};
 use ringfort_node::{Input, MemberInput};
 use ringfort_proto::cluster::NewMember;
 use ringfort_proto::decode_message;

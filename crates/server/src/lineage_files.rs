@@ -3,10 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use ringfort_cluster::control::IdentityContent;
 use ringfort_disk::{Disk, DiskError, DiskErrorKind, DiskOperation, FileName};
 use ringfort_listener::clock;
 use ringfort_node::NodeGuards;
-use ringfort_node::control::IdentityContent;
 use ringfort_node::lineage::{
     LINEAGE_FILE, LINEAGE_FILE_NEW, Ledger, LedgerOwner, REFUSAL_FILE, StoredRefusal,
 };

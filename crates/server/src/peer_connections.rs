@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ringfort_cluster::control::{ClusterMap, MapMember};
 use ringfort_node::Untaken;
-use ringfort_node::control::{ClusterMap, MapMember};
 use ringfort_proto::peer::{Channel as WireChannel, Frame};
 use ringfort_types::NodeNumber;
 

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfort_cluster::Contact;
 use ringfort_listener::clock;
-use ringfort_node::{Contact, Reach, Routes};
+use ringfort_node::{Reach, Routes};
 use ringfort_request::ReadyCheck;
 use ringfort_types::{Monotonic, NodeNumber};
 

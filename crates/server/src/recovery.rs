@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ringfort_cluster::control::{ControlPlane, CreatedGroups};
 use ringfort_listener::{clock, random};
-use ringfort_node::control::{ControlPlane, CreatedGroups};
 use ringfort_node::host::{FileLog, Guards, LogOptions, recover};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,

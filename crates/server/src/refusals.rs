@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringfort_node::control::{ClusterMap, NodeName};
+use ringfort_cluster::control::{ClusterMap, NodeName};
 use ringfort_node::lineage::{REFUSAL_FILE, StoredRefusal};
 
 use crate::disk::FileDisk;

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use ringfort_node::control::ClusterMap;
+use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::peer::Refused;
 use ringfort_request::ReadyCheck;
 

@@ -5,10 +5,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
 
+use ringfort_cluster::control::{CreatedGroups, IdentityContent};
 use ringfort_listener::certificates::{CertificateWatch, Certificates};
 use ringfort_listener::clock;
 use ringfort_listener::limits;
-use ringfort_node::control::{CreatedGroups, IdentityContent};
 use ringfort_node::creation_submission;
 use ringfort_node::host::{GroupWrite, Headroom};
 use tokio::sync::{mpsc, watch};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_node::control::{BalancerSettings, ClusterSettings, ReadsBy};
+use ringfort_cluster::control::{BalancerSettings, ClusterSettings, ReadsBy};
 use ringfort_node::host::{
     Capacity, LogOptions, Reads as RaftReads, ReplicationFactor, Settings, SourceId,
 };

@@ -5,7 +5,7 @@
 //! passes through this file.
 //!
 //! ```text
-//!   accepted ─┬─ sends a request ──────────► API ─ over `StartingBackend` ─► one answer, then the connection ends
+//!   accepted ─┬─ sends a request ───────────► API over `StartingBackend` ─► one answer, then the connection ends
 //!             └─ silent until the node serves ────────────────────────────► handed off to a worker, as if accepted there
 //! ```
 //!

@@ -1,6 +1,6 @@
 //! What the operator should know about the configuration when the node starts.
 
-use ringfort_node::control::{ClusterMap, Configured};
+use ringfort_cluster::control::{ClusterMap, Configured};
 use ringfort_node::host::{Replica, Zone};
 use ringfort_types::NodeNumber;
 

@@ -1,8 +1,8 @@
 //! Shows the operator how far an upgrade is.
 
 use ringfort_api::UpgradeView;
+use ringfort_cluster::control::{ClusterMap, ControlPlane, UpgradeState};
 use ringfort_listener::clock;
-use ringfort_node::control::{ClusterMap, ControlPlane, UpgradeState};
 use ringfort_types::{FeatureLevel, NodeId};
 
 use crate::host::Host;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringfort_api::{
     ClusterReport, ClusterSettingsView, NodeView, ReplicaView, ShardView, TablesView, TaskView,
 };
+use ringfort_cluster::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_listener::clock;
-use ringfort_node::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
 use ringfort_node::{ShardLead, ShardSummary};
 use ringfort_request::{Code, Refusal};

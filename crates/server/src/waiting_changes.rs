@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use ringfort_node::control::{CommandId, CommandResult};
+use ringfort_cluster::control::{CommandId, CommandResult};
 use ringfort_node::{WaitId, WaitResult};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};

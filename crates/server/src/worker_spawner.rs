@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 
+use ringfort_cluster::control::ControlPlane;
 use ringfort_listener::accept::Handoffs;
 use ringfort_listener::limits;
 use ringfort_node::WorkerPart;
-use ringfort_node::control::ControlPlane;
 use tokio::sync::watch;
 
 use crate::background::Job;

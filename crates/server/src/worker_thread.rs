@@ -6,10 +6,10 @@ use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ringfort_cluster::control::ControlPlane;
 use ringfort_listener::connections::{self, Stop};
 use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
-use ringfort_node::control::ControlPlane;
 use ringfort_node::host::GroupWrite;
 use ringfort_node::{Driver, Input, Member, OpenError, WorkerPart};
 use tokio::sync::watch;

@@ -8,10 +8,10 @@ use std::iter::from_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_cluster::control::{CreatedGroups, InitialGroups};
 use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::{Job, MemoryEngine, MemoryOptions, StorageEngine};
 use ringfort_log::{FileLog, LogEvent, LogOptions, LogStore, SourceId, recover};
-use ringfort_node::control::{CreatedGroups, InitialGroups};
 use ringfort_node::{
     NodeGuards, OpenOptions, Opened, Worker, WorkerConfig, WorkerError, WorkerLimits,
     creation_submission, open, split_by_worker,

@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 26] = [
+const ARROWS: [(&str, &[&str]); 27] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -18,14 +18,15 @@ const ARROWS: [(&str, &[&str]); 26] = [
     ("engine", &["disk"]),
     ("tables", &["engine"]),
     ("replica", &["request", "disk", "raft", "log", "engine"]),
-    ("node", &["request", "raft", "gossip", "placement", "retry", "disk", "log", "engine", "replica", "proto"]),
+    ("cluster", &["raft", "placement", "disk", "log", "proto"]),
+    ("node", &["request", "cluster", "raft", "gossip", "placement", "retry", "disk", "log", "engine", "replica", "proto"]),
     ("proto", &["request", "raft", "gossip", "placement"]),
     ("dial", &[]),
     ("auth", &["request", "tls"]),
     ("tls", &[]),
     ("api", &["request", "auth", "proto"]),
     ("listener", &["request", "auth", "tls", "api"]),
-    ("server", &["request", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto"]),
+    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto"]),
     ("client", &["request", "tls", "retry", "dial", "proto"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
     ("bench", &["client", "proto"]),

@@ -6,7 +6,7 @@ use super::{Finding, TextFile, is_test_file};
 const FIELDS_MAX: usize = 20;
 
 /// The crates that are checked.
-const CRATES: [&str; 2] = ["crates/node/src/", "crates/server/src/"];
+const CRATES: [&str; 3] = ["crates/cluster/src/", "crates/node/src/", "crates/server/src/"];
 
 pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
     let is_checked = |file: &&TextFile| {

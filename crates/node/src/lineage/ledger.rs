@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::{ClusterMap, RecoveryId};
 use ringfort_disk::{Disk, DiskError};
 use ringfort_types::{BootId, ClusterId, Incarnation, Monotonic};
 
 use super::file::{self, Content, Found, LINEAGE_FILE};
 use super::marks::{Lineage, Mark};
 use super::refusal::Cause;
-use crate::control::{ClusterMap, RecoveryId};
 use crate::guard::{NodeGuard, NodeGuards};
 
 /// The shortest time between two writes of the file, unless another node has started.

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
+use ringfort_cluster::control::{CatalogCopy, RecordKey};
 use ringfort_types::{ClusterId, Incarnation, NodeId};
-
-use crate::control::{CatalogCopy, RecordKey};
 
 /// The file that keeps a directory from being started.
 pub const REFUSAL_FILE: &str = "REFUSED";

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::RecoveryId;
 use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskOperation, FileName};
 use ringfort_types::{BootId, ClusterId, Incarnation, Monotonic};
 
 use super::marks::STARTS_MAX;
 use super::{Cause, LINEAGE_FILE, Ledger, LedgerOwner, StoredRefusal};
-use crate::control::RecoveryId;
 use crate::guard::NodeGuards;
 
 const NODE: Incarnation = Incarnation(1);

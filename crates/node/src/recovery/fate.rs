@@ -1,8 +1,9 @@
 //! What becomes of a node that has missed a recovery.
 
+use ringfort_cluster::control::{
+    CatalogCopy, NodeName, NodeState, RecordKey, RecordValue, RecoveryId,
+};
 use ringfort_types::Incarnation;
-
-use crate::control::{CatalogCopy, NodeName, NodeState, RecordKey, RecordValue, RecoveryId};
 
 /// What a node with a lower recovery number has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

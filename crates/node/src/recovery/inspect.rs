@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ringfort_cluster::control::{
+    CatalogCopy, CatalogDelta, FormationRecord, InitialGroups, RawRecord, Record,
+};
 use ringfort_disk::Disk;
 use ringfort_engine::StorageEngine;
 use ringfort_log::{DamageKind, RecoveredGroup, RecoveredLog};
@@ -11,9 +14,6 @@ use ringfort_types::{Epoch, GroupId, Version};
 
 use super::replay::{CopyError, open_source, replay};
 use super::report::{CopyHealth, ReplicaCopy};
-use crate::control::{
-    CatalogCopy, CatalogDelta, FormationRecord, InitialGroups, RawRecord, Record,
-};
 use crate::conversion::{EngineFiles, ListedDisk};
 use crate::worker::name_of;
 

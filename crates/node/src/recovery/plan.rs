@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ringfort_cluster::control::{CatalogCopy, RecoveryRecord};
 use ringfort_types::{ClusterId, GroupId, NodeId, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::report::{CopyHealth, ReplicaCopy, Report};
-use crate::control::{CatalogCopy, RecoveryRecord};
 use crate::worker::name_of;
 
 /// A recovery.

@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfort_cluster::control::{
+    CatalogCopy, DeltaError, GroupRecord, NodeInfo, NodeName, NodeRecord, NodeState, Record,
+    RecordKey, RecordValue, RecoveryId, RecoveryRecord, ReplicaRecord,
+};
 use ringfort_placement::{Capacity, Role, Zone};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{
@@ -11,10 +15,6 @@ use ringfort_types::{
 
 use super::plan::{GroupOutcome, GroupPlan, Plan};
 use super::report::{CopyHealth, ReplicaCopy, Report};
-use crate::control::{
-    CatalogCopy, DeltaError, GroupRecord, NodeInfo, NodeName, NodeRecord, NodeState, Record,
-    RecordKey, RecordValue, RecoveryId, RecoveryRecord, ReplicaRecord,
-};
 
 // The lost nodes may have gone on without the survivors. Each jump is far more than they can have used.
 const EPOCH_JUMP: u64 = 1_000_000_000;

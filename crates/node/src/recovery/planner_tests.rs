@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::{
+    AccountsRecord, BalancerSettings, CatalogCopy, CatalogDelta, ClusterSettings, FormationRecord,
+    GroupRecord, NodeInfo, NodeName, NodeRecord, NodeState, ReadsBy, Record, RecordKey,
+    RecordValue, RecoveryId,
+};
 use ringfort_log::Base;
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_raft::{Configuration, Learner};
@@ -13,11 +18,6 @@ use ringfort_types::{
 };
 
 use super::*;
-use crate::control::{
-    AccountsRecord, BalancerSettings, CatalogCopy, CatalogDelta, ClusterSettings, FormationRecord,
-    GroupRecord, NodeInfo, NodeName, NodeRecord, NodeState, ReadsBy, Record, RecordKey,
-    RecordValue, RecoveryId,
-};
 
 const SHARD: GroupId = GroupId(1);
 const NOW: u64 = 1_800_000_000;

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ringfort_cluster::control::{InitialGroups, Record, RecoveryId};
 use ringfort_disk::{Disk, DiskCompletion};
 use ringfort_engine::{Generation, Retention, StorageEngine};
 use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, RecoveredGroup};
@@ -21,7 +22,6 @@ use ringfort_types::{
 
 use super::plan::{GroupOutcome, Plan};
 use super::replay::{CopyError, open_source, replay};
-use crate::control::{InitialGroups, Record, RecoveryId};
 use crate::conversion::{ListedDisk, finish_flush};
 use crate::open::{WorkerPart, creation_submission};
 use crate::worker::catalog::record_key;

@@ -1,5 +1,6 @@
 //! Brings the store of a stopped replica up to date, in memory.
 
+use ringfort_cluster::control::InitialGroups;
 use ringfort_disk::{Disk, DiskError};
 use ringfort_engine::{EngineError, Generation, StorageEngine};
 use ringfort_log::{Base, DamageKind, RecoveredGroup};
@@ -8,7 +9,6 @@ use ringfort_replica::command::DecodeError;
 use ringfort_replica::{Machine, MachineError};
 use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, ReplicaId};
 
-use crate::control::InitialGroups;
 use crate::long_log::{LongLogOptions, apply_long_log};
 use crate::open::{OpenError, open_store};
 use crate::worker::describe;

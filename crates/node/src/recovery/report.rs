@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use ringfort_cluster::control::{CatalogCopy, NodeName, RecoveryId};
 use ringfort_raft::Configuration;
 use ringfort_types::{Applied, GroupId, Index, NodeNumber, ReplicaId, Term, Version};
-
-use crate::control::{CatalogCopy, NodeName, RecoveryId};
 
 /// The content of one data directory, without its data.
 #[derive(Clone, Debug, PartialEq, Eq)]

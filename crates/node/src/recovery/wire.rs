@@ -1,6 +1,7 @@
 //! Converts the files of a recovery to and from protobuf (`cluster.proto`).
 
 use prost::Message;
+use ringfort_cluster::control::{CatalogCopy, NodeName, node_number};
 use ringfort_log::Base;
 use ringfort_proto::cluster as pb;
 use ringfort_proto::{id_of_wire, id_to_wire};
@@ -14,7 +15,6 @@ use super::file::RecoveryFile;
 use super::plan::{GroupOutcome, GroupPlan, Plan};
 use super::rebuild::BuiltStores;
 use super::report::{CopyHealth, ReplicaCopy, Report};
-use crate::control::{CatalogCopy, NodeName, node_number};
 
 impl RecoveryFile for Report {
     const MAGIC: &[u8; 8] = b"RFREPRT\n";

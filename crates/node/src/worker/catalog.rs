@@ -2,6 +2,10 @@
 //! owns no state.
 
 use bytes::Bytes;
+use ringfort_cluster::control::{
+    GroupProgress, GroupReport, HeldReplica, LeaderState, LearnerProgress, MembershipChange,
+    RawRecord,
+};
 use ringfort_raft::{Change, ChangeError, Learner, ReplicationState};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replica};
@@ -11,10 +15,6 @@ use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Version};
 use super::large::Command;
 use super::replicas::{Quiet, Slot};
 use super::{Waiter, Worker};
-use crate::control::{
-    GroupProgress, GroupReport, HeldReplica, LeaderState, LearnerProgress, MembershipChange,
-    RawRecord,
-};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
 use crate::room::room_for;

@@ -1,5 +1,6 @@
 //! Requests between nodes: forwards this node's requests to the leaders of their shards, and serves those that other nodes forward here.
 
+use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
 use ringfort_request::{
     Code, Consistency, Context, Done, Got, Operation, OperationResult, Refusal, Request,
@@ -8,7 +9,6 @@ use ringfort_request::{
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::{Waiter, Worker};
-use crate::control::ClusterMap;
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
 use crate::stages::Stages;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringfort_cluster::control::ClusterMap;
 use ringfort_engine::Generation;
 use ringfort_placement::ShardPlacement;
 use ringfort_types::{Epoch, FeatureLevel, GroupId, NodeNumber, ReplicaId, ShardId};
@@ -10,7 +11,6 @@ use ringfort_types::{Epoch, FeatureLevel, GroupId, NodeNumber, ReplicaId, ShardI
 use super::removal::UnnamedReplicas;
 use super::replicas::Slot;
 use super::{ClosedGroup, LifecycleError, RESTORE_LOG, Worker, name_of, reason_of};
-use crate::control::ClusterMap;
 
 /// What a worker knows about the placement of all groups.
 #[derive(Debug, Default)]

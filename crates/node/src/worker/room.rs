@@ -1,13 +1,13 @@
-//! Owns the [room](crate::room) of this node and what other nodes have announced of theirs. Limits the snapshots that moves bring here.
+//! Owns the [room](NodeRoom) of this node and what other nodes have announced of theirs. Limits the snapshots that moves bring here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfort_cluster::NodeRoom;
 use ringfort_proto::peer;
 use ringfort_types::{GroupId, NodeNumber};
 
 use super::Worker;
 use crate::guard::NodeGuard;
-use crate::room::NodeRoom;
 
 /// What a worker knows about the room of all nodes.
 #[derive(Debug, Default)]

@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringfort_cluster::SlowNodes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::Worker;
-use crate::health::SlowNodes;
 
 /// A tick begins at most this many transfers.
 const TRANSFERS_PER_TICK: usize = 64;

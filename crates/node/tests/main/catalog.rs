@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use prost::Message as _;
-use ringfort_log::{RecoveredGroup, RecoveredLog};
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     BalancerSettings, CacheError, CatalogCopy, CatalogDelta, ControlEffect, ControlPlane,
     DeltaError, FormationRecord, Gossip, InitialGroup, NodeRecord, NodeState, PendingLearner,
     Record, RecordKey, RecordValue, ReplicaRecord, SettingsError,
 };
+use ringfort_log::{RecoveredGroup, RecoveredLog};
 use ringfort_node::expected_groups;
 use ringfort_placement::{Capacity, ReplicationFactor, Role, Zone};
 use ringfort_proto::cluster as pb;

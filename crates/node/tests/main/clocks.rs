@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::CreatedGroups;
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_request::{Condition, Consistency, Get, Identity, Operation, Write};
 use ringfort_sim::SimNode;
 

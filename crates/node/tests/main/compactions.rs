@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_engine::suite::ModelTables;
-use ringfort_node::control::CreatedGroups;
 use ringfort_node::host::{TableEngine, TableOptions, TableStore};
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
 use ringfort_sim::{SimDisk, SimNode};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Addresses, BalancerSettings, CatalogCopy, CatalogDelta, ClusterSettings, ControlEffect,
     ControlPlane, FormationRecord, Gossip, GroupProgress, GroupReport, HeldReplica, LeaderState,
     MOVES_MAX, MembershipChange, NodeInfo, NodeName, ProposalId, ProposalOutcome, RawRecord,

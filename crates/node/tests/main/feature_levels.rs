@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     CatalogCopy, CatalogDelta, ClusterMap, Command, CommandRefusalKind, CommandRequest,
     ControlEffect, ControlPlane, CreatedGroups, DeltaError, Gossip, Record, RecordKey, RecordValue,
     SettingsError,

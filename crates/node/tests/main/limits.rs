@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringfort_disk::Lane;
 
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_node::Memory;
-use ringfort_node::control::CreatedGroups;
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Response, Write};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
 use ringfort_types::{GroupId, Monotonic, Outcome, ShardId};

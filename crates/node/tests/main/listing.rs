@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::Disk;
-use ringfort_node::control::CreatedGroups;
 use ringfort_request::{
     Code, Condition, Consistency, Identity, List, Operation, Page, RequestResult, Response, Write,
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::CreatedGroups;
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_request::{Condition, Done, Identity, Operation, OperationResult, Response, Write};
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
 use ringfort_types::{Monotonic, ShardId};

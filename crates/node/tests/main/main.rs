@@ -11,7 +11,6 @@ mod compactions;
 mod control;
 mod eviction;
 mod feature_levels;
-mod formation;
 mod forward;
 mod limits;
 mod listing;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_node::control::{ControlPlane, CreatedGroups, FormationRecord, InitialGroup};
+use ringfort_cluster::control::{ControlPlane, CreatedGroups, FormationRecord, InitialGroup};
 use ringfort_node::{Member, MemberEffect};
 use ringfort_proto::peer::{Frame, Gossip};
 use ringfort_raft::Configuration;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::Lane;
-use ringfort_node::control::CreatedGroups;
 use ringfort_node::{Untaken, WorkerLimits};
 use ringfort_proto::peer::{CoalescedHeartbeat, CoalescedHeartbeatAck, Frame};
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId};

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringfort_node::control::{ClusterMap, ControlPlane};
+use ringfort_cluster::Contact;
+use ringfort_cluster::control::{ClusterMap, ControlPlane};
 use ringfort_node::host::LeaderHint;
-use ringfort_node::{Contact, Reach, Routes, ShardLead};
+use ringfort_node::{Reach, Routes, ShardLead};
 use ringfort_types::{Monotonic, NodeNumber, ShardId, Term};
 
 use crate::control::formation;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Addresses, ControlEffect, ControlPlane, Gossip, GroupProgress, GroupRecord, GroupReport,
     HeldReplica, LeaderState, MembershipChange, PendingLearner, ProposalId, ProposalOutcome,
     Record, RecordKey, RecordUpdate, RecordValue,

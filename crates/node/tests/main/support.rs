@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_log::LogOptions;
-use ringfort_node::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_node::host::Settings;
 use ringfort_node::{Worker, WorkerLimits};
 use ringfort_raft::Configuration;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_disk::Lane;
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     CommandResult, ControlPlane, CreatedGroups, GroupReport, HeldReplica,
 };
+use ringfort_disk::Lane;
 use ringfort_node::host::{Headroom, Reads, Settings};
 use ringfort_node::{Member, MemberEffect, MemoryShare};
 use ringfort_proto::peer::Frame;

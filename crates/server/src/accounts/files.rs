@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use ringfort_auth::{Accounts, PasswordHash};
-use ringfort_node::control::{CATALOG_FILE, CatalogCopy};
+use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 
 use crate::data_dir::{AUTH_MARKER, DataDir, DataDirError};
 use crate::identity::node_id_of;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy, CreatedGroups, IdentityContent};
 use ringfort_listener::clock;
 use ringfort_node::WorkerPart;
-use ringfort_node::control::{CATALOG_FILE, CatalogCopy, CreatedGroups, IdentityContent};
 use ringfort_node::host::FileLog;
 use ringfort_node::recovery::{BuiltStores, Plan, RecoveryFile, build_stores, switch_log};
 use ringfort_types::{GroupId, NodeNumber};

@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use ringfort_node::control::IdentityContent;
+use ringfort_cluster::control::IdentityContent;
 
 use super::execute::own_plan;
 use super::files::{self, OUTDATED_MARKER, PLAN_FILE, about};

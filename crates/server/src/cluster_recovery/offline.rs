@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ringfort_cluster::control::Addresses;
 use ringfort_listener::random;
-use ringfort_node::control::Addresses;
 use ringfort_node::recovery::{CopyHealth, Plan, PlanError, RecoveryFile, Report, make_plan};
 use ringfort_types::{NodeId, join_names};
 

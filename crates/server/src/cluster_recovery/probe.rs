@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use prost::Message;
-use ringfort_node::control::{Addresses, RecoveryId};
+use ringfort_cluster::control::{Addresses, RecoveryId};
 use ringfort_node::recovery::Plan;
 use ringfort_proto::peer::{self as wire, HelloAnswer, hello_answer::Answer};
 use ringfort_proto::{PROTOCOL, id_to_wire};

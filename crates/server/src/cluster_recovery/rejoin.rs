@@ -10,8 +10,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use ringfort_cluster::control::{CATALOG_FILE, Identity, IdentityContent, NodeName, RecoveryId};
 use ringfort_listener::random;
-use ringfort_node::control::{CATALOG_FILE, Identity, IdentityContent, NodeName, RecoveryId};
 use ringfort_node::lineage::LINEAGE_FILE;
 use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_types::Incarnation;

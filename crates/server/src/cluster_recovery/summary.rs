@@ -1,6 +1,6 @@
 //! A plan as an operator sees it.
 
-use ringfort_node::control::CatalogCopy;
+use ringfort_cluster::control::CatalogCopy;
 use ringfort_node::recovery::{CopyHealth, GroupOutcome, GroupPlan, Plan, ReplicaCopy};
 use ringfort_types::{ClusterId, GroupId, NodeId, NodeNumber, ShardId};
 

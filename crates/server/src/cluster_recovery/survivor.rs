@@ -4,8 +4,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
+use ringfort_cluster::control::{CatalogCopy, FormationRecord, Identity, IdentityContent};
 use ringfort_listener::random;
-use ringfort_node::control::{CatalogCopy, FormationRecord, Identity, IdentityContent};
 use ringfort_node::host::{LogOptions, inspect_log};
 use ringfort_node::lineage::LINEAGE_FILE;
 use ringfort_node::recovery::{CopyHealth, Inspection, Plan, RecoveryFile, Report, inspect};

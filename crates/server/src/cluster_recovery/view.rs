@@ -1,8 +1,8 @@
 //! The recoveries of the cluster, for `GET /v1/cluster`.
 
 use ringfort_api::RecoveryView;
+use ringfort_cluster::control::{CatalogCopy, RecoveryRecord};
 use ringfort_node::Member;
-use ringfort_node::control::{CatalogCopy, RecoveryRecord};
 
 use super::summary::ids;
 use crate::host::Host;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_node::control::{CatalogCopy, NodeName, TEXT_BYTES_MAX};
+use ringfort_cluster::control::{CatalogCopy, NodeName, TEXT_BYTES_MAX};
 use ringfort_node::recovery::{Fate, fate_of};
 use ringfort_proto::cluster::{self as wire, RecoveryMessage};
 use ringfort_proto::decode_message;

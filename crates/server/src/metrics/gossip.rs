@@ -4,8 +4,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
+use ringfort_cluster::{GossipStats, Health};
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
-use ringfort_node::{GossipStats, Health};
 use ringfort_types::NodeCondition;
 
 /// The states of members.

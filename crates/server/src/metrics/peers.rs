@@ -5,8 +5,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_cluster::control::ClusterMap;
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
-use ringfort_node::control::ClusterMap;
 
 use crate::peers::{LinkStats, PeerStats};
 

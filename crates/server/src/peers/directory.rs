@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_node::control::RecoveryId;
+use ringfort_cluster::control::RecoveryId;
 use ringfort_proto::peer::Refused;
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ringfort_node::control::RecoveryId;
+use ringfort_cluster::control::RecoveryId;
 use ringfort_node::lineage::Lineage;
 use ringfort_proto::peer::{self as wire, Refused};
 use ringfort_proto::{DecodeError, PROTOCOL, id_of_wire, id_to_wire, number_of_wire};

@@ -1,7 +1,7 @@
 //! The accounts as the first version with them has stored them.
 
 use ringfort_auth::{Accounts, Authenticator, Connection, Grant, Trust, Verb};
-use ringfort_node::control::CatalogCopy;
+use ringfort_cluster::control::CatalogCopy;
 use ringfort_types::Monotonic;
 
 use super::support::{PATIENCE, basic_with};

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringfort_node::control::{CATALOG_FILE, CatalogCopy};
+use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 use ringfort_testkit::http::Response;
 use ringfort_testkit::{
     Behavior, Cluster, NameServer, ServerOptions, free_ports, node_id, wait_until,

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
-use ringfort_node::control::formation::{
+use ringfort_cluster::control::formation::{
     FormationRequest, Introduction, RequestKind, ResponseKind,
 };
-use ringfort_node::control::{FormationMessage, NodeInfo, NodeName};
+use ringfort_cluster::control::{FormationMessage, NodeInfo, NodeName};
 use ringfort_node::host::{Capacity, Zone};
 use ringfort_proto::peer::{Channel, Hello, HelloAnswer, Refused, hello_answer};
 use ringfort_proto::{PROTOCOL, cluster, id_to_wire};

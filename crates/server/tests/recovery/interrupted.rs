@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use ringfort_node::control::{Identity, RecoveryId};
+use ringfort_cluster::control::{Identity, RecoveryId};
 use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_testkit::{Cluster, Process, Server, ServerOptions, Shim, ShimOptions, wait_until};
 

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
-use ringfort_node::control::Identity;
+use ringfort_cluster::control::Identity;
 use ringfort_proto::cluster::{
     Fate, FormationMessage, Introduction, NodeRecord, Nothing, RecoveryAnswer, RecoveryId,
     RecoveryMessage, RecoveryQuestion, formation_message::What,

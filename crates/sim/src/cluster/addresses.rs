@@ -1,8 +1,8 @@
 //! The addresses of machines. A node dials the address in its map, and finds others through its seeds. Unlike a server, it asks them
 //! only while it lacks a majority or rumors, so that the rest is left to gossip.
 
+use ringfort_cluster::control::{Addresses, Record};
 use ringfort_node::MemberInput;
-use ringfort_node::control::{Addresses, Record};
 use ringfort_types::{FeatureLevel, NodeNumber};
 
 use super::node::ClusterNode;

@@ -1,6 +1,6 @@
 //! Chooses what the operator asks for.
 
-use ringfort_node::control::{ClusterMap, Command, MapMember, SettingsChange};
+use ringfort_cluster::control::{ClusterMap, Command, MapMember, SettingsChange};
 use ringfort_node::host::{MemberState, ReplicationFactor};
 use ringfort_types::{FeatureLevel, NodeId};
 

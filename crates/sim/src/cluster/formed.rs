@@ -1,7 +1,7 @@
 //! The cluster as its formation leaves it. The formation itself has a simulator of its own in the tests of the `node`
 //! crate.
 
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     BalancerSettings, ClusterSettings, FormationRecord, NodeInfo, NodeName, ReadsBy,
 };
 use ringfort_node::host::{Capacity, ReplicationFactor, Zone};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ringfort_cluster::control::{ClusterMap, Command, SettingsChange, TaskKind};
 use ringfort_node::MemberInput;
-use ringfort_node::control::{ClusterMap, Command, SettingsChange, TaskKind};
 use ringfort_node::host::{Capacity, Zone};
 use ringfort_types::{NodeNumber, ReplicaId};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use ringfort_cluster::control::NodeInfo;
 use ringfort_disk::{DiskOperation, DiskRequest, FileName, Lane};
 use ringfort_engine::suite::ModelTables;
-use ringfort_node::control::NodeInfo;
 use ringfort_types::{ReplicaId, ShardId};
 
 use super::clock::Clock;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringfort_node::control::{ClusterMap, HeldReplica, MapMember};
+use ringfort_cluster::control::{ClusterMap, HeldReplica, MapMember};
 use ringfort_node::host::MemberState;
 use ringfort_placement::{DesiredNodes, Replica, ShardPlacement};
 use ringfort_types::{GroupId, NodeNumber, ReplicaId};

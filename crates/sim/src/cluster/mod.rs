@@ -93,7 +93,7 @@ mod wait_scenarios;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use ringfort_node::control::InitialGroups;
+use ringfort_cluster::control::InitialGroups;
 use ringfort_types::NodeNumber;
 
 use crate::{Random, SimDisk};

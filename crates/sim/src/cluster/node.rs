@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
-use ringfort_engine::Job;
-use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, recover};
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Addresses, ClusterMap, CommandId, CommandRequest, CommandResult, ControlPlane, CreatedGroups,
     HeldReplica, InitialGroups, NodeInfo, Record,
 };
+use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
+use ringfort_engine::Job;
+use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, recover};
 use ringfort_node::{
     DiskOwner, Driver, ForwardStats, Input, KeyRequest, Layout, Member, NodeGuards, OpenOptions,
     Opened, Part, PartId, ShardSummary, WaitResult, WorkerConfig, WorkerLimits, WorkerStats,
@@ -402,7 +402,7 @@ impl ClusterNode {
 
     /// What the cluster does with its nodes, as this node shows it.
     #[cfg(test)]
-    pub(super) fn tasks(&self, now: Monotonic) -> &[ringfort_node::control::Task] {
+    pub(super) fn tasks(&self, now: Monotonic) -> &[ringfort_cluster::control::Task] {
         self.drivers[0].member().map_or(&[], |member| member.tasks(now))
     }
 

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Command, CommandDone, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult,
     NodeInfo,
 };

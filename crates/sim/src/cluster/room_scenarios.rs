@@ -1,7 +1,7 @@
 //! Scripted moves to small nodes, and full disks, under load.
 
+use ringfort_cluster::control::{Command, Task, TaskKind, TaskState};
 use ringfort_node::NodeGuard;
-use ringfort_node::control::{Command, Task, TaskKind, TaskState};
 use ringfort_placement::{Replica, ShardPlacement};
 
 use super::formed::Formed;

@@ -1,7 +1,7 @@
 //! Measures large clusters: how fast gossip spreads a change, and what a join, a loss and a rebalancing cost each node.
 
-use ringfort_node::GOSSIP_ROUND;
-use ringfort_node::control::{Command, FOUNDERS_MAX, Verdict};
+use ringfort_cluster::GOSSIP_ROUND;
+use ringfort_cluster::control::{Command, FOUNDERS_MAX, Verdict};
 use ringfort_placement::{DesiredNodes, ShardPlacement};
 use ringfort_types::GroupId;
 

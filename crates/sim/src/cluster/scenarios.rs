@@ -1,9 +1,9 @@
 //! Scripted changes of a cluster under load: failures that other systems had. No other faults occur.
 
-use ringfort_disk::{Disk, DiskOperation, FileName};
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     CATALOG_FILE, Command, NodeChange, SettingsChange, TaskKind, TaskState,
 };
+use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_node::host::{Capacity, MemberState, ReplicationFactor, Zone};
 use ringfort_raft::ReplicationState;
 use ringfort_types::GroupId;

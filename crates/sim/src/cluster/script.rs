@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_node::control::Command;
+use ringfort_cluster::control::Command;
 use ringfort_raft::Settings;
 use ringfort_types::{FeatureLevel, NodeId};
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use ringfort_node::control::ClusterMap;
+use ringfort_cluster::control::ClusterMap;
 use ringfort_node::{Memory, NodeGuard, Space};
 
 use super::mutants::Mutant;

@@ -1,8 +1,8 @@
 //! The host: starts processes, runs their threads, completes disk operations, and delivers frames.
 
 use bytes::BytesMut;
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::{Disk, DiskCompletion, DiskOperation, Lane};
-use ringfort_node::control::CreatedGroups;
 use ringfort_node::{Connection, MemberInput, NodeGuards, Untaken};
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_proto::{FRAME_BYTES_MAX, decode_frame, put_frame, take_frame};

@@ -1,6 +1,6 @@
 //! Scripted waits for the catalog and for other nodes, as changes of accounts and of the cluster make them.
 
-use ringfort_node::control::{Command, SettingsChange};
+use ringfort_cluster::control::{Command, SettingsChange};
 use ringfort_node::{Wait, WaitResult, Waited};
 use ringfort_request::Code;
 use ringfort_types::Epoch;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     CatalogCopy, Command, CommandRefusalKind, CommandRequest, CommandResult, Configured,
     ControlEffect, ControlPlane, Gossip, NodeChange, SettingsChange, UpgradeState,
 };

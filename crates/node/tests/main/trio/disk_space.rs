@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::NodeRoom;
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_log::{Headroom, LogOptions};
-use ringfort_node::control::CreatedGroups;
 use ringfort_node::host::Settings;
-use ringfort_node::{EvictionState, Memory, MemoryShare, NodeRoom, Space};
+use ringfort_node::{EvictionState, Memory, MemoryShare, Space};
 use ringfort_proto::peer::{Consensus, consensus::Body};
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
 use ringfort_sim::{SimNode, SimNodeOptions};
@@ -203,7 +204,10 @@ fn other_nodes_learn_the_room_of_a_node_with_what_it_would_evict() {
     let (mut trio, leader, [one, _]) = begin(79);
     let room = |free| {
         let space = Space { free, total: 1 << 30, segment: 1 << 10, for_flushes: 0, workers: 1 };
-        NodeRoom::of(&space, Memory { holds_data: false, ..MemoryShare::default().memory })
+        ringfort_node::room_of(
+            &space,
+            Memory { holds_data: false, ..MemoryShare::default().memory },
+        )
     };
     let known = |trio: &mut Trio| {
         trio.run(Duration::from_millis(1_100));

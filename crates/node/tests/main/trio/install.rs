@@ -125,7 +125,7 @@ fn a_power_loss_at_any_sync_of_an_installation_leaves_a_complete_state() {
 
 /// Starts a node alone. Its state must be one that its group had; returns the index.
 fn starts_whole(trio: &Trio, disk: SimDisk, label: &str) -> Index {
-    let options = node_options(LAGS, ringfort_node::control::CreatedGroups::All);
+    let options = node_options(LAGS, ringfort_cluster::control::CreatedGroups::All);
     let mut node = SimNode::start(disk, options, trio.now).unwrap();
     let closed = node.findings.iter().find(|finding| finding.contains("closed"));
     assert_eq!(closed, None, "{label}");

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::{Disk as _, DiskOperation, Lane};
 use ringfort_node::LifecycleError;
-use ringfort_node::control::CreatedGroups;
 use ringfort_raft::{Change, Learner};
 use ringfort_sim::{PowerLoss, SimDisk, SimNode};
 use ringfort_types::{GroupId, NodeNumber, ShardId};

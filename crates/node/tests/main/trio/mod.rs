@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_node::ShardSummary;
 use ringfort_node::WorkerLimits;
-use ringfort_node::control::{CreatedGroups, InitialGroup, InitialGroups};
 use ringfort_node::host::Settings;
 use ringfort_proto::peer::{Frame, consensus::Body};
 use ringfort_raft::{Configuration, Reads};

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_cluster::control::{CatalogCopy, ClusterMap, ClusterSettings, HeldReplica};
 use ringfort_disk::{Disk as _, DiskOperation};
 use ringfort_engine::StoreSize;
 use ringfort_node::ShardLead;
-use ringfort_node::control::{CatalogCopy, ClusterMap, ClusterSettings, HeldReplica};
 use ringfort_node::host::LeaderHint;
 use ringfort_placement::{DesiredNodes, Replica, Role, ShardPlacement};
 use ringfort_proto::peer::consensus::Body;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::{Disk as _, DiskOperation, FileName};
 use ringfort_engine::suite::ModelTables;
-use ringfort_node::control::CreatedGroups;
 use ringfort_raft::{Change, Learner};
 use ringfort_request::{Consistency, Get};
 use ringfort_sim::{Random, SimDisk, SimNode};

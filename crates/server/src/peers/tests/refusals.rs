@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringfort_node::control::RecoveryId;
+use ringfort_cluster::control::RecoveryId;
 use ringfort_proto::peer as wire;
 use ringfort_types::{ClusterId, Incarnation, NodeId, NodeNumber};
 

@@ -2,8 +2,8 @@
 //! starts in each case.
 
 use bytes::Bytes;
+use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
-use ringfort_node::control::{CATALOG_FILE, CatalogCopy};
 
 use crate::SimDisk;
 

@@ -1,9 +1,9 @@
 //! The inputs of a process: frames, requests, disk completions, time. They wait in the inboxes of its threads.
 
+use ringfort_cluster::control::CommandRequest;
 use ringfort_disk::DiskCompletion;
 use ringfort_engine::JobDone;
 use ringfort_log::LogStore;
-use ringfort_node::control::CommandRequest;
 use ringfort_node::{
     Connection, Holdings, Input, Measurement, MemberInput, Memory, MemoryShare, Space, Untaken,
     log_target,

@@ -37,5 +37,4 @@ mod status;
 mod tests;
 
 pub use detector::GOSSIP_ROUND;
-pub use gossiper::GossipStats;
-pub(crate) use gossiper::Gossiper;
+pub use gossiper::{GossipStats, Gossiper};

@@ -29,7 +29,7 @@ pub(super) use decide::{Liveness, NodeLife, Situation, written};
 pub(super) use earlier_leader::refuse_for_earlier_leader;
 pub(super) use open::{Answered, OpenCommands};
 pub(super) use pending::PendingCommands;
-pub(crate) use wire::{get_answer, get_command, put_answer, put_command};
+pub use wire::{get_answer, get_command, put_answer, put_command};
 
 /// Identifies a command on the node that submitted it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

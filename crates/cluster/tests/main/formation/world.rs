@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringfort_node::control::formation::{
+use ringfort_cluster::control::formation::{
     Formation, FormationConfig, FormationEffect, FormationRequest, FormationResponse,
     FormationState, Grant, IncomingId, RequestId, ResponseKind,
 };
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     BalancerSettings, ClusterSettings, FormationRecord, NodeInfo, NodeName, ReadsBy,
 };
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
@@ -408,7 +408,7 @@ impl World {
     }
 
     fn send(&mut self, from: usize, run: u64, id: RequestId, to: &str, request: FormationRequest) {
-        if let ringfort_node::control::formation::RequestKind::Propose(record) = &request.kind {
+        if let ringfort_cluster::control::formation::RequestKind::Propose(record) = &request.kind {
             let count = record.founders.len();
             let before = self.proposed.insert(record.cluster_id, count);
             self.counts.revisions += u64::from(before.is_some_and(|before| before != count));
@@ -428,7 +428,8 @@ impl World {
             assert_eq!(held, Some(cluster_id), "a grant must be durable before the response");
         }
         if let ResponseKind::Refused(refused) = &response.kind {
-            let granted = refused.code == ringfort_node::control::formation::RefusalCode::Granted;
+            let granted =
+                refused.code == ringfort_cluster::control::formation::RefusalCode::Granted;
             self.counts.grants_refused += u64::from(granted);
         }
         let (to, run, id) = self.asked.remove(&to).expect("answered once");

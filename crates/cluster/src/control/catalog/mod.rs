@@ -39,4 +39,4 @@ pub use record::{
 pub use recovery_record::{RecoveryId, RecoveryRecord};
 
 pub(super) use record::initial_records;
-pub(crate) use recovery_record::node_number;
+pub use recovery_record::node_number;

@@ -22,14 +22,14 @@ const FASTER_BY: u32 = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlowNodes {
     /// The slow nodes, possibly this one. They receive no leadership.
-    pub(crate) slow: BTreeSet<NodeNumber>,
+    pub slow: BTreeSet<NodeNumber>,
     /// If this node is slow: the nodes that should take over its leaderships.
-    pub(crate) successors: BTreeSet<NodeNumber>,
+    pub successors: BTreeSet<NodeNumber>,
 }
 
 /// The health of this node and of the others.
 #[derive(Debug, Default)]
-pub(crate) struct Monitor {
+pub struct Monitor {
     own: Health,
     /// When a worker last found each problem.
     slow_disk: Option<Monotonic>,
@@ -47,7 +47,8 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn own(&self) -> Health {
+    /// The health of this node.
+    pub fn own(&self) -> Health {
         self.own
     }
 
@@ -56,11 +57,13 @@ impl Monitor {
         self.others.get(&node).map(|(health, _)| *health)
     }
 
-    pub(crate) fn set_disk_free(&mut self, bytes: u64) {
+    /// Sets the free space of this node's disk.
+    pub fn set_disk_free(&mut self, bytes: u64) {
         self.own.disk_free_bytes = Some(bytes);
     }
 
-    pub(crate) fn handle_vitals(&mut self, now: Monotonic, vitals: Vitals) {
+    /// Handles what a worker of this node has measured.
+    pub fn handle_vitals(&mut self, now: Monotonic, vitals: Vitals) {
         self.delays[1] = self.delays[1].max(vitals.delay);
         self.requests += vitals.requests;
         for (is_found, at) in [

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::formation::{
+use ringfort_cluster::control::formation::{
     Admission, Formation, FormationConfig, FormationEffect, FormationRequest, FormationResponse,
     FormationState, Grant, IncomingId, InitError, Introduction, JoinRequest, Refusal, RefusalCode,
     RequestId, RequestKind, ResponseKind,
 };
-use ringfort_node::control::{FormationRecord, NodeInfo, NodeName};
+use ringfort_cluster::control::{FormationRecord, NodeInfo, NodeName};
 use ringfort_placement::{Capacity, Zone};
 use ringfort_types::{BootId, ClusterId, FeatureLevel, Incarnation, Monotonic, NodeId, NodeNumber};
 

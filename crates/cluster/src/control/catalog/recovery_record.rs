@@ -73,6 +73,7 @@ impl RecoveryRecord {
     }
 }
 
-pub(crate) fn node_number(number: u32) -> Option<NodeNumber> {
+/// Reads the number of a node from a message. `None` if it is out of range.
+pub fn node_number(number: u32) -> Option<NodeNumber> {
     u16::try_from(number).ok().filter(|number| *number <= NODE_NUMBER_MAX).map(NodeNumber)
 }

@@ -233,7 +233,7 @@ impl ClusterMap {
     }
 
     /// The nodes, converted for the placement functions, each in the state that a function gives it.
-    pub(crate) fn members_as(&self, state: impl Fn(&MapMember) -> MemberState) -> Members {
+    pub fn members_as(&self, state: impl Fn(&MapMember) -> MemberState) -> Members {
         // Duplicate ids were excluded in `new`.
         Members::new(self.members().map(|member| member.info.member(state(member))))
             .unwrap_or_default()

@@ -16,11 +16,7 @@ use super::{
 const DETAIL_CHARS_MAX: usize = 2_000;
 
 /// Encodes a command.
-pub(crate) fn put_command(
-    id: CommandId,
-    request: &CommandRequest,
-    is_authorized: bool,
-) -> pb::Command {
+pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool) -> pb::Command {
     use pb::command::What;
     let what = match &request.command {
         Command::Join { node, replaces, level } => What::Join(pb::JoinCommand {
@@ -55,7 +51,7 @@ pub(crate) fn put_command(
 ///
 /// # Errors
 /// The message is malformed.
-pub(crate) fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), WireError> {
+pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), WireError> {
     use pb::command::What;
     let node = |id: String| NodeId::parse(&id).map_err(|_| wrong("command.node"));
     let decoded = match command.what.ok_or(wrong("command.what"))? {
@@ -103,7 +99,7 @@ pub(crate) fn get_command(command: pb::Command) -> Result<(CommandId, CommandReq
 }
 
 /// Encodes the answer to a command.
-pub(crate) fn put_answer(id: CommandId, result: &CommandResult) -> pb::CommandAnswer {
+pub fn put_answer(id: CommandId, result: &CommandResult) -> pb::CommandAnswer {
     let answer = match result {
         Ok(done) => pb::CommandAnswer {
             detail: done.detail.clone(),
@@ -128,9 +124,7 @@ pub(crate) fn put_answer(id: CommandId, result: &CommandResult) -> pb::CommandAn
 ///
 /// # Errors
 /// The message is malformed.
-pub(crate) fn get_answer(
-    answer: pb::CommandAnswer,
-) -> Result<(CommandId, CommandResult), WireError> {
+pub fn get_answer(answer: pb::CommandAnswer) -> Result<(CommandId, CommandResult), WireError> {
     let refusal =
         pb::CommandRefusal::try_from(answer.refusal).map_err(|_| wrong("answer.refusal"))?;
     let kind = match refusal {

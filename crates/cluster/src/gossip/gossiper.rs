@@ -28,10 +28,11 @@ pub struct GossipStats {
 
 /// The gossip of one process.
 #[derive(Debug)]
-pub(crate) struct Gossiper {
+pub struct Gossiper {
     me: NodeNumber,
-    pub(crate) own: OwnStatus,
-    pub(crate) monitor: Monitor,
+    own: OwnStatus,
+    /// The health of this node and of the others.
+    pub monitor: Monitor,
     /// Present from feature level 4 on.
     detector: Option<Detector>,
     /// The storage engines that other nodes have announced.
@@ -43,13 +44,15 @@ pub(crate) struct Gossiper {
     slow_nodes: SlowNodes,
     /// The own health that the operator was told last.
     reported: Health,
-    pub(crate) stats: GossipStats,
+    /// Counters for metrics.
+    pub stats: GossipStats,
     /// For the operator.
-    pub(crate) messages: VecDeque<String>,
+    pub messages: VecDeque<String>,
 }
 
 impl Gossiper {
-    pub(crate) fn new(me: NodeNumber, boot: BootId, version: &'static str) -> Self {
+    /// The gossip of this start of the node `me`, which runs this version of the program.
+    pub fn new(me: NodeNumber, boot: BootId, version: &'static str) -> Self {
         Self {
             me,
             own: OwnStatus::new(boot, version),
@@ -65,13 +68,23 @@ impl Gossiper {
         }
     }
 
+    /// Sets the warnings that this node announces.
+    pub fn set_warnings(&mut self, warnings: &[String]) {
+        self.own.set_warnings(warnings);
+    }
+
+    /// Sets the name of the storage engine that this node announces.
+    pub fn set_engine(&mut self, engine: &'static str) {
+        self.own.engine = engine;
+    }
+
     /// The storage engine that another node has announced; empty if it has not.
-    pub(crate) fn engine_of(&self, node: NodeNumber) -> &str {
+    pub fn engine_of(&self, node: NodeNumber) -> &str {
         self.engines.get(&node).map_or("", String::as_str)
     }
 
     /// Handles a newer map. The failure detector starts when all nodes have one.
-    pub(crate) fn handle_map(&mut self, now: Monotonic, control: &mut ControlPlane) {
+    pub fn handle_map(&mut self, now: Monotonic, control: &mut ControlPlane) {
         let map = control.map();
         match &mut self.detector {
             Some(detector) => detector.handle_map(map),
@@ -87,21 +100,21 @@ impl Gossiper {
     }
 
     /// Notes that a frame of a node has arrived.
-    pub(crate) fn handle_heard(&mut self, from: NodeNumber) {
+    pub fn handle_heard(&mut self, from: NodeNumber) {
         if let Some(detector) = &mut self.detector {
             detector.handle_heard(from);
         }
     }
 
     /// Handles a new connection. The other node may have missed news.
-    pub(crate) fn handle_connected(&mut self, node: NodeNumber) {
+    pub fn handle_connected(&mut self, node: NodeNumber) {
         if let Some(detector) = &mut self.detector {
             detector.greet(node);
         }
     }
 
     /// Handles a status that a node has sent itself. Returns the number of malformed parts.
-    pub(crate) fn handle_status(
+    pub fn handle_status(
         &mut self,
         now: Monotonic,
         from: NodeNumber,
@@ -141,11 +154,7 @@ impl Gossiper {
     }
 
     /// Handles the passing of time. Returns the slow nodes if they have changed.
-    pub(crate) fn handle_tick(
-        &mut self,
-        now: Monotonic,
-        control: &mut ControlPlane,
-    ) -> Option<SlowNodes> {
+    pub fn handle_tick(&mut self, now: Monotonic, control: &mut ControlPlane) -> Option<SlowNodes> {
         self.monitor.handle_tick(now, control.unix_ms(now));
         let health = self.monitor.own();
         self.report_health(health);
@@ -174,7 +183,7 @@ impl Gossiper {
     }
 
     /// This node's status for another node.
-    pub(crate) fn status(
+    pub fn status(
         &mut self,
         now: Monotonic,
         to: NodeNumber,
@@ -194,7 +203,7 @@ impl Gossiper {
     }
 
     /// The next status that the failure detector or a slow node needs.
-    pub(crate) fn poll_status(
+    pub fn poll_status(
         &mut self,
         now: Monotonic,
         control: &ControlPlane,

@@ -22,7 +22,7 @@ const OPEN_MAX: usize = 64;
 
 /// The checks of one process.
 #[derive(Debug)]
-pub(crate) struct Freshness {
+pub struct Freshness {
     last_id: u64,
     open: VecDeque<Check>,
     confirmed: Option<Monotonic>,
@@ -38,25 +38,26 @@ struct Check {
 }
 
 impl Freshness {
-    pub(crate) fn new(boot: BootId) -> Self {
+    /// The state at the start of a process.
+    pub fn new(boot: BootId) -> Self {
         // A later process must not take the answers for an earlier one.
         let last_id = (boot.0 >> 64) as u64 >> 1;
         Self { last_id, open: VecDeque::new(), confirmed: None, wanted: None }
     }
 
     /// The copy contains everything that was committed before this time. `None`: unknown since the start.
-    pub(crate) fn confirmed(&self) -> Option<Monotonic> {
+    pub fn confirmed(&self) -> Option<Monotonic> {
         self.confirmed
     }
 
     /// Has the copy checked now, and again until that succeeds or a deadline passes.
-    pub(crate) fn want(&mut self, now: Monotonic, deadline: Monotonic) {
+    pub fn want(&mut self, now: Monotonic, deadline: Monotonic) {
         let earlier = self.wanted.map_or(deadline, |(_, until)| until);
         self.wanted = Some((now, deadline.max(earlier)));
     }
 
     /// The id of a check to send now, which is never 0. `regularly`: the copy is to be kept fresh.
-    pub(crate) fn poll_check(&mut self, now: Monotonic, regularly: bool) -> Option<u64> {
+    pub fn poll_check(&mut self, now: Monotonic, regularly: bool) -> Option<u64> {
         self.wanted.take_if(|(since, until)| self.confirmed >= Some(*since) || *until <= now);
         let is_old = self.confirmed.is_none_or(|confirmed| now.since(confirmed) >= INTERVAL);
         let is_needed = self.wanted.is_some() || regularly && is_old;
@@ -72,14 +73,14 @@ impl Freshness {
     }
 
     /// Handles the leader's answer to a check.
-    pub(crate) fn handle_answer(&mut self, id: u64, epoch: Epoch) {
+    pub fn handle_answer(&mut self, id: u64, epoch: Epoch) {
         if let Some(check) = self.open.iter_mut().find(|check| check.id == id) {
             check.answer = Some(epoch);
         }
     }
 
     /// Handles the present epoch of the copy.
-    pub(crate) fn handle_epoch(&mut self, own: Epoch) {
+    pub fn handle_epoch(&mut self, own: Epoch) {
         let is_met = |check: &Check| check.answer.is_some_and(|epoch| epoch <= own);
         if let Some(newest) = self.open.iter().rposition(is_met) {
             self.confirmed = self.open.drain(..=newest).next_back().map(|check| check.sent);

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringfort_node::control::FormationRecord;
-use ringfort_node::control::formation::{
+use ringfort_cluster::control::FormationRecord;
+use ringfort_cluster::control::formation::{
     Formation, FormationConfig, FormationEffect, FormationResponse, FormationState, Introduction,
     Resolution, ResponseKind,
 };

@@ -77,16 +77,16 @@ mod tasks;
 mod upgrade;
 mod wire;
 
-pub(crate) use catalog::node_number;
+pub use catalog::node_number;
 pub use catalog::{
     AccountsRecord, CATALOG_FILE, CacheError, CatalogCopy, CatalogDelta, CatalogFile, DeltaError,
     FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, PendingLearner, RawRecord, Record,
     RecordKey, RecordValue, RecoveryId, RecoveryRecord, ReplicaRecord,
 };
 pub use cluster_map::{ClusterMap, MapError, MapMember};
-pub(crate) use commands::{get_answer, get_command, put_answer, put_command};
-pub(crate) use freshness::Freshness;
-pub(crate) use introduction::IntroductionTimer;
+pub use commands::{get_answer, get_command, put_answer, put_command};
+pub use freshness::Freshness;
+pub use introduction::IntroductionTimer;
 pub(crate) use liveness::DEAD_AFTER;
 pub(crate) use tasks::{SLOW_SYNC, get_tasks};
 

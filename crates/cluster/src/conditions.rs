@@ -7,23 +7,27 @@ use std::time::Duration;
 use ringfort_placement::{MemberState, ShardPlacement};
 use ringfort_types::{Monotonic, NodeCondition, NodeNumber, format_duration};
 
+use crate::contact::Contact;
 use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
 use crate::health::Monitor;
-use crate::readiness::Contact;
 
 /// Only this many of the nodes that have left are shown, those with the highest numbers.
 const LEFT_SHOWN: usize = 16;
 
 /// What the conditions follow from.
-pub(crate) struct Conditions<'a> {
-    pub(crate) now: Monotonic,
-    pub(crate) me: NodeNumber,
+pub struct Conditions<'a> {
+    /// The present time.
+    pub now: Monotonic,
+    /// This node.
+    pub me: NodeNumber,
     /// When this process began to watch the other nodes.
-    pub(crate) started: Monotonic,
-    pub(crate) control: &'a ControlPlane,
-    pub(crate) monitor: &'a Monitor,
+    pub started: Monotonic,
+    /// Its control plane.
+    pub control: &'a ControlPlane,
+    /// The health of all nodes.
+    pub monitor: &'a Monitor,
     /// The nodes that this one cannot connect to, and since when.
-    pub(crate) unconnected: &'a BTreeMap<NodeNumber, Monotonic>,
+    pub unconnected: &'a BTreeMap<NodeNumber, Monotonic>,
 }
 
 /// A state, its reason, and since when it holds in milliseconds of Unix time.
@@ -31,7 +35,7 @@ type State = (&'static str, String, Option<u64>);
 
 impl Conditions<'_> {
     /// The members in the order of their numbers, then nodes that have left.
-    pub(crate) fn all(&self) -> Vec<NodeCondition> {
+    pub fn all(&self) -> Vec<NodeCondition> {
         let map = self.control.map();
         let left = map.left().iter().skip(map.left().len().saturating_sub(LEFT_SHOWN));
         let left = left.map(|(number, name)| {

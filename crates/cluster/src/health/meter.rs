@@ -30,7 +30,7 @@ pub struct Vitals {
 
 /// The measurements of one worker. Large writes are left out: they take long on any disk.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub struct Meter {
     /// How long the worker has run. A pause of the process counts little, so that it is not blamed on the disk.
     time: Duration,
     seen: Option<Monotonic>,
@@ -45,11 +45,13 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    pub(crate) fn handle_request(&mut self) {
+    /// Counts a request.
+    pub fn handle_request(&mut self) {
         self.vitals.requests += 1;
     }
 
-    pub(crate) fn handle_submitted(&mut self, now: Monotonic, id: SubmissionId) {
+    /// Notes that a submission goes to the log.
+    pub fn handle_submitted(&mut self, now: Monotonic, id: SubmissionId) {
         self.advance(now);
         if self.under_way.is_empty() && self.time - self.written >= IDLE {
             self.waited = Duration::ZERO;
@@ -58,7 +60,7 @@ impl Meter {
     }
 
     /// This submission and all earlier ones are durable.
-    pub(crate) fn handle_durable(&mut self, now: Monotonic, id: SubmissionId) {
+    pub fn handle_durable(&mut self, now: Monotonic, id: SubmissionId) {
         self.advance(now);
         if self.under_way.front().is_some_and(|(oldest, _)| *oldest <= id) {
             self.waited = self.note_oldest();
@@ -67,7 +69,8 @@ impl Meter {
         while self.under_way.pop_front_if(|(oldest, _)| *oldest <= id).is_some() {}
     }
 
-    pub(crate) fn handle_tick(&mut self, now: Monotonic) {
+    /// Handles a tick of the worker.
+    pub fn handle_tick(&mut self, now: Monotonic) {
         self.advance(now);
         self.note_oldest();
         let gap = self.ticked.replace(now).map_or(Duration::ZERO, |ticked| now.since(ticked));
@@ -81,12 +84,12 @@ impl Meter {
     }
 
     /// The log takes no entries for lack of space. The time that writes have waited so far says nothing about the speed of the disk.
-    pub(crate) fn handle_full_log(&mut self) {
+    pub fn handle_full_log(&mut self) {
         self.under_way.iter_mut().for_each(|(_, submitted)| *submitted = self.time);
     }
 
     /// Takes what was measured since the last call.
-    pub(crate) fn take(&mut self, has_full_disk: bool) -> Vitals {
+    pub fn take(&mut self, has_full_disk: bool) -> Vitals {
         Vitals { has_full_disk, ..std::mem::take(&mut self.vitals) }
     }
 

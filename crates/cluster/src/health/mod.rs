@@ -14,8 +14,6 @@ mod meter;
 mod monitor;
 mod report;
 
-pub(crate) use meter::Meter;
-pub use meter::Vitals;
-pub(crate) use monitor::Monitor;
-pub use monitor::SlowNodes;
+pub use meter::{Meter, Vitals};
+pub use monitor::{Monitor, SlowNodes};
 pub use report::Health;

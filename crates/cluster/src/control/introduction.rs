@@ -23,13 +23,13 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// When a node introduces itself.
 #[derive(Debug, Default)]
-pub(crate) struct IntroductionTimer {
+pub struct IntroductionTimer {
     next: Monotonic,
 }
 
 impl IntroductionTimer {
     /// The nodes that get an introduction now. `unconnected` has those without a connection, and since when.
-    pub(crate) fn poll(
+    pub fn poll(
         &mut self,
         now: Monotonic,
         unconnected: impl Iterator<Item = (NodeNumber, Monotonic)>,

@@ -180,7 +180,7 @@ pub(crate) async fn drive(
     let mut lanes = start_lanes(clients, &run, values);
     let progress = Progress::new(phase.name, phase.until);
     let mut interrupted = false;
-    let watch = async {
+    let monitor = async {
         let measure = async {
             if !phase.warmup.is_zero() {
                 tokio::time::sleep(phase.warmup).await;
@@ -215,9 +215,9 @@ pub(crate) async fn drive(
         anyhow::Ok(())
     };
     match &run.pacer {
-        None => watch.await?,
+        None => monitor.await?,
         Some(pacer) => tokio::select! {
-            result = watch => result?,
+            result = monitor => result?,
             result = pacer.run() => result.context("the pacer's timer failed")?,
         },
     }

@@ -21,7 +21,7 @@ use crate::wire;
 /// with the outcome can thus arrive in time.
 const GRACE: Duration = Duration::from_millis(100);
 /// A waiting attempt asks at this interval whether its node hangs.
-pub(crate) const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An attempt with its time limits.
 pub(crate) struct Attempt<'a> {
@@ -54,7 +54,7 @@ impl<'a> Attempt<'a> {
         let mut exchange = pin!(self.exchange(&progress));
         let mut limit = self.until;
         loop {
-            let wake = limit.min(Instant::now() + WATCH_INTERVAL);
+            let wake = limit.min(Instant::now() + CHECK_INTERVAL);
             if let Ok(result) = tokio::time::timeout_at(wake, &mut exchange).await {
                 return result;
             }

@@ -20,7 +20,7 @@ pub struct Conditions<'a> {
     pub now: Monotonic,
     /// This node.
     pub me: NodeNumber,
-    /// When this process began to watch the other nodes.
+    /// When this process began to monitor the other nodes.
     pub started: Monotonic,
     /// Its control plane.
     pub control: &'a ControlPlane,

@@ -21,8 +21,8 @@ pub struct Certificates {
     sets: Arc<Mutex<Vec<Arc<dyn Set>>>>,
 }
 
-/// The thread that watches the files ends when this is dropped.
-pub struct CertificateWatch {
+/// The thread that monitors the files ends when this is dropped.
+pub struct CertificateMonitor {
     _alive: SyncSender<()>,
 }
 
@@ -47,10 +47,10 @@ impl Certificates {
     }
 
     /// Starts a thread that reloads changed files and logs warnings about them.
-    pub fn watch(&self) -> std::io::Result<CertificateWatch> {
+    pub fn monitor(&self) -> std::io::Result<CertificateMonitor> {
         let (alive, dropped) = sync_channel(0);
         let certificates = self.clone();
-        let watch = move || {
+        let monitor = move || {
             let mut logged = Vec::new();
             while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 certificates.sets().iter().for_each(|set| set.poll());
@@ -61,8 +61,8 @@ impl Certificates {
                 logged = warnings;
             }
         };
-        std::thread::Builder::new().name("certificates".into()).spawn(|| panics::guard(watch))?;
-        Ok(CertificateWatch { _alive: alive })
+        std::thread::Builder::new().name("certificates".into()).spawn(|| panics::guard(monitor))?;
+        Ok(CertificateMonitor { _alive: alive })
     }
 
     /// What is known about the files in use.

@@ -32,7 +32,7 @@ pub enum Fullness {
 
 /// Combines what the workers and the log report about a disk.
 #[derive(Debug)]
-pub struct FullnessWatch {
+pub struct FullnessMonitor {
     /// Whether each worker refuses puts.
     full: Vec<bool>,
     headroom: Headroom,
@@ -41,7 +41,7 @@ pub struct FullnessWatch {
     seen: Monotonic,
 }
 
-impl FullnessWatch {
+impl FullnessMonitor {
     /// The state of a node with this many workers.
     #[must_use]
     pub fn new(workers: usize) -> Self {
@@ -107,28 +107,28 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_reported_once_and_so_is_its_end() {
-        let mut watch = FullnessWatch::new(2);
-        assert_eq!(watch.handle_worker(START, 0, false), None);
-        assert_eq!(watch.handle_worker(START, 1, true), Some(Fullness::NoPuts));
+        let mut monitor = FullnessMonitor::new(2);
+        assert_eq!(monitor.handle_worker(START, 0, false), None);
+        assert_eq!(monitor.handle_worker(START, 1, true), Some(Fullness::NoPuts));
         // A flush frees a little space, which is soon used up.
         for second in 1..20 {
-            assert_eq!(watch.handle_worker(after(second), 1, second % 4 == 0), None, "{second}");
+            assert_eq!(monitor.handle_worker(after(second), 1, second % 4 == 0), None, "{second}");
         }
-        assert_eq!(watch.handle_worker(after(20), 1, false), None);
-        assert_eq!(watch.handle_worker(after(21), 0, false), Some(Fullness::HasSpace));
-        assert_eq!(watch.reported(), Fullness::HasSpace);
-        assert_eq!(watch.handle_worker(after(60), 0, false), None);
+        assert_eq!(monitor.handle_worker(after(20), 1, false), None);
+        assert_eq!(monitor.handle_worker(after(21), 0, false), Some(Fullness::HasSpace));
+        assert_eq!(monitor.reported(), Fullness::HasSpace);
+        assert_eq!(monitor.handle_worker(after(60), 0, false), None);
     }
 
     #[test]
     fn a_log_without_new_segments_counts_as_a_full_disk() {
-        let mut watch = FullnessWatch::new(1);
-        assert_eq!(watch.handle_headroom(START, Headroom::Short), Some(Fullness::NoPuts));
-        assert_eq!(watch.handle_worker(START, 0, true), None);
-        assert_eq!(watch.handle_headroom(after(1), Headroom::Exhausted), Some(Fullness::Nothing));
-        assert_eq!(watch.handle_headroom(after(2), Headroom::Ample), None);
-        assert_eq!(watch.handle_worker(after(6), 0, true), Some(Fullness::NoPuts));
-        assert_eq!(watch.handle_worker(after(7), 0, false), None);
-        assert_eq!(watch.handle_worker(after(11), 0, false), Some(Fullness::HasSpace));
+        let mut monitor = FullnessMonitor::new(1);
+        assert_eq!(monitor.handle_headroom(START, Headroom::Short), Some(Fullness::NoPuts));
+        assert_eq!(monitor.handle_worker(START, 0, true), None);
+        assert_eq!(monitor.handle_headroom(after(1), Headroom::Exhausted), Some(Fullness::Nothing));
+        assert_eq!(monitor.handle_headroom(after(2), Headroom::Ample), None);
+        assert_eq!(monitor.handle_worker(after(6), 0, true), Some(Fullness::NoPuts));
+        assert_eq!(monitor.handle_worker(after(7), 0, false), None);
+        assert_eq!(monitor.handle_worker(after(11), 0, false), Some(Fullness::HasSpace));
     }
 }

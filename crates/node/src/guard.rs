@@ -10,7 +10,7 @@ pub enum NodeGuard {
     OnlyLeadersServe,
     /// A quiesced follower goes without ticks only while coalesced heartbeats cover its group. Otherwise it has to notice by itself that
     /// its leader is gone.
-    QuiescedAreWatched,
+    QuiescedAreMonitored,
     /// A replica that the map does not name is deleted only when its group has shown that it removed it.
     RemovalNeedsProof,
     /// A voter that is replaced stays until the new replica takes its place.

@@ -168,7 +168,7 @@ pub use coordinator::{
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
-pub use fullness::{Fullness, FullnessWatch};
+pub use fullness::{Fullness, FullnessMonitor};
 pub use guard::{NodeGuard, NodeGuards};
 pub use laggards::Laggards;
 pub use limits::{WORKERS_MAX, WorkerLimits};

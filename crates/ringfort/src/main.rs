@@ -3,7 +3,7 @@
 //! ```text
 //!   server        configuration ──► logging ──► a running node ──► signals
 //!   router        the same for a router; also what runs under the name `ringfort-router`
-//!   dev           a child process per node, watched
+//!   dev           a child process per node, supervised
 //!   kv, cluster   over the HTTP client
 //!   auth          users and roles, also over the HTTP client
 //!   certs         a private authority in a directory

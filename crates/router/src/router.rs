@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_client::{Client, Endpoint, Security, Tls};
-use ringfort_listener::certificates::{CertificateWatch, Certificates};
+use ringfort_listener::certificates::{CertificateMonitor, Certificates};
 use ringfort_listener::connections::Stop;
 use ringfort_listener::inflight::InFlight;
 use ringfort_listener::listeners::{ClientListeners, ListenError};
@@ -24,7 +24,7 @@ pub struct Router {
     stop: watch::Sender<Option<Stop>>,
     stop_delay: Duration,
     threads: Vec<JoinHandle<()>>,
-    _certificate_watch: Option<CertificateWatch>,
+    _certificate_monitor: Option<CertificateMonitor>,
 }
 
 /// Why a router could not start.
@@ -51,7 +51,7 @@ impl Router {
         let listeners = ClientListeners::bind(options.listen.clone(), None, certificates)?;
         let tls = options.node_tls.clone().map(|files| follow(files, certificates)).transpose()?;
         let has_tls = tls.is_some() || options.listen.tls.is_some();
-        let certificate_watch = has_tls.then(|| certificates.watch()).transpose()?;
+        let certificate_monitor = has_tls.then(|| certificates.monitor()).transpose()?;
         let prepared = (0..options.worker_count()).map(|_| prepare(options, tls.as_ref()));
         let (runtimes, workers): (Vec<_>, Vec<_>) = prepared.collect::<Result<_, _>>()?;
         // Connections to nodes use the descriptors that this leaves for peers.
@@ -84,7 +84,7 @@ impl Router {
             stop,
             stop_delay: options.stop_delay,
             threads,
-            _certificate_watch: certificate_watch,
+            _certificate_monitor: certificate_monitor,
         })
     }
 

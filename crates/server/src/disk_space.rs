@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ringfort_disk::{DiskError, DiskErrorKind};
 use ringfort_listener::clock;
 use ringfort_node::host::Headroom;
-use ringfort_node::{Fullness, FullnessWatch, Space};
+use ringfort_node::{Fullness, FullnessMonitor, Space};
 use ringfort_request::ReadyCheck;
 
 /// Advice for a full disk.
@@ -24,7 +24,7 @@ pub(crate) struct DiskSpace {
 
 #[derive(Debug)]
 struct State {
-    watch: FullnessWatch,
+    monitor: FullnessMonitor,
     figures: DiskFigures,
     /// Why the log gets no segment.
     why: Option<DiskError>,
@@ -52,8 +52,8 @@ pub(crate) struct DiskFigures {
 
 impl DiskSpace {
     pub(crate) fn new(data_dir: &Path, workers: usize) -> Self {
-        let (watch, figures) = (FullnessWatch::new(workers), DiskFigures::default());
-        let state = Mutex::new(State { watch, figures, why: None });
+        let (monitor, figures) = (FullnessMonitor::new(workers), DiskFigures::default());
+        let state = Mutex::new(State { monitor, figures, why: None });
         Self { data_dir: data_dir.to_owned(), state }
     }
 
@@ -61,7 +61,7 @@ impl DiskSpace {
     pub(crate) fn handle_worker(&self, worker: usize, space: &Space, is_full: bool) {
         let mut state = self.state();
         (state.figures.free, state.figures.reserve) = (space.free, space.reserve());
-        let change = state.watch.handle_worker(clock::now(), worker, is_full);
+        let change = state.monitor.handle_worker(clock::now(), worker, is_full);
         self.log_change(&state, change);
     }
 
@@ -69,13 +69,13 @@ impl DiskSpace {
     pub(crate) fn handle_headroom(&self, headroom: Headroom, why: Option<&DiskError>) {
         let mut state = self.state();
         state.why = why.cloned();
-        let change = state.watch.handle_headroom(clock::now(), headroom);
+        let change = state.monitor.handle_headroom(clock::now(), headroom);
         self.log_change(&state, change);
     }
 
     /// Whether puts are refused.
     pub(crate) fn is_full(&self) -> bool {
-        self.state().watch.reported() != Fullness::HasSpace
+        self.state().monitor.reported() != Fullness::HasSpace
     }
 
     /// Why the log gets no segment; `None` if it does.
@@ -93,7 +93,7 @@ impl DiskSpace {
     /// For `/readyz`. It takes no node out of service.
     pub(crate) fn check(&self) -> ReadyCheck {
         let state = self.state();
-        let (ok, detail) = match state.watch.reported() {
+        let (ok, detail) = match state.monitor.reported() {
             Fullness::HasSpace => (true, "the disk has space for puts".to_owned()),
             full => (false, format!("{}: {}; {}", refused(full), state.cause(), state.help())),
         };

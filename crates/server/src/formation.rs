@@ -32,7 +32,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::atomic_file;
 use crate::cluster_changes;
-use crate::cluster_recovery::watch::RecoveryWatch;
+use crate::cluster_recovery::monitor::RecoveryMonitor;
 use crate::disk::FileDisk;
 use crate::dns;
 use crate::fatal;
@@ -75,7 +75,7 @@ pub(crate) struct FormationHost {
     /// The first worker, once the node serves its cluster.
     cluster: RefCell<Weak<Host>>,
     /// Exists from then on too.
-    recovery_watch: RefCell<Option<Rc<RecoveryWatch>>>,
+    recovery_monitor: RefCell<Option<Rc<RecoveryMonitor>>>,
     /// Addresses and boot ids that nodes of this cluster have sent, by name.
     met: RefCell<BTreeMap<NodeName, (Addresses, BootId)>>,
 }
@@ -99,7 +99,7 @@ impl FormationHost {
             failed: RefCell::default(),
             inits: RefCell::default(),
             cluster: RefCell::default(),
-            recovery_watch: RefCell::default(),
+            recovery_monitor: RefCell::default(),
             met: RefCell::default(),
         }
     }
@@ -236,9 +236,9 @@ impl FormationHost {
     }
 
     /// Sets the worker through which the cluster can be changed.
-    pub(crate) fn set_cluster(&self, host: &Rc<Host>, watch: &Rc<RecoveryWatch>) {
+    pub(crate) fn set_cluster(&self, host: &Rc<Host>, monitor: &Rc<RecoveryMonitor>) {
         *self.cluster.borrow_mut() = Rc::downgrade(host);
-        *self.recovery_watch.borrow_mut() = Some(Rc::clone(watch));
+        *self.recovery_monitor.borrow_mut() = Some(Rc::clone(monitor));
     }
 
     /// The configured seeds that are addresses.
@@ -246,8 +246,8 @@ impl FormationHost {
         self.seeds.iter().filter(|seed| !is_dns_seed(seed)).cloned().collect()
     }
 
-    pub(crate) fn recovery_watch(&self) -> Option<Rc<RecoveryWatch>> {
-        self.recovery_watch.borrow().clone()
+    pub(crate) fn recovery_monitor(&self) -> Option<Rc<RecoveryMonitor>> {
+        self.recovery_monitor.borrow().clone()
     }
 
     /// Whether a node has missed a recovery that this one knows of. This one must not join it.
@@ -280,9 +280,9 @@ impl FormationHost {
             let answer = match answered {
                 Ok(Answered { from, .. }) if host.is_behind(&from) => None,
                 Ok(Answered { from, message }) => {
-                    if let Some(watch) = host.recovery_watch() {
+                    if let Some(monitor) = host.recovery_monitor() {
                         let is_seed = host.core.borrow().is_seed(&address);
-                        watch.handle_contact(&address, is_seed, &from);
+                        monitor.handle_contact(&address, is_seed, &from);
                     }
                     let answer = match decode(message) {
                         Some(FormationMessage::Response(answer))

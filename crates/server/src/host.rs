@@ -29,7 +29,7 @@ use crate::formation_status::FormationStatus;
 use crate::inbox::Inbox;
 use crate::inflight::{Executing, Waiter};
 use crate::log_thread::LogInput;
-use crate::memory::MemoryWatch;
+use crate::memory::MemoryMonitor;
 use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
 use crate::options::EngineKind;
 use crate::peer_connections::PeerConnections;
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
     pub(crate) refusals: Refusals,
     pub(crate) laggards: Mutex<Laggards>,
     pub(crate) disk_space: DiskSpace,
-    pub(crate) memory: MemoryWatch,
+    pub(crate) memory: MemoryMonitor,
     pub(crate) formation: watch::Receiver<FormationStatus>,
     /// Bytes of the disk that each worker needs for its flushes, as of its last look.
     pub(crate) for_flushes: Vec<AtomicU64>,

@@ -152,8 +152,8 @@ impl PeerHost for PeerEvents {
         if host.is_some_and(|host| crate::introductions::receive(&host, from, question.clone())) {
             return Box::pin(std::future::ready(None));
         }
-        let watch = self.formation.as_ref().and_then(|formation| formation.recovery_watch());
-        if let Some(answer) = watch.and_then(|watch| watch.answer(from, question.clone())) {
+        let monitor = self.formation.as_ref().and_then(|formation| formation.recovery_monitor());
+        if let Some(answer) = monitor.and_then(|monitor| monitor.answer(from, question.clone())) {
             return Box::pin(std::future::ready(Some(answer)));
         }
         let (formation, from) = (self.formation.clone(), from.clone());

@@ -23,7 +23,7 @@ use crate::host::NodeInfo;
 use crate::identity::IdentityError;
 use crate::inflight::Waiter;
 use crate::lineage_files::start_ledger;
-use crate::memory::MemoryWatch;
+use crate::memory::MemoryMonitor;
 use crate::options::ServerOptions;
 use crate::phase::Phase;
 use crate::refusals::Refusals;
@@ -52,7 +52,7 @@ pub(crate) fn recover_node(
     disk: &mut FileDisk,
     membership: &mut Membership,
     phase: &watch::Sender<Phase>,
-    memory: &MemoryWatch,
+    memory: &MemoryMonitor,
 ) -> Result<Recovered, StartError> {
     let Membership { identity, record, number, boot, .. } = &*membership;
     if identity.is_plan_pending {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
 
 use ringfort_cluster::control::{CreatedGroups, IdentityContent};
-use ringfort_listener::certificates::{CertificateWatch, Certificates};
+use ringfort_listener::certificates::{CertificateMonitor, Certificates};
 use ringfort_listener::clock;
 use ringfort_listener::limits;
 use ringfort_node::creation_submission;
@@ -28,7 +28,7 @@ use crate::inbox::Inbox;
 use crate::listeners::Listeners;
 use crate::log_events::LogEvents;
 use crate::log_thread::{LogInput, LogThread};
-use crate::memory::MemoryWatch;
+use crate::memory::MemoryMonitor;
 use crate::metrics::LogFigures;
 use crate::options::{EngineKind, ServerOptions};
 use crate::phase::Phase;
@@ -52,7 +52,7 @@ pub struct Server {
     log_thread: JoinHandle<()>,
     background: JoinHandle<()>,
     engine_threads: Vec<JoinHandle<()>>,
-    _certificate_watch: Option<CertificateWatch>,
+    _certificate_monitor: Option<CertificateMonitor>,
     _data_dir: DataDir,
 }
 
@@ -64,12 +64,12 @@ impl Server {
     /// See [`StartError`]. Damage of a shard is no error: the shard is closed, and the reason is logged.
     pub fn start(options: &ServerOptions, certificates: &Certificates) -> Result<Self, StartError> {
         limits::raise_open_files();
-        let (memory, ref options) = MemoryWatch::start(options);
+        let (memory, ref options) = MemoryMonitor::start(options);
         let data_dir = DataDir::hold(&options.node.data_dir)?;
         let accounts = Arc::new(AccountsCopy::open(options)?);
         // Before the log is touched: a start fails early if an address is in use.
         let listeners = Listeners::bind(options, certificates)?;
-        let certificate_watch = watch_certificates(options, certificates)?;
+        let certificate_monitor = monitor_certificates(options, certificates)?;
         // An error below drops the sender, and the threads that follow the phase end.
         let (phase, phases) = watch::channel(Phase::Forming);
         let (to_formation, inits) = formation_channels();
@@ -159,7 +159,7 @@ impl Server {
             log_thread,
             background,
             engine_threads,
-            _certificate_watch: certificate_watch,
+            _certificate_monitor: certificate_monitor,
             _data_dir: data_dir,
         })
     }
@@ -201,13 +201,13 @@ fn formation_channels() -> (ClientEnds, FormationEnds) {
     ((to_formation, statuses), (inits, status))
 }
 
-/// Watches the files of TLS, if there are any.
-fn watch_certificates(
+/// Monitors the files of TLS, if there are any.
+fn monitor_certificates(
     options: &ServerOptions,
     certificates: &Certificates,
-) -> Result<Option<CertificateWatch>, StartError> {
+) -> Result<Option<CertificateMonitor>, StartError> {
     let has_tls = options.client_tls.is_some() || options.peer_tls.is_some();
-    has_tls.then(|| certificates.watch()).transpose().map_err(system("a thread"))
+    has_tls.then(|| certificates.monitor()).transpose().map_err(system("a thread"))
 }
 
 /// Writes the creation of new groups to the log, and waits until it is durable.

@@ -19,7 +19,7 @@ use crate::account_changes;
 use crate::backend::NodeBackend;
 use crate::background::Job;
 use crate::bootstrap::Membership;
-use crate::cluster_recovery::watch::RecoveryWatch;
+use crate::cluster_recovery::monitor::RecoveryMonitor;
 use crate::disk::FileDisk;
 use crate::engine_jobs::EngineJobs;
 use crate::fatal;
@@ -125,9 +125,9 @@ impl WorkerStart {
             tokio::task::spawn_local(lineage_files::keep_stored(self.disk, ledger, has_peers));
         }
         if let Some(formation) = &formation {
-            let watch = RecoveryWatch::new(&host, formation.static_seeds(), has_tls);
-            formation.set_cluster(&host, &watch);
-            tokio::task::spawn_local(watch.run(self.done.clone()));
+            let monitor = RecoveryMonitor::new(&host, formation.static_seeds(), has_tls);
+            formation.set_cluster(&host, &monitor);
+            tokio::task::spawn_local(monitor.run(self.done.clone()));
             tokio::task::spawn_local(Rc::clone(formation).serve(links));
         }
         let turns = Rc::new(Turns::new(

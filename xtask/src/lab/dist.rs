@@ -29,10 +29,10 @@ pub(crate) fn dist(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode
     let home = target.join("dist");
     let (raw, profile) = (home.join("profiles"), home.join("profile"));
 
-    let watched = build(root, &home.join("watched"), "profile-generate", &raw)?;
+    let instrumented = build(root, &home.join("instrumented"), "profile-generate", &raw)?;
     // Build scripts have written profiles too.
     remove(&raw)?;
-    train(&watched, &LabDirectory::new(&target)?)?;
+    train(&instrumented, &LabDirectory::new(&target)?)?;
     let mut merge = Command::new(&profdata);
     run(merge.arg("merge").arg("--output").arg(&profile).arg(&raw))?;
     remove(&raw)?;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 
-/// How long the watching thread sleeps at a time.
+/// How long the monitoring thread sleeps at a time.
 const NAP: Duration = Duration::from_millis(1);
 /// A longer delay is a pause of the machine. Other threads delay a wake-up by only one to three milliseconds.
 const LATE: Duration = Duration::from_millis(5);
@@ -25,17 +25,17 @@ pub(super) struct Standstills {
 }
 
 /// A thread that sleeps repeatedly, and records late wake-ups.
-pub(super) struct Watch {
+pub(super) struct Monitor {
     ends: Arc<AtomicBool>,
     thread: JoinHandle<Standstills>,
 }
 
-impl Watch {
+impl Monitor {
     /// Starts the thread.
     pub(super) fn start() -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let seen_by_thread = ends.clone();
-        Self { ends, thread: thread::spawn(move || watch(&seen_by_thread)) }
+        Self { ends, thread: thread::spawn(move || monitor(&seen_by_thread)) }
     }
 
     /// Stops the thread, and returns the pauses.
@@ -44,11 +44,11 @@ impl Watch {
     /// The thread panicked.
     pub(super) fn stop(self) -> anyhow::Result<Standstills> {
         self.ends.store(true, Ordering::Relaxed);
-        self.thread.join().map_err(|_| anyhow!("the thread that watches the machine panicked"))
+        self.thread.join().map_err(|_| anyhow!("the thread that monitors the machine panicked"))
     }
 }
 
-fn watch(ends: &AtomicBool) -> Standstills {
+fn monitor(ends: &AtomicBool) -> Standstills {
     let began = Instant::now();
     let (mut still, mut longest) = (Duration::ZERO, Duration::ZERO);
     while !ends.load(Ordering::Relaxed) {

@@ -93,7 +93,7 @@ impl Frames for Exchange {
         self.advance(cx);
         match (self.outbox.message.take(), &self.call) {
             (Some(message), _) => {
-                Poll::Ready(Some(Frame::data(Piece::watched(message, Rc::clone(&self.link)))))
+                Poll::Ready(Some(Frame::data(Piece::monitored(message, Rc::clone(&self.link)))))
             }
             (None, None) => Poll::Ready(self.trailers.take().map(Frame::trailers)),
             (None, Some(_)) => Poll::Pending,

@@ -100,8 +100,8 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// A piece that counts as an answer of its own for the watch over slow clients: a pause between two is not the client's fault.
-    pub(crate) fn watched(bytes: Bytes, link: Rc<Link>) -> Self {
+    /// A piece that counts as an answer of its own for the monitor of slow clients: a pause between two is not the client's fault.
+    pub(crate) fn monitored(bytes: Bytes, link: Rc<Link>) -> Self {
         Self { bytes, untaken: Some(Rc::new(Untaken::new(link))) }
     }
 }

@@ -22,8 +22,8 @@ use super::bell::Bell;
 use super::body::Outgoing;
 use super::leaving::{ON_ITS_WAY, leave};
 use super::link::Link;
+use super::monitor::{Monitor, Verdict};
 use super::stream::Stream;
-use super::watch::{Verdict, Watch};
 use super::{HttpApi, ending};
 use crate::Backend;
 
@@ -116,7 +116,7 @@ impl<B: Backend> HttpApi<B> {
     {
         let tick = self.protocols.tick;
         let mut connection = pin!(connection);
-        let mut watch = Watch::new(self.protocols.idle_ticks_max);
+        let mut monitor = Monitor::new(self.protocols.idle_ticks_max);
         let mut alarm = pin!(tokio::time::sleep(tick));
         let mut leaving = pin!(async {
             shutdown.await;
@@ -133,7 +133,7 @@ impl<B: Backend> HttpApi<B> {
                 }
                 while alarm.as_mut().poll(cx).is_ready() {
                     alarm.as_mut().reset(tokio::time::Instant::now() + tick);
-                    match watch.tick(link) {
+                    match monitor.tick(link) {
                         Verdict::Keep => {}
                         Verdict::Close if closing => return Poll::Ready(Verdict::Abort),
                         verdict => return Poll::Ready(verdict),

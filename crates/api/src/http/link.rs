@@ -31,7 +31,7 @@ pub(crate) struct Link {
     untaken: Cell<usize>,
     /// Those among them of which it took something in this tick, or that are new.
     moving: Cell<usize>,
-    /// Counts the ticks of the watch.
+    /// Counts the ticks of the monitor.
     tick: Cell<u64>,
     /// The client does not take what there is to write.
     pub(crate) write_blocked: Cell<bool>,

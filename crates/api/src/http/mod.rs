@@ -8,7 +8,7 @@
 //! ```text
 //!  bytes ─► stream ─► hyper ─► API ──► host ─► route ─┬─► kv        one key: the fast path
 //!             ├─ heads          │                     ├─► list      listing and its cursors
-//!             └─ link ◄─ watch  │                     ├─► batch     many operations, JSON ─► json_body
+//!             └─ link ◄─ monitor  │                     ├─► batch     many operations, JSON ─► json_body
 //!                slow clients   │                     └─► cluster, change, auth, documents
 //!                               └─ reply, problem ─► one place that writes responses
 //! ```
@@ -55,6 +55,7 @@ mod leaving;
 pub(crate) mod link;
 mod list;
 mod member;
+mod monitor;
 mod object;
 mod options;
 mod percent;
@@ -73,7 +74,6 @@ mod tags;
 mod turn;
 mod update;
 pub(crate) mod upload;
-mod watch;
 
 pub use api::HttpApi;
 pub(crate) use api::caught;

@@ -33,7 +33,7 @@ pub(crate) struct Protocols {
 impl Protocols {
     pub(crate) fn new(options: &HttpOptions) -> Self {
         let mut builder = auto::Builder::new(TokioLocalExecutor::new());
-        // No `header_read_timeout`: it costs an allocation, a timer and a clock read per request, and the watch does the
+        // No `header_read_timeout`: it costs an allocation, a timer and a clock read per request, and the monitor does the
         // same for none. No `pipeline_flush`: it buffers the answers to all pipelined requests without a bound.
         builder.http1().half_close(true).max_buf_size(HEAD_BYTES_MAX as usize);
         builder

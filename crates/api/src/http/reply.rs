@@ -81,7 +81,7 @@ pub(crate) struct Reply {
     pub(crate) is_relayed: bool,
     /// The methods of the route, for 405.
     pub(crate) allow: Option<&'static str>,
-    /// Where progress can be watched, for 202.
+    /// Where progress is shown, for 202.
     pub(crate) location: Option<HeaderValue>,
     /// The code of a refusal.
     pub(crate) code: Option<Code>,

@@ -1,4 +1,4 @@
-//! The byte stream under a connection: counts what goes through for the watch over slow clients, and holds back the bare
+//! The byte stream under a connection: counts what goes through for the monitor of slow clients, and holds back the bare
 //! answers that hyper gives on its own, so that better ones can take their place.
 //!
 //! hyper answers what is no HTTP/1.1 (a malformed head, one too large) with a status and nothing else, then ends the

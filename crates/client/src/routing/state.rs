@@ -10,7 +10,7 @@ use super::map::{Map, Round};
 use super::monitor::Monitor;
 use super::node::{Check, Node};
 use super::refresh::Schedule;
-use crate::attempt::WATCH_INTERVAL;
+use crate::attempt::CHECK_INTERVAL;
 use crate::client::Options;
 use crate::error::Failure;
 use crate::pool::Pool;
@@ -108,7 +108,7 @@ impl Routing {
         let status = node.status();
         let (is_up, silence) = (status.is_up(), self.time(Instant::now()).since(status.heard));
         drop(status);
-        if is_up && silence >= WATCH_INTERVAL {
+        if is_up && silence >= CHECK_INTERVAL {
             node.check_now.notify_one();
         }
         !is_up && self.lock().map.is_any_up()

@@ -110,7 +110,7 @@ impl<W> Worker<W> {
         let (round, set_version) = (heartbeat.round, heartbeat.set_version);
         let pair = (from, heartbeat.worker);
         if set.is_some() {
-            // A group that is missing from the new set has to watch its leader itself.
+            // A group that is missing from the new set has to monitor its leader itself.
             for (group, _, _) in self.heartbeats.covered_groups(pair) {
                 self.replicas.wake(*group);
             }

@@ -64,10 +64,10 @@ impl<W> Worker<W> {
             self.flushes.checkpoints.want([group]);
         }
         let is_led = group == GroupId::CATALOG || is_led(&open.replica);
-        let unwatched = self.config.guards.has(NodeGuard::QuiescedAreWatched)
+        let unmonitored = self.config.guards.has(NodeGuard::QuiescedAreMonitored)
             && !open.replica.leads()
             && !self.heartbeats.covers(group);
-        if open.replica.needs_no_ticks() && !open.healing && !unwatched {
+        if open.replica.needs_no_ticks() && !open.healing && !unmonitored {
             self.replicas.set_quiet(group, Quiet::Yes);
             return is_led;
         }

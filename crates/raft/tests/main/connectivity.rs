@@ -29,7 +29,7 @@ use crate::campaign;
 use crate::timed::Timed;
 
 const PROGRESS_TIMEOUTS: u32 = 5;
-const WATCHED_TIMEOUTS: u32 = 20;
+const OBSERVED_TIMEOUTS: u32 = 20;
 /// Allowed increase of the term: one for a necessary election, and some for candidates that start
 /// at the same time.
 const TERMS_MAX: u64 = 3;
@@ -135,13 +135,13 @@ enum After {
     Idle,
 }
 
-struct Watched {
+struct Observed {
     timed: Timed,
     proposed: Vec<Position>,
     proposes: bool,
 }
 
-impl Watched {
+impl Observed {
     fn new(replicas: u64, seed: u64, guards: Guards) -> Self {
         // With leases, granted leases have the same effect as stickiness. Without them, only
         // stickiness prevents votes.
@@ -202,54 +202,54 @@ impl Watched {
 
 /// Elects a leader, commits, cuts the links, and observes.
 fn run(graph: &Graph, seed: u64, after: After, guards: Guards) -> Run {
-    let mut watched = Watched::new(graph.replicas, seed, guards);
-    let timeout = watched.timed.cluster.settings().election_timeout;
-    while watched.proposed.is_empty() || !watched.has_committed() {
-        watched.step();
-        assert!(watched.timed.cluster.now < Monotonic(60_000_000_000), "a connected group elects");
+    let mut observed = Observed::new(graph.replicas, seed, guards);
+    let timeout = observed.timed.cluster.settings().election_timeout;
+    while observed.proposed.is_empty() || !observed.has_committed() {
+        observed.step();
+        assert!(observed.timed.cluster.now < Monotonic(60_000_000_000), "a connected group elects");
     }
-    let more = Duration::from_nanos(watched.timed.random.below(1_000_000_000));
-    let cut = watched.timed.cluster.now + more;
-    watched.step_until(cut);
-    for from in watched.timed.cluster.ids() {
-        for to in watched.timed.cluster.ids() {
+    let more = Duration::from_nanos(observed.timed.random.below(1_000_000_000));
+    let cut = observed.timed.cluster.now + more;
+    observed.step_until(cut);
+    for from in observed.timed.cluster.ids() {
+        for to in observed.timed.cluster.ids() {
             if !graph.links.contains(&(from.0, to.0)) {
-                watched.timed.cut.insert((from, to));
+                observed.timed.cut.insert((from, to));
             }
         }
     }
-    let (cut, term) = (watched.timed.cluster.now, watched.term());
-    let (due, end) = (cut + timeout * PROGRESS_TIMEOUTS, cut + timeout * WATCHED_TIMEOUTS);
-    let leader = watched.timed.cluster.leader().unwrap().0;
+    let (cut, term) = (observed.timed.cluster.now, observed.term());
+    let (due, end) = (cut + timeout * PROGRESS_TIMEOUTS, cut + timeout * OBSERVED_TIMEOUTS);
+    let leader = observed.timed.cluster.leader().unwrap().0;
     let mut result = Run {
-        claimed: after != After::Idle && graph.has_witness(|id| watched.last(id)),
+        claimed: after != After::Idle && graph.has_witness(|id| observed.last(id)),
         resumed: None,
         claimed_late: false,
         kept: graph.reaches_quorum(leader, |_| true),
         terms: 0,
     };
-    watched.proposed.clear();
-    watched.proposes = after != After::Idle;
+    observed.proposed.clear();
+    observed.proposes = after != After::Idle;
     let mut due_passed = false;
-    while watched.timed.cluster.now < end {
-        watched.step();
-        let now = watched.timed.cluster.now;
-        if result.resumed.is_none() && watched.has_committed() {
+    while observed.timed.cluster.now < end {
+        observed.step();
+        let now = observed.timed.cluster.now;
+        if result.resumed.is_none() && observed.has_committed() {
             result.resumed = Some(now.since(cut));
         }
         if result.resumed.is_some() {
-            watched.proposed.clear();
+            observed.proposed.clear();
         }
         if now >= due && !due_passed {
             due_passed = true;
-            result.claimed_late = graph.has_witness(|id| watched.last(id));
+            result.claimed_late = graph.has_witness(|id| observed.last(id));
         }
         let done = result.resumed.is_some() || (!result.claimed && due_passed);
         if after == After::Progress && done {
             break;
         }
     }
-    result.terms = watched.term().0 - term.0;
+    result.terms = observed.term().0 - term.0;
     result
 }
 
@@ -270,11 +270,11 @@ struct Row<'a> {
     terms: u64,
 }
 
-fn row(graph: &Graph, seeds: u64, watched: u64, guards: Guards) -> Row<'_> {
+fn row(graph: &Graph, seeds: u64, observed: u64, guards: Guards) -> Row<'_> {
     let limit = Settings::default().election_timeout * PROGRESS_TIMEOUTS;
-    let busy = |seed| if seed < watched { After::Busy } else { After::Progress };
+    let busy = |seed| if seed < observed { After::Busy } else { After::Progress };
     let busy = (0..seeds).map(|seed| run(graph, seed, busy(seed), guards));
-    let idle = (0..watched).map(|seed| run(graph, seed, After::Idle, guards));
+    let idle = (0..observed).map(|seed| run(graph, seed, After::Idle, guards));
     let runs: Vec<_> = busy.chain(idle).collect();
     let mut times: Vec<_> = runs
         .iter()
@@ -319,13 +319,13 @@ impl Row<'_> {
 }
 
 /// Runs all graphs, prints the worst ones, and checks the claims.
-fn examine(graphs: &[Graph], seeds: u64, watched: u64) {
+fn examine(graphs: &[Graph], seeds: u64, observed: u64) {
     let mut rows: Vec<_> =
-        graphs.iter().map(|graph| row(graph, seeds, watched, Guards::default())).collect();
+        graphs.iter().map(|graph| row(graph, seeds, observed, Guards::default())).collect();
     rows.sort_by_key(|row| std::cmp::Reverse((row.p99, row.worst)));
     let with_witness = rows.iter().filter(|row| row.claimed > 0).count();
     println!(
-        "{} graphs, {seeds} seeds each ({watched} watched for storms), {with_witness} graphs with a \
+        "{} graphs, {seeds} seeds each ({observed} observed for storms), {with_witness} graphs with a \
          witness. Seconds until commits resume, worst first:",
         rows.len()
     );

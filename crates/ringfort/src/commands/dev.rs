@@ -1,7 +1,7 @@
 //! `ringfort dev`: a whole local cluster of separate node processes and a router, for as long as this process lives.
 //!
 //! ```text
-//!   ports free? ──► children ──► /readyz of each ──► "ready" ──► watch ──Ctrl-C, SIGTERM, SIGHUP──► stop all ──► exit 0
+//!   ports free? ──► children ──► /readyz of each ──► "ready" ──► supervise ──Ctrl-C, SIGTERM, SIGHUP──► stop all ──► exit 0
 //!                      │                               │
 //!                      └── one ends before: exit 3     └── one ends: reported, not restarted; the last: exit 3
 //! ```
@@ -205,7 +205,7 @@ async fn run_nodes(
 ) -> Result<Exit, Failure> {
     let signals = StopSignals::take();
     let mut signals = signals
-        .map_err(|error| Failure::not_done(format_args!("signals cannot be watched: {error}")))?;
+        .map_err(|error| Failure::not_done(format_args!("signals cannot be handled: {error}")))?;
     let (stop, stopped) = watch::channel(false);
     let (stop_router, router_stopped) = watch::channel(false);
     let (mut running, mut router) = (JoinSet::new(), JoinSet::new());
@@ -219,7 +219,7 @@ async fn run_nodes(
     };
     let ended = tokio::select! {
         () = signals.recv() => Ok(Exit::Done),
-        ended = start_and_watch(nodes, &mut running, &stopped, start_router, restart) => ended,
+        ended = start_and_supervise(nodes, &mut running, &stopped, start_router, restart) => ended,
     };
     // The router first: its requests in flight need the nodes.
     stop_router.send_replace(true);
@@ -235,8 +235,8 @@ async fn run_nodes(
     }
 }
 
-/// Starts the nodes, and watches them until none is left.
-async fn start_and_watch(
+/// Starts the nodes, and supervises them until none is left.
+async fn start_and_supervise(
     nodes: &[NodeOptions],
     running: &mut JoinSet<Ended>,
     stopped: &watch::Receiver<bool>,
@@ -246,13 +246,13 @@ async fn start_and_watch(
     for node in nodes {
         let (id, port, data_dir) = (&node.id, node.client_port, node.data_dir.display());
         say(&format!("node {id}: http://127.0.0.1:{port}, data in {data_dir}"));
-        running.spawn(node_process::watch(id.clone(), node.spawn()?, stopped.clone()));
+        running.spawn(node_process::supervise(id.clone(), node.spawn()?, stopped.clone()));
     }
-    watch_nodes(nodes, running, start_router, restart).await
+    supervise_nodes(nodes, running, start_router, restart).await
 }
 
 /// Waits until all are ready, says so, and goes on until none is left.
-async fn watch_nodes(
+async fn supervise_nodes(
     nodes: &[NodeOptions],
     running: &mut JoinSet<Ended>,
     start_router: impl Future<Output = ()>,

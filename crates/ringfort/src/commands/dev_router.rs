@@ -67,7 +67,7 @@ pub(super) async fn run(
     };
     tokio::select! {
         _ = async { tokio::join!(announce, control) } => {}
-        ended = node_process::watch("router".to_owned(), child, ending) => {
+        ended = node_process::supervise("router".to_owned(), child, ending) => {
             if !ended.asked {
                 say(&format!("The router {}; the nodes keep serving.", ended.fate()));
             }

@@ -1,4 +1,4 @@
-//! A node as a child process: started, watched, stopped.
+//! A node as a child process: started, supervised, stopped.
 //!
 //! The child holds the other end of a pipe as its standard input: however this process ends, the child notices and stops.
 
@@ -108,8 +108,12 @@ impl NodeOptions {
     }
 }
 
-/// Watches a node to its end; asks it to stop once `stop` turns true, and kills it where it does not.
-pub(super) async fn watch(id: String, mut child: Child, mut stop: watch::Receiver<bool>) -> Ended {
+/// Supervises a node to its end; asks it to stop once `stop` turns true, and kills it where it does not.
+pub(super) async fn supervise(
+    id: String,
+    mut child: Child,
+    mut stop: watch::Receiver<bool>,
+) -> Ended {
     // Held until the end: closing it would stop the node.
     let input = child.stdin.take();
     let by_itself = tokio::select! {

@@ -89,9 +89,9 @@ fn serve(
     log: &Logging,
 ) -> Result<Exit, Failure> {
     let (sender, events) = mpsc::channel();
-    watch_signals(sender.clone())?;
+    monitor_signals(sender.clone())?;
     if stop_with_stdin {
-        watch_parent(sender.clone())?;
+        monitor_parent(sender.clone())?;
     }
     let certificates = Certificates::default();
     start_node(effective, certificates.clone(), sender.clone())?;
@@ -185,18 +185,18 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure
 }
 
 /// Takes over the signals before anything is started: none is lost.
-fn watch_signals(events: Sender<Event>) -> Result<(), Failure> {
+fn monitor_signals(events: Sender<Event>) -> Result<(), Failure> {
     let runtime = super::runtime()?;
     let entered = runtime.enter();
-    let watch = |kind| {
+    let handle = |kind| {
         signal(kind)
-            .map_err(|error| Failure::not_done(format_args!("signals cannot be watched: {error}")))
+            .map_err(|error| Failure::not_done(format_args!("signals cannot be handled: {error}")))
     };
-    let mut terminate = watch(SignalKind::terminate())?;
-    let mut interrupt = watch(SignalKind::interrupt())?;
-    let mut hangup = watch(SignalKind::hangup())?;
-    // Watched so that it does not end the process: a file that may not grow is a disk that is full.
-    let mut file_size = watch(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
+    let mut terminate = handle(SignalKind::terminate())?;
+    let mut interrupt = handle(SignalKind::interrupt())?;
+    let mut hangup = handle(SignalKind::hangup())?;
+    // Handled so that it does not end the process: a file that may not grow is a disk that is full.
+    let mut file_size = handle(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
     drop(entered);
     spawn("signals", move || {
         runtime.block_on(async {
@@ -214,8 +214,8 @@ fn watch_signals(events: Sender<Event>) -> Result<(), Failure> {
     })
 }
 
-/// Watches standard input, which a parent keeps open as long as it lives.
-fn watch_parent(events: Sender<Event>) -> Result<(), Failure> {
+/// Monitors standard input, which a parent keeps open as long as it lives.
+fn monitor_parent(events: Sender<Event>) -> Result<(), Failure> {
     spawn("parent", move || {
         let mut ignored = [0; 64];
         let mut input = std::io::stdin().lock();

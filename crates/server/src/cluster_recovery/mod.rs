@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `offline`, `survivor`, `probe`, `summary` | in `ringfort cluster recover` | makes a plan, and stores it in the surviving directories |
 //! | `keep`, `execute` | at the next start of a survivor | keeps its old data, and executes that plan |
-//! | `watch` | on every node | finds out whether the node has missed a recovery, and tells others |
+//! | `monitor` | on every node | finds out whether the node has missed a recovery, and tells others |
 //! | `rejoin` | at the start of a lost node | sets its data aside |
 //! | `lift` | in `ringfort cluster lift-refusal` | lets a refused directory start again |
 
@@ -12,13 +12,13 @@ pub(crate) mod execute;
 mod files;
 pub(crate) mod keep;
 mod lift;
+pub(crate) mod monitor;
 mod offline;
 mod probe;
 pub(crate) mod rejoin;
 mod summary;
 mod survivor;
 pub(crate) mod view;
-pub(crate) mod watch;
 
 pub use files::{PLAN_FILE, RecoverError};
 pub use lift::RefusedDirectory;

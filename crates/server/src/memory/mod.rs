@@ -6,7 +6,7 @@ mod reusable;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfort_listener::clock;
-use ringfort_node::{Fullness, FullnessWatch, Memory, MemoryReport, MemoryShare, memory_remedy};
+use ringfort_node::{Fullness, FullnessMonitor, Memory, MemoryReport, MemoryShare, memory_remedy};
 use ringfort_request::ReadyCheck;
 
 use self::limits::{Bound, MemoryLimits, Source, deciding};
@@ -45,7 +45,7 @@ const CACHE_SHARE: u64 = 2;
 
 /// The state of the process's memory, from measurements of the workers.
 #[derive(Debug)]
-pub(crate) struct MemoryWatch {
+pub(crate) struct MemoryMonitor {
     limits: MemoryLimits,
     /// All data is in memory, not only buffers and caches.
     holds_data: bool,
@@ -57,7 +57,7 @@ struct State {
     /// Bytes of the stores of each worker.
     stored: Vec<u64>,
     /// Whether puts are refused.
-    watch: FullnessWatch,
+    monitor: FullnessMonitor,
     reusable: Reusable,
     figures: MemoryFigures,
 }
@@ -78,20 +78,20 @@ pub(crate) struct MemoryFigures {
     source: Option<Source>,
 }
 
-impl MemoryWatch {
+impl MemoryMonitor {
     /// Also returns the options with workers, buffers and caches that fit into the memory.
     pub(crate) fn start(options: &ServerOptions) -> (Self, ServerOptions) {
         let options = fit_workers(options);
-        let watch = Self::new(&options);
-        let fitted = watch.fit(&options);
-        (watch, fitted)
+        let monitor = Self::new(&options);
+        let fitted = monitor.fit(&options);
+        (monitor, fitted)
     }
 
     fn new(options: &ServerOptions) -> Self {
         let workers = usize::from(options.worker_count());
         let state = State {
             stored: vec![0; workers],
-            watch: FullnessWatch::new(workers),
+            monitor: FullnessMonitor::new(workers),
             reusable: Reusable::default(),
             figures: MemoryFigures::default(),
         };
@@ -162,8 +162,8 @@ impl MemoryWatch {
     ) {
         let mut state = self.state();
         state.figures.refused += refused;
-        let change = state.watch.handle_worker(clock::now(), worker, is_full);
-        state.figures.is_full = state.watch.reported() != Fullness::HasSpace;
+        let change = state.monitor.handle_worker(clock::now(), worker, is_full);
+        state.figures.is_full = state.monitor.reported() != Fullness::HasSpace;
         match change {
             None => {}
             Some(Fullness::HasSpace) => {
@@ -271,11 +271,11 @@ mod tests {
         let said = |engine| {
             let mut options = ServerOptions::default();
             options.storage.engine = engine;
-            let watch = MemoryWatch::new(&options);
-            assert!(watch.check().ok);
-            watch.handle_worker(0, MemoryReport { refused: 3, is_full: true });
-            assert!(!watch.check().ok && watch.figures().refused == 3);
-            watch.check().detail
+            let monitor = MemoryMonitor::new(&options);
+            assert!(monitor.check().ok);
+            monitor.handle_worker(0, MemoryReport { refused: 3, is_full: true });
+            assert!(!monitor.check().ok && monitor.figures().refused == 3);
+            monitor.check().detail
         };
         assert!(said(EngineKind::Memory).contains("delete keys"));
         assert!(said(EngineKind::Lsm).contains("storage.cache_bytes"));

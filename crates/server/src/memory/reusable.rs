@@ -3,7 +3,7 @@
 //! The allocator returns memory of deleted records to the system only in whole pages. New records reuse the rest. Without an estimate of it,
 //! puts could stay refused after deletes, however many.
 
-/// Watches the memory in use and the size of the data.
+/// Monitors the memory in use and the size of the data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reusable {
     /// The largest size of the data, and the memory in use at that time.

@@ -193,7 +193,7 @@ fn a_copy_of_a_data_directory_beside_its_node_is_refused_and_ends() -> Result<()
     serves(&cluster, &[1])
 }
 
-/// Something watches over both, and the copy is quicker.
+/// Something supervises both, and the copy is quicker.
 #[test]
 fn a_copy_that_comes_while_its_node_starts_again_gives_way_to_it() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| options)?;

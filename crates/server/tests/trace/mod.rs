@@ -1,4 +1,4 @@
-//! `strace` watches the server: no answer leaves before the sync that covers it.
+//! `strace` observes the server: no answer leaves before the sync that covers it.
 
 use std::ffi::OsString;
 use std::fs;

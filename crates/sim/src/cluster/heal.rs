@@ -46,7 +46,7 @@ impl Run {
 
     /// Stops a node for good if every shard has two other replicas, and waits until everything is served without it. If
     /// groups quiesce, the node stops just after one has: the other nodes may not have noticed yet that they have to
-    /// watch the leader's node.
+    /// monitor the leader's node.
     pub(super) fn lose_a_node(&mut self) -> Result<(), Violation> {
         self.count_map_changes();
         let members: Vec<_> =

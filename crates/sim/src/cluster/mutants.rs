@@ -92,7 +92,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a clock that stands still in a pause", Mutant::ClockStops),
         ("clocks drift beyond the bound", Mutant::Drift),
         ("a stale map is accepted", Mutant::WithoutNode(NodeGuard::OnlyLeadersServe)),
-        ("a sleeper is forgotten", Mutant::WithoutNode(NodeGuard::QuiescedAreWatched)),
+        ("a sleeper is forgotten", Mutant::WithoutNode(NodeGuard::QuiescedAreMonitored)),
         ("a pending put cannot expire", Mutant::WithoutNode(NodeGuard::PendingPutsExpire)),
         ("acknowledged before a quorum has it", Mutant::Without(G::CommitByQuorum)),
         ("acknowledged before it is durable", Mutant::Without(G::AckDurable)),

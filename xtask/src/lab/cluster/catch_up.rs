@@ -18,7 +18,7 @@ use super::{Findings, KEYS, Lab, OPEN_LOOP_CLIENTS, puts};
 use crate::lab::load::{LoadResult, Until, WARMUP, median};
 use crate::lab::process::wait_looking_every;
 use crate::lab::servers::STOP_PATIENCE;
-use crate::lab::still::{Standstills, Watch};
+use crate::lab::still::{Monitor, Standstills};
 
 /// The member that is stopped.
 const FOLLOWER: usize = 2;
@@ -88,9 +88,9 @@ pub(super) fn measure(lab: &Lab) -> anyhow::Result<Findings> {
 fn come_back(lab: &Lab, cluster: &mut Cluster, rate: f64) -> anyhow::Result<Return> {
     let open = puts(OPEN_LOOP_CLIENTS, Until::Seconds(lab.seconds), Some(rate));
     let usual = |cluster: &Cluster| -> anyhow::Result<Phase> {
-        let watch = Watch::start();
+        let monitor = Monitor::start();
         let load = open.run(&lab.executable, &cluster.target())?;
-        Ok(Phase { load, still: watch.stop()? })
+        Ok(Phase { load, still: monitor.stop()? })
     };
     let before = usual(cluster)?;
 
@@ -106,7 +106,7 @@ fn come_back(lab: &Lab, cluster: &mut Cluster, rate: f64) -> anyhow::Result<Retu
     let running = puts(OPEN_LOOP_CLIENTS, Until::Stopped, Some(rate));
     let running = running.start(&lab.executable, &cluster.target())?;
     thread::sleep(WARMUP + BEFOREHAND);
-    let (watch, began) = (Watch::start(), Instant::now());
+    let (monitor, began) = (Monitor::start(), Instant::now());
     cluster.spawn(FOLLOWER)?;
     let caught_up = wait_looking_every(ASKED_EVERY, PATIENCE, || {
         let follower =
@@ -116,7 +116,7 @@ fn come_back(lab: &Lab, cluster: &mut Cluster, rate: f64) -> anyhow::Result<Retu
         Ok(lag(cluster).is_ok_and(|lag| lag.is_some_and(|lag| lag <= LAG_MAX)))
     });
     let seconds = began.elapsed().as_secs_f64();
-    let still = watch.stop()?;
+    let still = monitor.stop()?;
     let during = Phase { load: running.stop()?, still };
     caught_up.context("the follower did not catch up in time")?;
     Ok(Return { seconds, phases: [before, two, during] })

@@ -71,7 +71,7 @@ fn settle(engine: &mut MemoryEngine, disk: &mut dyn Disk) -> Result<Vec<FlushEnd
 fn a_flush_syncs_its_file_in_parts() {
     let mut engine = filled_engine();
     let (mut unsynced, mut longest, mut written) = (0, 0, 0);
-    let watch = |_: usize, operation: &DiskOperation| {
+    let observe = |_: usize, operation: &DiskOperation| {
         match operation {
             DiskOperation::WriteAt { bytes, .. } => {
                 unsynced += bytes.len();
@@ -85,7 +85,7 @@ fn a_flush_syncs_its_file_in_parts() {
         }
         false
     };
-    let mut disk = Faulty::new(watch);
+    let mut disk = Faulty::new(observe);
     engine.flush(GROUP, Generation(1)).unwrap();
     let ended = settle(&mut engine, &mut disk).unwrap();
     assert!(matches!(ended[..], [Ok(_)]), "{ended:?}");

@@ -77,9 +77,9 @@ fn flip(disk: &mut SimDisk, random: &mut Random) {
     assert!(disk.flip_bit(file, random.below(used as u64 + 1), random.below(8) as u8));
 }
 
-/// Watches every frame of the damaged node. Returns the groups that it sent messages for, and whether it promised something in the shard's
+/// Monitors every frame of the damaged node. Returns the groups that it sent messages for, and whether it promised something in the shard's
 /// group.
-fn watch_messages(trio: &mut Trio) -> (Rc<RefCell<BTreeSet<u32>>>, Rc<Cell<bool>>) {
+fn monitor_messages(trio: &mut Trio) -> (Rc<RefCell<BTreeSet<u32>>>, Rc<Cell<bool>>) {
     let spoke: Rc<RefCell<BTreeSet<u32>>> = Rc::default();
     let promised: Rc<Cell<bool>> = Rc::default();
     let (heard, noted) = (Rc::clone(&spoke), Rc::clone(&promised));
@@ -151,7 +151,7 @@ pub(super) fn votes_again(trio: &mut Trio) {
 fn a_replica_without_proven_hard_state_is_silent_until_it_is_replaced() {
     for seed in 0..3 {
         let mut trio = with_damage(20 + seed, Damage::Quarantined);
-        let (spoke, promised) = watch_messages(&mut trio);
+        let (spoke, promised) = monitor_messages(&mut trio);
         trio.start(DAMAGED);
         for _ in 0..3 {
             trio.write(SHARD, 100);
@@ -178,7 +178,7 @@ fn a_replica_without_proven_hard_state_is_silent_until_it_is_replaced() {
 fn a_replica_that_lost_entries_does_not_vote_until_it_has_them_again() {
     for seed in 0..3 {
         let mut trio = with_damage(30 + seed, Damage::Entries);
-        let (_, promised) = watch_messages(&mut trio);
+        let (_, promised) = monitor_messages(&mut trio);
         // The one healthy node left may lack entries that the damaged one had acknowledged.
         let other = trio.leader(SHARD).unwrap_or(0);
         trio.kill(other);
@@ -215,7 +215,7 @@ fn a_replica_without_its_store_is_quarantined_and_replaced() {
     let mut files = disk.list().unwrap().into_iter().map(|(name, _)| name);
     let file = files.find(|name| name.as_str().starts_with(&group)).unwrap();
     disk.execute(&DiskOperation::Delete(file.clone())).unwrap();
-    let (spoke, _) = watch_messages(&mut trio);
+    let (spoke, _) = monitor_messages(&mut trio);
     trio.start(DAMAGED);
     trio.write(SHARD, 100);
     check_no_quorum(&mut trio);
@@ -234,7 +234,7 @@ fn groups_missing_from_the_log_are_quarantined_and_replaced() {
     for (file, _) in disk.list().unwrap() {
         disk.execute(&DiskOperation::Delete(file)).unwrap();
     }
-    let (spoke, promised) = watch_messages(&mut trio);
+    let (spoke, promised) = monitor_messages(&mut trio);
     trio.start(DAMAGED);
     trio.write(SHARD, 100);
     check_no_quorum(&mut trio);

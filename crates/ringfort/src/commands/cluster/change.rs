@@ -136,7 +136,7 @@ async fn follow(
     Ok(Exit::Done)
 }
 
-/// Says how to watch what was begun.
+/// Says how to follow what was begun.
 fn hint(arguments: &ChangeArguments, node: &NodeId, more: &str) {
     if arguments.connection.output == Format::Table {
         output::say(&format!("`ringfort cluster status` shows the progress of {node}{more}"));

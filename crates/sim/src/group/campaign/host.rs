@@ -62,7 +62,7 @@ impl Run {
         self.plan_at(id, wait, Local::Tick);
         if self.mix.pairs {
             self.plan_at(id, wait, Local::Beat);
-            self.plan_at(id, wait + self.mix.election(), Local::Watch);
+            self.plan_at(id, wait + self.mix.election(), Local::Monitor);
         }
     }
 
@@ -120,7 +120,7 @@ impl Run {
                 }
             }
             Local::Beat => return self.beat(id),
-            Local::Watch => return self.watch(id),
+            Local::Monitor => return self.monitor(id),
             Local::Wake => self.wake(id),
             Local::Read => {
                 let read = self.cluster.read(id);

@@ -19,7 +19,7 @@ pub(super) struct Mix {
     pub(super) settings: Settings,
     /// Writes become durable after the effects are taken, not at once.
     pub(super) asynchronous: bool,
-    /// The host sends coalesced heartbeats and watches other nodes.
+    /// The host sends coalesced heartbeats and monitors other nodes.
     pub(super) pairs: bool,
     /// The shortest latency of a message. The longest is four times as long.
     pub(super) latency: u64,

@@ -28,11 +28,11 @@ mod faults;
 mod heal;
 mod host;
 mod mix;
+mod monitor;
 mod mutants;
 mod queue;
 mod report;
 mod trace;
-mod watch;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -41,7 +41,7 @@ pub(super) enum Local {
     /// The host sends heartbeats to other nodes.
     Beat,
     /// The host checks which nodes have failed.
-    Watch,
+    Monitor,
     /// The host wakes a quiesced group.
     Wake,
     /// A client reads.

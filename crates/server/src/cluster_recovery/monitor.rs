@@ -44,7 +44,7 @@ const TELL_PERIOD: Duration = Duration::from_secs(30);
 const SEEDS_MAX: usize = 16;
 
 /// Asks and answers questions about recoveries.
-pub(crate) struct RecoveryWatch {
+pub(crate) struct RecoveryMonitor {
     host: Weak<Host>,
     seeds: Vec<String>,
     has_tls: bool,
@@ -57,7 +57,7 @@ pub(crate) struct RecoveryWatch {
     woken: Notify,
 }
 
-impl RecoveryWatch {
+impl RecoveryMonitor {
     /// `seeds` are configured addresses, as `host:port`.
     pub(crate) fn new(host: &Rc<Host>, seeds: Vec<String>, has_tls: bool) -> Rc<Self> {
         Rc::new(Self {

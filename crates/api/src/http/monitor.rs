@@ -1,4 +1,4 @@
-//! The watch over slow clients, as a policy without a clock: it looks at a connection once per tick and says what to do.
+//! The monitor of slow clients, as a policy without a clock: it looks at a connection once per tick and says what to do.
 //!
 //! ```text
 //!   one answer over HTTP/2 did not
@@ -31,7 +31,7 @@ pub(crate) enum Verdict {
 
 /// What was seen at the last tick.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct Monitor {
     idle_ticks_max: u64,
     idle_ticks: u64,
     requests: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Watch {
     head_begun: bool,
 }
 
-impl Watch {
+impl Monitor {
     /// Begins with a new connection.
     pub(crate) fn new(idle_ticks_max: u64) -> Self {
         Self {
@@ -91,36 +91,36 @@ mod tests {
     #[test]
     fn silence_after_connecting_ends_the_connection() {
         let link = Link::default();
-        assert_eq!(Watch::new(3).tick(&link), Verdict::Abort);
+        assert_eq!(Monitor::new(3).tick(&link), Verdict::Abort);
     }
 
     #[test]
     fn a_head_may_not_take_a_whole_tick() {
-        let (link, mut watch) = (Link::default(), Watch::new(3));
+        let (link, mut monitor) = (Link::default(), Monitor::new(3));
         request(&link);
-        assert_eq!(watch.tick(&link), Verdict::Keep);
-        assert_eq!(watch.tick(&link), Verdict::Keep);
+        assert_eq!(monitor.tick(&link), Verdict::Keep);
+        assert_eq!(monitor.tick(&link), Verdict::Keep);
         link.note_read(b"G");
-        assert_eq!(watch.tick(&link), Verdict::Keep, "it may have begun just now");
+        assert_eq!(monitor.tick(&link), Verdict::Keep, "it may have begun just now");
         link.note_read(b"E");
-        assert_eq!(watch.tick(&link), Verdict::Abort);
+        assert_eq!(monitor.tick(&link), Verdict::Abort);
     }
 
     #[test]
     fn an_answer_may_be_slow_but_must_move() {
-        let (link, mut watch) = (Link::default(), Watch::new(3));
+        let (link, mut monitor) = (Link::default(), Monitor::new(3));
         request(&link);
         for _ in 0..10 {
             link.written.set(link.written.get() + 1);
             link.write_blocked.set(true);
-            assert_eq!(watch.tick(&link), Verdict::Keep);
+            assert_eq!(monitor.tick(&link), Verdict::Keep);
         }
-        assert_eq!(watch.tick(&link), Verdict::Abort);
+        assert_eq!(monitor.tick(&link), Verdict::Abort);
     }
 
     #[test]
     fn an_answer_over_http_2_must_move_whatever_its_siblings_do() {
-        let (link, mut watch) = (Rc::new(Link::default()), Watch::new(3));
+        let (link, mut monitor) = (Rc::new(Link::default()), Monitor::new(3));
         link.is_http2.set(true);
         let (slow, still) = (Untaken::new(link.clone()), Untaken::new(link.clone()));
         let _open = link.open_request();
@@ -129,42 +129,42 @@ mod tests {
             still.note_taken(1);
             still.note_taken(1);
             drop(Untaken::new(link.clone()));
-            assert_eq!(watch.tick(&link), Verdict::Keep);
+            assert_eq!(monitor.tick(&link), Verdict::Keep);
         }
         slow.note_taken(1);
         request(&link);
-        assert_eq!(watch.tick(&link), Verdict::Close);
+        assert_eq!(monitor.tick(&link), Verdict::Close);
         drop(still);
         slow.note_taken(1);
-        assert_eq!(watch.tick(&link), Verdict::Keep);
+        assert_eq!(monitor.tick(&link), Verdict::Keep);
     }
 
     #[test]
     fn an_open_request_is_waited_for() {
-        let (link, mut watch) = (Link::default(), Watch::new(1));
+        let (link, mut monitor) = (Link::default(), Monitor::new(1));
         let open = link.open_request();
         link.note_read(b"body");
         for _ in 0..10 {
-            assert_eq!(watch.tick(&link), Verdict::Keep);
+            assert_eq!(monitor.tick(&link), Verdict::Keep);
         }
         drop(open);
         link.head_begun.set(false);
-        assert_eq!(watch.tick(&link), Verdict::Close);
+        assert_eq!(monitor.tick(&link), Verdict::Close);
     }
 
     #[test]
     fn an_idle_connection_closes_in_the_end() {
         for http2 in [false, true] {
-            let (link, mut watch) = (Link::default(), Watch::new(3));
+            let (link, mut monitor) = (Link::default(), Monitor::new(3));
             request(&link);
             link.is_http2.set(http2);
-            assert_eq!(watch.tick(&link), Verdict::Keep);
+            assert_eq!(monitor.tick(&link), Verdict::Keep);
             if http2 {
                 link.note_read(b"ping");
             }
-            assert_eq!(watch.tick(&link), Verdict::Keep);
-            assert_eq!(watch.tick(&link), Verdict::Keep);
-            assert_eq!(watch.tick(&link), Verdict::Close);
+            assert_eq!(monitor.tick(&link), Verdict::Keep);
+            assert_eq!(monitor.tick(&link), Verdict::Keep);
+            assert_eq!(monitor.tick(&link), Verdict::Close);
         }
     }
 }

@@ -101,8 +101,8 @@ impl Run {
     }
 
     /// A node without recent heartbeats has failed. Quiesced groups that have a replica there are woken.
-    pub(super) fn watch(&mut self, id: ReplicaId) -> Result<(), Violation> {
-        self.plan_at(id, self.mix.heartbeat(), Local::Watch);
+    pub(super) fn monitor(&mut self, id: ReplicaId) -> Result<(), Violation> {
+        self.plan_at(id, self.mix.heartbeat(), Local::Monitor);
         let patience = self.mix.settings.election_timeout;
         let Some(node) = self.cluster.nodes.get(&id) else { return Ok(()) };
         let Some(group) = node.group.as_ref().filter(|group| group.is_quiesced()) else {

@@ -27,7 +27,7 @@
 //! # Not included
 //!
 //! Merge operators, range deletions, and iterators that outlive a call. An engine has no write-ahead log
-//! of its own: it recovers from the node's log. `docs/formats/snapshot.md` describes the bytes of
+//! of its own: it catches up from the node's log. `docs/formats/snapshot.md` describes the bytes of
 //! snapshots. Outside this crate, the test suite needs the feature `suite`.
 
 mod heads;

@@ -20,7 +20,7 @@ pub(crate) struct Segment {
     pub(crate) capacity: u64,
     /// End of its last batch.
     pub(crate) end: u64,
-    /// Number of live entries in it, which recovery needs.
+    /// Number of live entries in it, which reopening needs.
     pub(crate) live_entries: u64,
     /// Their bytes.
     pub(crate) live_bytes: u64,
@@ -84,7 +84,7 @@ impl Chain {
         self.segments.iter().map(|segment| segment.capacity.max(segment.end)).sum()
     }
 
-    /// The oldest segment that recovery needs.
+    /// The oldest segment that a start needs.
     pub(crate) fn oldest_needed(&self) -> SegmentId {
         let kept = self.previous().unwrap_or(self.active()).id;
         let needed = self.segments.iter().find(|s| s.live_entries > 0 || s.id >= kept);

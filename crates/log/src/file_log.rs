@@ -10,7 +10,7 @@
 //! # Invariants
 //! - At most one batch is written and not yet synced, and no batch spans two segments. A batch on
 //!   disk therefore proves that everything before it is durable.
-//! - A segment is freed only when a durable batch in a complete segment says that recovery does not
+//! - A segment is freed only when a durable batch in a complete segment says that reopening does not
 //!   need it.
 //! - After a failed write or sync of a batch, and after any other failed sync, the log reports only
 //!   that failure. One exception is described in `segment_pool`.
@@ -41,8 +41,8 @@ use crate::{
 };
 use fill::Fill;
 
-/// The state that recovery passes to the running log.
-pub(crate) struct RecoveredState {
+/// The state that reopening passes to the running log.
+pub(crate) struct ReopenedState {
     pub(crate) options: LogOptions,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) chain: Chain,
@@ -66,7 +66,7 @@ struct InFlight {
     started: Monotonic,
 }
 
-/// The log in segment files. [`crate::recover`] opens it.
+/// The log in segment files. [`crate::reopen`] opens it.
 #[derive(Debug)]
 pub struct FileLog {
     options: LogOptions,
@@ -106,7 +106,7 @@ pub struct FileLog {
 }
 
 impl FileLog {
-    pub(crate) fn new(parts: RecoveredState, now: Monotonic) -> Self {
+    pub(crate) fn new(parts: ReopenedState, now: Monotonic) -> Self {
         let options = parts.options;
         let mut log = Self {
             options,
@@ -278,7 +278,7 @@ impl FileLog {
         self.waiting_since = now;
         self.ended = in_flight.ended;
         self.report_durable();
-        // A segment counts only when its opening is complete. Until then, recovery uses the
+        // A segment counts only when its opening is complete. Until then, reopening uses the
         // previous one.
         if !header.more_opening() {
             self.release_before(header.oldest);

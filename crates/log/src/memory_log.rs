@@ -7,13 +7,13 @@ use ringfort_disk::{DiskCompletion, DiskRequest};
 use ringfort_types::{Entry, GroupId, Index, Monotonic};
 
 use crate::{
-    Base, GroupWrite, LogEvent, LogStats, LogStore, RecoveredGroup, RecoveredLog, Submission,
+    Base, GroupWrite, LogEvent, LogStats, LogStore, ReopenedGroup, ReopenedLog, Submission,
 };
 
 /// A log in memory.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
-    groups: BTreeMap<GroupId, RecoveredGroup>,
+    groups: BTreeMap<GroupId, ReopenedGroup>,
     events: VecDeque<LogEvent>,
     stats: LogStats,
 }
@@ -25,16 +25,16 @@ impl MemoryLog {
         Self::default()
     }
 
-    /// What a start would recover now.
+    /// What a start would find now.
     #[must_use]
-    pub fn recovered(&self) -> RecoveredLog {
-        RecoveredLog { groups: self.groups.clone(), ..RecoveredLog::default() }
+    pub fn reopened(&self) -> ReopenedLog {
+        ReopenedLog { groups: self.groups.clone(), ..ReopenedLog::default() }
     }
 
     fn apply(&mut self, write: GroupWrite) {
         match write {
             GroupWrite::Create { group, replica } => {
-                let created = RecoveredGroup { replica, ..RecoveredGroup::default() };
+                let created = ReopenedGroup { replica, ..ReopenedGroup::default() };
                 let before = self.groups.insert(group, created);
                 assert!(before.is_none(), "group {group} exists already");
             }
@@ -55,7 +55,7 @@ impl MemoryLog {
         }
     }
 
-    fn group(&mut self, id: GroupId) -> &mut RecoveredGroup {
+    fn group(&mut self, id: GroupId) -> &mut ReopenedGroup {
         let group = self.groups.get_mut(&id);
         group.unwrap_or_else(|| panic!("group {id} does not exist in the log"))
     }
@@ -66,7 +66,7 @@ fn count_to(base: Index, index: Index) -> usize {
     usize::try_from(index.0.saturating_sub(base.0)).unwrap_or(usize::MAX)
 }
 
-fn append(id: GroupId, group: &mut RecoveredGroup, entry: Entry) {
+fn append(id: GroupId, group: &mut ReopenedGroup, entry: Entry) {
     let base = group.base.applied.index;
     let before = count_to(base, entry.index);
     let fits = before > 0 && before <= group.entries.len() + 1;
@@ -75,7 +75,7 @@ fn append(id: GroupId, group: &mut RecoveredGroup, entry: Entry) {
     group.entries.push(entry);
 }
 
-fn compact(group: &mut RecoveredGroup, base: Base) {
+fn compact(group: &mut ReopenedGroup, base: Base) {
     let old = group.base.applied;
     let index = base.applied.index;
     let kept = if index == old.index {

@@ -44,7 +44,7 @@ impl LogOptions {
             groups_max: 64,
             log_bytes_target: 256 << 20,
             salt,
-            recovery_bytes_max: u64::MAX,
+            reopen_bytes_max: u64::MAX,
             sync_delay_max: Duration::from_millis(1),
             marker_delay: Duration::from_millis(100),
         }

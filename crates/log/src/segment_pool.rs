@@ -277,7 +277,7 @@ impl SegmentPool {
         };
         match result {
             Ok(_) => self.proceed(job, step),
-            Err(error) => return self.recover(now, job, step, error),
+            Err(error) => return self.handle_step_error(now, job, step, error),
         }
         Ok(())
     }
@@ -321,7 +321,7 @@ impl SegmentPool {
         self.ready.insert(place, (id, bytes));
     }
 
-    fn recover(
+    fn handle_step_error(
         &mut self,
         now: Monotonic,
         job: Job,

@@ -1,9 +1,9 @@
-//! The interface of the log: submissions, events, settings, counters and recovered state.
+//! The interface of the log: submissions, events, settings, counters and reopened state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::recovery::PayloadPlace;
+use crate::reopen::PayloadPlace;
 use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_types::{Applied, Entry, GroupId, HardState, Index, Monotonic, ReplicaId, Term};
 
@@ -60,7 +60,7 @@ pub enum GroupWrite {
     },
     /// Appends entries, updates the hard state, or both. The entries are contiguous. They follow
     /// the last one or replace all entries from their first index on, but never committed ones.
-    /// They are written before the hard state: if a crash separates the two, a start recovers the
+    /// They are written before the hard state: if a crash separates the two, a start reopens the
     /// term of the newest entry and no vote.
     Append {
         /// The group.
@@ -167,9 +167,9 @@ pub struct LogOptions {
     /// Random secret of the node, stored in the data directory. It is part of every checksum, so
     /// that no client can write bytes that parse as a batch.
     pub salt: u64,
-    /// Most bytes of entries that recovery holds in memory. The others are read when their group is
+    /// Most bytes of entries that reopening holds in memory. The others are read when their group is
     /// opened, which is slower. Default: no limit.
-    pub recovery_bytes_max: u64,
+    pub reopen_bytes_max: u64,
     /// How long a batch may wait for more operations before it is written. Zero: never. Default 1
     /// ms.
     pub sync_delay_max: Duration,
@@ -247,9 +247,9 @@ impl Damage {
     }
 }
 
-/// The recovered state of a group.
+/// The reopened state of a group.
 #[derive(Clone, Debug, Default)]
-pub struct RecoveredGroup {
+pub struct ReopenedGroup {
     /// Its replica.
     pub replica: ReplicaId,
     /// Its hard state. If it is damaged, the newest known one.
@@ -257,7 +257,7 @@ pub struct RecoveredGroup {
     /// The start of its log.
     pub base: Base,
     /// The entries after the base, without gaps. They end before the first lost one. Some payloads may be
-    /// missing until [`RecoveredGroup::load_payloads`].
+    /// missing until [`ReopenedGroup::load_payloads`].
     pub entries: Vec<Entry>,
     /// Positions of the entries whose payloads are on disk, and where.
     pub(crate) on_disk: Vec<(usize, PayloadPlace)>,
@@ -267,11 +267,11 @@ pub struct RecoveredGroup {
     pub damage: Option<Damage>,
 }
 
-/// The recovered content of the log.
+/// The reopened content of the log.
 #[derive(Clone, Debug, Default)]
-pub struct RecoveredLog {
+pub struct ReopenedLog {
     /// All groups.
-    pub groups: BTreeMap<GroupId, RecoveredGroup>,
+    pub groups: BTreeMap<GroupId, ReopenedGroup>,
     /// A message with file and offset for each problem found, whether or not it affects a group.
     pub findings: Vec<String>,
     /// Damage may have hidden the creation of groups. A group that is missing here may exist, and

@@ -82,7 +82,7 @@ impl Checkpoints {
         self.wanted.retain(|wanted| *wanted != group);
     }
 
-    /// Handles the failure of a flush under way. It is repeated after a while, because a full disk does not recover at once.
+    /// Handles the failure of a flush under way. It is repeated after a while, because a full disk does not get space at once.
     pub(crate) fn put_off(&mut self, now: Monotonic, group: GroupId) {
         self.not_before = now + RETRY_DELAY;
         self.put_back(group);

@@ -200,7 +200,7 @@ pub mod host {
     };
     pub use ringfort_log::{
         FileLog, GroupWrite, Headroom, LogError, LogEvent, LogOptions, LogStats, LogStore,
-        SourceId, Submission, SubmissionId, inspect as inspect_log, recover,
+        SourceId, Submission, SubmissionId, inspect as inspect_log, reopen,
     };
     pub use ringfort_placement::{
         Capacity, MemberState, Replica, ReplicationFactor, Role as ReplicaRole, ShardPlacement,

@@ -11,7 +11,7 @@
 
 use ringfort_disk::Disk;
 use ringfort_engine::StorageEngine;
-use ringfort_log::{RecoveredGroup, load_payloads_of};
+use ringfort_log::{ReopenedGroup, load_payloads_of};
 use ringfort_raft::Configuration;
 use ringfort_replica::{ApplyOutput, Machine, MachineError};
 use ringfort_types::{Entry, FeatureLevel, GroupId};
@@ -34,24 +34,24 @@ pub(crate) fn apply_long_log(
     disk: &mut dyn Disk,
     engine: &mut dyn StorageEngine,
     group: GroupId,
-    recovered: &mut RecoveredGroup,
+    reopened: &mut ReopenedGroup,
     options: &LongLogOptions,
 ) -> u64 {
-    let commit = recovered.hard_state.commit;
-    let committed = recovered.entries.partition_point(|entry| entry.index <= commit);
+    let commit = reopened.hard_state.commit;
+    let committed = reopened.entries.partition_point(|entry| entry.index <= commit);
     let (mut done, mut bytes) = (0, 0);
-    while recovered.has_payloads_on_disk() {
-        let end = recovered.loaded().min(committed);
+    while reopened.has_payloads_on_disk() {
+        let end = reopened.loaded().min(committed);
         if end <= done {
             break;
         }
-        let part = &mut recovered.entries[done..end];
+        let part = &mut reopened.entries[done..end];
         if apply(engine, group, part, options).is_err() {
             break;
         }
         bytes += part.iter_mut().map(remove_payload).sum::<u64>();
         done = end;
-        load_payloads_of(disk, [&mut *recovered], options.loaded_bytes_max);
+        load_payloads_of(disk, [&mut *reopened], options.loaded_bytes_max);
     }
     bytes
 }

@@ -1,4 +1,4 @@
-//! How a node starts: it opens its replicas from the recovered log and from the stores that the log
+//! How a node starts: it opens its replicas from the reopened log and from the stores that the log
 //! refers to.
 //!
 //! A damaged replica is closed, and all others start. Nothing is guessed: a replica whose hard state is
@@ -13,7 +13,7 @@ use ringfort_cluster::control::{ClusterMap, CreatedGroups, InitialGroup, Initial
 use ringfort_disk::{Disk, DiskError};
 use ringfort_engine::{EngineError, Generation, Retention, StorageEngine};
 use ringfort_log::{
-    Base, Damage, DamageKind, GroupWrite, RecoveredGroup, RecoveredLog, SourceId, Submission,
+    Base, Damage, DamageKind, GroupWrite, ReopenedGroup, ReopenedLog, SourceId, Submission,
     SubmissionId, load_payloads_of,
 };
 use ringfort_placement::ShardPlacement;
@@ -24,7 +24,7 @@ use ringfort_types::{Entry, GroupId, Levels, Monotonic, NodeNumber, ReplicaId};
 use crate::clocks::Clocks;
 use crate::long_log::{LongLogOptions, apply_long_log};
 use crate::worker::{
-    ClosedGroup, RESTORE, RESTORE_LOG, RecoveredReplica, ReplicaSettings, Worker, WorkerConfig,
+    ClosedGroup, RESTORE, RESTORE_LOG, ReopenedReplica, ReplicaSettings, Worker, WorkerConfig,
     has_others, name_of, reason_of,
 };
 
@@ -79,11 +79,11 @@ impl OpenOptions {
     }
 }
 
-/// The part of the recovered log that one worker opens.
+/// The part of the reopened log that one worker opens.
 #[derive(Debug, Default)]
 pub struct WorkerPart {
     number: u16,
-    pub(crate) groups: BTreeMap<GroupId, RecoveredGroup>,
+    pub(crate) groups: BTreeMap<GroupId, ReopenedGroup>,
     /// Why no engine has a usable copy of these stores, if the node's engine has changed.
     pub(crate) unconverted: BTreeMap<GroupId, String>,
     /// The log is complete: a group that it does not contain was never created. Otherwise the group may
@@ -125,27 +125,27 @@ pub fn expected_groups(
     initial: InitialGroups,
     node: NodeNumber,
     map: &ClusterMap,
-    recovered: &RecoveredLog,
+    reopened: &ReopenedLog,
 ) -> InitialGroups {
-    let is_complete = !recovered.groups_may_be_missing && !recovered.groups.is_empty();
+    let is_complete = !reopened.groups_may_be_missing && !reopened.groups.is_empty();
     let is_placed_here = |group: &GroupId| {
         let placed = map.group(*group).into_iter().flat_map(ShardPlacement::replicas);
         let mut here = placed.into_iter().filter(|replica| replica.id.node() == node);
         here.any(|replica| replica.is_voter() || !is_complete)
     };
     let is_expected =
-        |group: &GroupId| recovered.groups.contains_key(group) || is_placed_here(group);
+        |group: &GroupId| reopened.groups.contains_key(group) || is_placed_here(group);
     initial.into_iter().filter(|(group, _)| is_expected(group)).collect()
 }
 
-/// Splits the recovered log into one part per worker. Also returns the findings of the log, and one for
+/// Splits the reopened log into one part per worker. Also returns the findings of the log, and one for
 /// each group that the cluster does not have.
 #[must_use]
 pub fn split_by_worker(
-    recovered: RecoveredLog,
+    reopened: ReopenedLog,
     options: &OpenOptions,
 ) -> (Vec<WorkerPart>, Vec<String>) {
-    let RecoveredLog { groups, mut findings, groups_may_be_missing } = recovered;
+    let ReopenedLog { groups, mut findings, groups_may_be_missing } = reopened;
     // A log without any group may have been started in place of one that is missing.
     let missing_is_deleted = !groups_may_be_missing && !groups.is_empty();
     let part = |number| WorkerPart {
@@ -156,9 +156,9 @@ pub fn split_by_worker(
         missing_is_deleted,
     };
     let mut parts: Vec<WorkerPart> = (0..options.workers).map(part).collect();
-    for (group, recovered) in groups {
+    for (group, reopened) in groups {
         if options.has_group(group) {
-            parts[usize::from(options.owner(group))].groups.insert(group, recovered);
+            parts[usize::from(options.owner(group))].groups.insert(group, reopened);
         } else {
             findings.push(format!(
                 "the log contains group {group}, which this cluster does not have; it is ignored"
@@ -202,7 +202,7 @@ pub fn open<W>(
             opened.worker.engine_mut().create(*group)?;
             let initial_configuration = initial.configuration.clone();
             let restoring =
-                RecoveredReplica { replica, initial_configuration, ..RecoveredReplica::default() };
+                ReopenedReplica { replica, initial_configuration, ..ReopenedReplica::default() };
             start_replica(&mut opened, *group, restoring)?;
         } else {
             let quarantined = has_others(&initial.configuration, replica);
@@ -212,15 +212,15 @@ pub fn open<W>(
             close(&mut opened, *group, closed);
         }
     }
-    let is_memory_scarce = groups.values().any(RecoveredGroup::has_payloads_on_disk);
-    while let Some((group, mut recovered)) = groups.pop_first() {
-        if recovered.has_payloads_on_disk() {
-            let following = iter::once(&mut recovered).chain(groups.values_mut());
+    let is_memory_scarce = groups.values().any(ReopenedGroup::has_payloads_on_disk);
+    while let Some((group, mut reopened)) = groups.pop_first() {
+        if reopened.has_payloads_on_disk() {
+            let following = iter::once(&mut reopened).chain(groups.values_mut());
             load_payloads_of(disk, following, options.loaded_bytes_max);
         }
         let unconverted = unconverted.remove(&group);
         let replays = is_memory_scarce;
-        start_recovered(disk, &mut opened, (group, recovered), options, unconverted, replays)?;
+        start_reopened(disk, &mut opened, (group, reopened), options, unconverted, replays)?;
         between();
     }
     let missing = if missing_is_deleted { Retention::Only(Generation(0)) } else { Retention::All };
@@ -276,15 +276,15 @@ pub fn creation_submission(created: Vec<GroupWrite>) -> Option<Submission> {
 ///
 /// If memory is scarce, it `replays` its log at once, which frees the memory of the entries before more
 /// are read. Otherwise the first turns do that, and serve requests meanwhile.
-fn start_recovered<W>(
+fn start_reopened<W>(
     disk: &mut dyn Disk,
     opened: &mut Opened<W>,
-    (group, mut recovered): (GroupId, RecoveredGroup),
+    (group, mut reopened): (GroupId, ReopenedGroup),
     options: &OpenOptions,
     unconverted: Option<String>,
     replays: bool,
 ) -> Result<(), OpenError> {
-    let (replica, base) = (recovered.replica, recovered.base);
+    let (replica, base) = (reopened.replica, reopened.base);
     let initial = options.initial_groups.get(&group);
     // A replica that was added later started blank, as a learner.
     let is_initial =
@@ -292,18 +292,18 @@ fn start_recovered<W>(
     let initial_configuration = initial.filter(is_initial).map(|group| group.configuration.clone());
     let initial_configuration = initial_configuration.unwrap_or_default();
     let (mut store, mut replayed_bytes) = (unconverted.map(Some), 0);
-    if recovered.has_payloads_on_disk() && recovered.damage.is_none() && store.is_none() {
+    if reopened.has_payloads_on_disk() && reopened.damage.is_none() && store.is_none() {
         let engine = opened.worker.engine_mut();
         let refused = open_store(disk, engine, group, base)?;
         if refused.is_none() {
             let options = options.for_long_log(&initial_configuration);
-            replayed_bytes = apply_long_log(disk, engine, group, &mut recovered, &options);
+            replayed_bytes = apply_long_log(disk, engine, group, &mut reopened, &options);
         }
         store = Some(refused);
     }
-    load_payloads_of(disk, [&mut recovered], u64::MAX);
-    let loaded = recovered.load_payloads(disk);
-    let RecoveredGroup { mut hard_state, entries, damage, .. } = recovered;
+    load_payloads_of(disk, [&mut reopened], u64::MAX);
+    let loaded = reopened.load_payloads(disk);
+    let ReopenedGroup { mut hard_state, entries, damage, .. } = reopened;
     let generation = Generation(base.generation);
     let closed = |replica, quarantined, what: &str| ClosedGroup {
         replica,
@@ -315,7 +315,7 @@ fn start_recovered<W>(
     let has_other_replicas =
         |replica| has_others(&initial_configuration, replica) || names_others(&entries, replica);
     if let Some(Damage { kind: DamageKind::HardStateLost, file, offset }) = &damage {
-        // The recovered configuration is as doubtful as the hard state, and the id may be unknown.
+        // The reopened configuration is as doubtful as the hard state, and the id may be unknown.
         let replica = match (replica, initial) {
             (ReplicaId(0), Some(initial)) => initial.replica,
             _ => replica,
@@ -369,7 +369,7 @@ fn start_recovered<W>(
         hard_state.commit = hard_state.commit.max(end);
     }
     let restoring =
-        RecoveredReplica { replica, hard_state, base, entries, lost, initial_configuration };
+        ReopenedReplica { replica, hard_state, base, entries, lost, initial_configuration };
     start_replica(opened, group, restoring)?;
     if replays {
         opened.worker.replay(group, replayed_bytes);
@@ -427,7 +427,7 @@ pub(crate) fn open_store(
 fn start_replica<W>(
     opened: &mut Opened<W>,
     group: GroupId,
-    restoring: RecoveredReplica,
+    restoring: ReopenedReplica,
 ) -> Result<(), OpenError> {
     let replica = restoring.replica;
     let generation = Generation(restoring.base.generation);

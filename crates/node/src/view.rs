@@ -61,7 +61,7 @@ impl<'a, W> WorkerView<'a, W> {
         self.0.holdings()
     }
 
-    /// Whether every open group has recovered as far as it can by itself.
+    /// Whether every open group has caught up as far as it can by itself.
     #[must_use]
     pub fn is_replayed(&self, now: Monotonic) -> bool {
         self.0.is_replayed(now)

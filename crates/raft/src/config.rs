@@ -1,4 +1,4 @@
-//! The configuration and recovered state with which a group starts.
+//! The configuration and reopened state with which a group starts.
 
 use std::time::Duration;
 
@@ -159,7 +159,7 @@ pub enum DataLoss {
     HardState,
 }
 
-/// The recovered state of a group.
+/// The reopened state of a group.
 #[derive(Clone, Debug, Default)]
 pub struct InitialState {
     /// The hard state.

@@ -39,7 +39,7 @@
 //!
 //! | input | when |
 //! | --- | --- |
-//! | [`Group::new`] | once per start of a replica, with the state that log and engine recovered |
+//! | [`Group::new`] | once per start of a replica, with the state that log and engine have kept |
 //! | [`Group::handle_tick`] | at [`Group::deadline`] at the latest; earlier calls are harmless. Not needed while the group is quiesced |
 //! | [`Group::handle_message`] | a message arrived, from any source |
 //! | [`Group::propose`], [`Group::propose_change`] | to replicate a payload, or to change the members |

@@ -14,14 +14,14 @@ use crate::replica::ClockMark;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// The configuration and recovered state with which a replica starts.
+/// The configuration and reopened state with which a replica starts.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
     /// The replica's group.
     pub group: GroupId,
     /// The replica's id.
     pub replica: ReplicaId,
-    /// The recovered hard state, which is proven.
+    /// The reopened hard state, which is proven.
     pub hard_state: HardState,
     /// The start of its log.
     pub base: Base,

@@ -33,7 +33,7 @@
 //! | what a start does first | `accounts`, `listeners`, `bootstrap`, `startup_responder` |
 //! | the state of a worker's thread | `host` |
 //! | its users | `view`, `readiness`, `removed`, `unavailable`, `scrape`, `account_changes`, `backend`, `peer_events`, `measurements`, `eviction`, `turns` |
-//! | threads and start-up | `recovery`, `worker_thread`, `worker_spawner`, `server` |
+//! | threads and start-up | `reopen`, `worker_thread`, `worker_spawner`, `server` |
 
 mod account_changes;
 mod accounts;
@@ -76,9 +76,9 @@ mod peer_events;
 mod peers;
 mod phase;
 mod readiness;
-mod recovery;
 mod refusals;
 mod removed;
+mod reopen;
 mod scrape;
 mod server;
 mod settings;

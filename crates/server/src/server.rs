@@ -32,7 +32,7 @@ use crate::memory::MemoryMonitor;
 use crate::metrics::LogFigures;
 use crate::options::{EngineKind, ServerOptions};
 use crate::phase::Phase;
-use crate::recovery::{Recovered, recover_node, report};
+use crate::reopen::{Reopened, reopen_node, report};
 use crate::start_error::{StartError, system};
 use crate::startup_responder;
 use crate::worker_spawner::WorkerSpawner;
@@ -83,8 +83,8 @@ impl Server {
             bootstrap(&mut disk, options, certificates, &listeners, inits, phases.clone())?
                 .ok_or(StartError::Stopped)?;
         phase.send_replace(Phase::Opening);
-        let Recovered { log, parts, opener, control, info, limits, refusals } =
-            recover_node(options, &mut disk, &mut membership, &phase, &memory)?;
+        let Reopened { log, parts, opener, control, info, limits, refusals } =
+            reopen_node(options, &mut disk, &mut membership, &phase, &memory)?;
         let (to_log, log_inbox) = channel();
         let (to_background, background) =
             background::start(disk.clone()).map_err(system("a thread"))?;

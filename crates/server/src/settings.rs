@@ -136,7 +136,7 @@ pub(crate) fn log_options(options: &ServerOptions, shards: u32) -> LogOptions {
         groups_max: shards + 1,
         log_bytes_target: options.storage.log_bytes,
         salt: 0,
-        recovery_bytes_max: u64::MAX,
+        reopen_bytes_max: u64::MAX,
         sync_delay_max: options.storage.sync_delay_max,
         marker_delay: MARKER_DELAY,
     }

@@ -20,8 +20,8 @@ pub enum StartError {
     /// The data directory belongs to another node, or its identity is damaged.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The log cannot be recovered.
-    #[error("the log cannot be recovered: {0}")]
+    /// The log cannot be reopened.
+    #[error("the log cannot be reopened: {0}")]
     Log(#[source] LogError),
     /// The disk has no space for the beginning of a log segment, which every start writes.
     #[error(

@@ -19,7 +19,7 @@ use crate::listeners::Listeners;
 use crate::options::ServerOptions;
 use crate::peers::PeerOptions;
 use crate::phase::Phase;
-use crate::recovery::WorkerOpener;
+use crate::reopen::WorkerOpener;
 use crate::start_error::{StartError, system};
 use crate::worker_thread::{OpenedPart, WorkerStart};
 

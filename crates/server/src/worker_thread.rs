@@ -31,7 +31,7 @@ use crate::peer_connections::PeerConnections;
 use crate::peer_events::PeerEvents;
 use crate::peers::{Own, PeerLinks, PeerOptions, PeerTls};
 use crate::phase::{Phase, reached};
-use crate::recovery::WorkerOpener;
+use crate::reopen::WorkerOpener;
 use crate::turns::Turns;
 
 /// What a worker opened: new groups whose creation has to be written, and findings for the log.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringfort_cluster::control::{CreatedGroups, InitialGroups};
 use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::{Job, MemoryEngine, MemoryOptions, StorageEngine};
-use ringfort_log::{FileLog, LogEvent, LogOptions, LogStore, SourceId, recover};
+use ringfort_log::{FileLog, LogEvent, LogOptions, LogStore, SourceId, reopen};
 use ringfort_node::{
     NodeGuards, OpenOptions, Opened, Worker, WorkerConfig, WorkerError, WorkerLimits,
     creation_submission, open, split_by_worker,
@@ -102,8 +102,8 @@ impl SimNode {
         let stopped = |error: &dyn std::error::Error| Stopped(error.to_string());
         // Different at each start, but equal in each run.
         let seed = disk.counts().operations << 12 | u64::from(options.node.0);
-        let (log, recovered) =
-            recover(&mut disk, options.log, now).map_err(|error| stopped(&error))?;
+        let (log, reopened) =
+            reopen(&mut disk, options.log, now).map_err(|error| stopped(&error))?;
         let open_options = OpenOptions {
             shards: options.shards,
             workers: 1,
@@ -133,7 +133,7 @@ impl SimNode {
             // The test advances a single clock, also across power losses.
             machine_boot: Some(1),
         };
-        let (mut parts, mut findings) = split_by_worker(recovered, &open_options);
+        let (mut parts, mut findings) = split_by_worker(reopened, &open_options);
         let part = parts.pop().ok_or_else(|| Stopped("a node has a worker".to_owned()))?;
         let opened = open(&mut disk, part, &open_options, now, engine, &mut || {});
         let Opened { worker, created, findings: more } = opened.map_err(|error| stopped(&error))?;

@@ -1,5 +1,5 @@
 //! Benchmarks of the log: appends of 64 KiB compared with the same writes and syncs of a plain
-//! file, CPU time without a disk, and recovery.
+//! file, CPU time without a disk, and reopening.
 //!
 //! The speed of a disk varies from minute to minute. Log and plain file therefore alternate within
 //! one run, and the ratio of their times is printed. `RINGFORT_BENCH_DIR` names a directory on the
@@ -20,7 +20,7 @@ use host::{Directory, Host, instant};
 use ringfort_disk::{DiskAnswer, DiskCompletion};
 use ringfort_log::{
     Base, FileLog, GroupWrite, LogEvent, LogOptions, LogStore, SourceId, Submission, SubmissionId,
-    recover,
+    reopen,
 };
 use ringfort_types::{Applied, Entry, GroupId, Index, Monotonic, ReplicaId, Term};
 
@@ -80,7 +80,7 @@ impl Writer {
 
 fn open(directory: &mut Directory) -> FileLog {
     let options = LogOptions { sync_delay_max: Duration::ZERO, ..LogOptions::new(7) };
-    recover(directory, options, Monotonic(0)).unwrap().0
+    reopen(directory, options, Monotonic(0)).unwrap().0
 }
 
 /// A preallocated file to which 64 KiB are written and synced at a time.
@@ -250,7 +250,7 @@ fn complete_at_once(log: &mut FileLog, last: u64) {
     }
 }
 
-/// Recovery of a log of 128 MiB whose entries are all live. Between two starts, the log prepares
+/// Reopening a log of 128 MiB whose entries are all live. Between two starts, the log prepares
 /// its spare segment, as it does in a server.
 fn replay(criterion: &mut Criterion) {
     const BATCHES: u64 = 2048;
@@ -270,9 +270,9 @@ fn replay(criterion: &mut Criterion) {
                     entries = BATCHES * SINGLE_PUTS.0;
                 }
                 let start = instant();
-                let (log, recovered) = recover(&mut used, options, Monotonic(0)).unwrap();
+                let (log, reopened) = reopen(&mut used, options, Monotonic(0)).unwrap();
                 took += start.elapsed();
-                assert_eq!(recovered.groups[&GroupId(1)].entries.len() as u64, entries);
+                assert_eq!(reopened.groups[&GroupId(1)].entries.len() as u64, entries);
                 let mut host = Host::new(used, log);
                 host.pump();
                 host.settle();

@@ -40,7 +40,7 @@ pub(crate) struct BatchHeader {
     pub(crate) previous: SegmentId,
     /// Where the previous segment ends.
     pub(crate) previous_end: u64,
-    /// The oldest segment that recovery needs.
+    /// The oldest segment that a start needs.
     pub(crate) oldest: SegmentId,
     /// Length of header, records and directory, without padding.
     pub(crate) length: u32,

@@ -161,6 +161,6 @@ fn a_groups_large_entry_never_overtakes_its_small_ones() {
         position(0, client.id) < third,
         "a small write waits for at most one large write: {durable:?}"
     );
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(3)].entries.len(), 4);
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(3)].entries.len(), 4);
 }

@@ -51,18 +51,18 @@ fn go_on(host: &mut Host, client: &mut Client, next: &mut u64, segments: u64) {
 fn a_damaged_group_does_not_keep_old_segments() {
     let (host, mut client, mut next) =
         with_damage(|host, at| assert!(host.disk.flip_bit(&first(), at + 500, 0)));
-    let (mut host, recovered) = restart(host);
-    let damage = recovered.groups[&GroupId(2)].damage.clone().expect("it lost an entry");
+    let (mut host, reopened) = restart(host);
+    let damage = reopened.groups[&GroupId(2)].damage.clone().expect("it lost an entry");
     assert!(matches!(damage.kind, DamageKind::EntriesLost { .. }), "{damage:?}");
-    let kept = recovered.groups[&GroupId(2)].entries.clone();
+    let kept = reopened.groups[&GroupId(2)].entries.clone();
     assert_eq!(kept.len(), 4);
     go_on(&mut host, &mut client, &mut next, 6);
     assert!(host.disk.content(&first()).is_none(), "the damaged segment is deleted");
     assert!(host.log.stats().live_bytes <= 1 << 20, "{:?}", host.log.stats());
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(2)].damage.as_ref(), Some(&damage));
-    assert_eq!(recovered.groups[&GroupId(2)].entries, kept);
-    assert!(recovered.groups[&GroupId(1)].damage.is_none());
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(2)].damage.as_ref(), Some(&damage));
+    assert_eq!(reopened.groups[&GroupId(2)].entries, kept);
+    assert!(reopened.groups[&GroupId(1)].damage.is_none());
 }
 
 /// After other replicas have sent its lost entries again, a group must be asked to compact like any
@@ -71,9 +71,9 @@ fn a_damaged_group_does_not_keep_old_segments() {
 fn a_repaired_group_is_asked_to_compact() {
     let (host, mut client, _) =
         with_damage(|host, at| assert!(host.disk.flip_bit(&first(), at + 500, 0)));
-    let (mut host, recovered) = restart(host);
-    let kept = recovered.groups[&GroupId(2)].entries.len() as u64;
-    assert!(recovered.groups[&GroupId(2)].damage.is_some());
+    let (mut host, reopened) = restart(host);
+    let kept = reopened.groups[&GroupId(2)].entries.len() as u64;
+    assert!(reopened.groups[&GroupId(2)].damage.is_some());
     host.submit(client.append(2, (kept + 1..=8).map(|index| entry(index, 1, 1_000)).collect()));
     host.submit(client.compact(2, 8, 1));
     let mut asked = Vec::new();
@@ -100,9 +100,9 @@ fn entries_of_an_unresponsive_group_are_rewritten() {
     let stats = host.log.stats();
     assert!(stats.entries_rewritten >= 10, "{stats:?}");
     assert!(stats.live_bytes <= 5 * (256 << 10), "{stats:?}");
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(2)].entries, mine);
-    assert!(recovered.groups[&GroupId(2)].damage.is_none());
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(2)].entries, mine);
+    assert!(reopened.groups[&GroupId(2)].damage.is_none());
 }
 
 /// A start carries over the last batch, behind the states of all groups. Three eighths of a segment
@@ -136,8 +136,8 @@ fn a_start_can_carry_over_every_batch_of_rewritten_entries() {
                 let mut disk = host.disk.clone();
                 disk.process_crash();
                 let started = Host::start(disk, small_options());
-                let (_, recovered) = started.unwrap_or_else(|down| panic!("{}", down.error));
-                assert_eq!(recovered.groups[&GroupId(2)].entries.len() as u64, last);
+                let (_, reopened) = started.unwrap_or_else(|down| panic!("{}", down.error));
+                assert_eq!(reopened.groups[&GroupId(2)].entries.len() as u64, last);
             }
         }
     }
@@ -169,16 +169,16 @@ fn an_unreadable_place_is_damage_of_the_groups_it_touches() {
         assert!(page > 0, "the opening is in another place");
         assert!(host.disk.fail_reads_of(&first(), page..page + 4096));
     });
-    let (mut host, recovered) = restart(host);
-    let finding = &recovered.findings[0];
+    let (mut host, reopened) = restart(host);
+    let finding = &reopened.findings[0];
     assert!(finding.contains(first().as_str()) && finding.contains("cannot be read"), "{finding}");
-    assert!(recovered.groups[&GroupId(2)].damage.is_some());
-    assert!(recovered.groups[&GroupId(1)].damage.is_none());
+    assert!(reopened.groups[&GroupId(2)].damage.is_some());
+    assert!(reopened.groups[&GroupId(1)].damage.is_none());
     go_on(&mut host, &mut client, &mut next, 6);
     assert!(host.disk.content(&first()).is_none(), "the unreadable segment is deleted");
-    let (_, recovered) = restart(host);
-    assert!(recovered.groups[&GroupId(2)].damage.is_some());
-    assert!(recovered.groups[&GroupId(1)].damage.is_none());
+    let (_, reopened) = restart(host);
+    assert!(reopened.groups[&GroupId(2)].damage.is_some());
+    assert!(reopened.groups[&GroupId(1)].damage.is_none());
 }
 
 #[test]
@@ -193,10 +193,10 @@ fn an_unreadable_tail_is_damage_and_not_the_end_of_the_log() {
     let newest = newest_used(&mut host);
     let at = run_of(&host, &newest, 8) / 4096 * 4096;
     assert!(at > 0 && host.disk.fail_reads_of(&newest, at..at + 8192));
-    let (host, recovered) = restart(host);
-    assert!(recovered.groups[&GroupId(1)].damage.is_some(), "{:?}", recovered.findings);
+    let (host, reopened) = restart(host);
+    assert!(reopened.groups[&GroupId(1)].damage.is_some(), "{:?}", reopened.findings);
     let (_, again) = restart(host);
-    assert_eq!(again.groups[&GroupId(1)].damage, recovered.groups[&GroupId(1)].damage);
+    assert_eq!(again.groups[&GroupId(1)].damage, reopened.groups[&GroupId(1)].damage);
 }
 
 /// A log of one group whose newest segment was never recycled. Returns that file and the offsets of
@@ -221,8 +221,8 @@ fn in_a_fresh_segment() -> (Host, FileName, Vec<u64>) {
 }
 
 fn is_damaged(host: Host) -> bool {
-    let (_, recovered) = restart(host);
-    recovered.groups.get(&GroupId(1)).is_none_or(|group| group.damage.is_some())
+    let (_, reopened) = restart(host);
+    reopened.groups.get(&GroupId(1)).is_none_or(|group| group.damage.is_some())
 }
 
 /// A batch with a broken header, followed by an unreadable page, may be followed by valid batches

@@ -17,19 +17,19 @@ struct Tally {
     sync_boundaries: u64,
     other_moments: u64,
     crashes: u64,
-    crashes_in_recovery: u64,
+    crashes_in_reopening: u64,
     batches: u64,
     rewritten: u64,
     recycled: u64,
 }
 
-/// Whatever a power loss leaves on the disk, recovery must return a state that the model allows.
+/// Whatever a power loss leaves on the disk, reopening must return a state that the model allows.
 fn check_power_loss(disk: &SimDisk, seed: u64, pattern: PowerLoss, model: &Model) {
     let mut copy = disk.clone();
     copy.reseed(seed);
     copy.power_loss(pattern);
-    let (_, recovered) = Host::start(copy, small_options()).unwrap();
-    model.check(&recovered);
+    let (_, reopened) = Host::start(copy, small_options()).unwrap();
+    model.check(&reopened);
 }
 
 struct Life<'a> {
@@ -101,28 +101,28 @@ fn crash(disk: &mut SimDisk, random: &mut Random) {
     }
 }
 
-/// Starts the log, sometimes with a crash during recovery.
+/// Starts the log, sometimes with a crash during reopening.
 fn restart(mut disk: SimDisk, random: &mut Random, model: &mut Model, tally: &mut Tally) -> Host {
     for _ in 0..random.below(4) {
         disk.crash_in(random.below(12));
         match Host::start(disk, small_options()) {
-            Ok((host, recovered)) => {
-                // Recovery finished before the crash, so what it returned must stay.
-                model.check(&recovered);
-                model.apply_full_state(&recovered);
+            Ok((host, reopened)) => {
+                // Reopening finished before the crash, so what it returned must stay.
+                model.check(&reopened);
+                model.apply_full_state(&reopened);
                 disk = host.disk;
             }
             Err(down) => {
                 assert!(down.disk.crashed(), "{}", down.error);
                 disk = *down.disk;
-                tally.crashes_in_recovery += 1;
+                tally.crashes_in_reopening += 1;
             }
         }
         crash(&mut disk, random);
     }
-    let (mut host, recovered) = Host::start(disk, small_options()).unwrap();
-    model.check(&recovered);
-    model.apply_full_state(&recovered);
+    let (mut host, reopened) = Host::start(disk, small_options()).unwrap();
+    model.check(&reopened);
+    model.apply_full_state(&reopened);
     host.hand_over();
     host
 }
@@ -147,7 +147,7 @@ fn lives(seed: u64, mut trace: Trace, (steps_max, thinned): (u64, u64), tally: &
     }
 }
 
-/// After any crash, also during recovery, a start finds every record that was reported durable, and
+/// After any crash, also during reopening, a start finds every record that was reported durable, and
 /// nothing but a prefix of what was submitted.
 #[test]
 fn durable_submissions_survive_every_crash() {
@@ -200,8 +200,8 @@ fn the_oldest_segment_stays_until_the_newest_ones_opening_is_complete() {
             while host.step(Some(Lane::Background)) {}
             let mut killed = host.disk.clone();
             killed.power_loss(PowerLoss::KeepAll);
-            let (_, recovered) = Host::start(killed, small_options()).unwrap();
-            assert_eq!(recovered.findings, Vec::<String>::new(), "entry {index}");
+            let (_, reopened) = Host::start(killed, small_options()).unwrap();
+            assert_eq!(reopened.findings, Vec::<String>::new(), "entry {index}");
         }
     }
     assert!(host.log.stats().segments_recycled > 0);
@@ -244,8 +244,8 @@ fn two_interrupted_starts_in_a_row_lose_nothing() {
         for second in 0..14 {
             let mut twice = starts(once.clone(), second);
             twice.power_loss(PowerLoss::LoseAll);
-            let (_, recovered) = Host::start(twice, small_options()).unwrap();
-            model.check(&recovered);
+            let (_, reopened) = Host::start(twice, small_options()).unwrap();
+            model.check(&reopened);
         }
     }
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_log::{
-    Base, GroupWrite, LogError, RecoveredLog, SourceId, Submission, SubmissionId, recover,
+    Base, GroupWrite, LogError, ReopenedLog, SourceId, Submission, SubmissionId, reopen,
 };
 use ringfort_sim::{PowerLoss, SimDisk};
 use ringfort_types::{Applied, Entry, GroupId, HardState, Index, Monotonic, ReplicaId, Term};
@@ -96,9 +96,9 @@ fn fixture() -> SimDisk {
     disk
 }
 
-fn draw(recovered: &RecoveredLog) -> String {
+fn draw(reopened: &ReopenedLog) -> String {
     let mut text = String::new();
-    for (id, group) in &recovered.groups {
+    for (id, group) in &reopened.groups {
         let HardState { term, vote, commit } = group.hard_state;
         let vote = vote.map_or("none".to_owned(), |replica| replica.to_string());
         let Base { applied, generation } = group.base;
@@ -115,7 +115,7 @@ fn draw(recovered: &RecoveredLog) -> String {
             writeln!(text, "  entry {} of term {}: {payload:?}", entry.index, entry.term).unwrap();
         }
     }
-    for finding in &recovered.findings {
+    for finding in &reopened.findings {
         writeln!(text, "finding: {finding}").unwrap();
     }
     text
@@ -126,8 +126,8 @@ fn version_1_is_read() {
     if std::env::var_os("RINGFORT_FIXTURES").is_some_and(|what| what == "write") {
         write_fixtures();
     }
-    let (_, recovered) = recover(&mut fixture(), small_options(), Monotonic(0)).unwrap();
-    assert_eq!(draw(&recovered), String::from_utf8_lossy(&load("expected.txt")));
+    let (_, reopened) = reopen(&mut fixture(), small_options(), Monotonic(0)).unwrap();
+    assert_eq!(draw(&reopened), String::from_utf8_lossy(&load("expected.txt")));
 }
 
 fn write_fixtures() {
@@ -138,8 +138,8 @@ fn write_fixtures() {
     for (name, bytes) in &segments {
         store(name.as_str(), bytes);
     }
-    let (_, recovered) = recover(&mut fixture(), small_options(), Monotonic(0)).unwrap();
-    store("expected.txt", draw(&recovered).as_bytes());
+    let (_, reopened) = reopen(&mut fixture(), small_options(), Monotonic(0)).unwrap();
+    store("expected.txt", draw(&reopened).as_bytes());
 }
 
 /// Detects unintended changes of the format.
@@ -159,8 +159,8 @@ fn a_newer_version_is_refused() {
     let mut header = disk.content(&file).unwrap()[..72].to_vec();
     header[12] = 2;
     assert!(disk.overwrite(&file, 0, &header));
-    let (_, recovered) = recover(&mut disk.clone(), small_options(), Monotonic(0)).unwrap();
-    assert!(recovered.findings[0].contains(SEGMENTS[1]), "{:?}", recovered.findings);
+    let (_, reopened) = reopen(&mut disk.clone(), small_options(), Monotonic(0)).unwrap();
+    assert!(reopened.findings[0].contains(SEGMENTS[1]), "{:?}", reopened.findings);
     // The checksum as docs/formats/log.md defines it: salt, segment, offset, then the header from
     // its version on.
     let mut sealed = Vec::new();
@@ -170,7 +170,7 @@ fn a_newer_version_is_refused() {
     sealed.extend(&header[12..]);
     header[8..12].copy_from_slice(&crc32c::crc32c(&sealed).to_le_bytes());
     assert!(disk.overwrite(&file, 0, &header));
-    let error = recover(&mut disk, small_options(), Monotonic(0)).unwrap_err();
+    let error = reopen(&mut disk, small_options(), Monotonic(0)).unwrap_err();
     let LogError::NewerFormat { file: named, found, known } = error else {
         panic!("{error}");
     };

@@ -1,13 +1,13 @@
 //! Flips random bits in the used part of the log.
 //!
-//! For every bit, this must hold: Recovery returns only entries exactly as submitted. Damage before
+//! For every bit, this must hold: Reopening returns only entries exactly as submitted. Damage before
 //! the last proven offset is reported. A group that is not reported as damaged is unchanged. Damage
 //! affects only groups with a record in the damaged batch.
 
 use std::collections::BTreeSet;
 
 use ringfort_disk::{Disk, FileName};
-use ringfort_log::{DamageKind, GroupWrite, LogOptions, RecoveredLog};
+use ringfort_log::{DamageKind, GroupWrite, LogOptions, ReopenedLog};
 use ringfort_sim::{Random, SimDisk};
 use ringfort_types::{Entry, GroupId, HardState, Index, Term};
 
@@ -43,9 +43,9 @@ fn specimen(seed: u64, options: LogOptions) -> Specimen {
             }
             let mut disk = host.disk;
             disk.process_crash();
-            let (after, recovered) = Host::start(disk, options).unwrap();
+            let (after, reopened) = Host::start(disk, options).unwrap();
             host = after;
-            model.apply_full_state(&recovered);
+            model.apply_full_state(&reopened);
         }
     }
     host.settle();
@@ -65,10 +65,10 @@ fn same_entries(id: GroupId, found: &[Entry], there: &[Entry]) {
     assert_eq!(found.len(), there.len(), "group {id}");
 }
 
-/// Compares recovered and original state. Returns the groups that are reported as damaged.
-fn check(specimen: &Specimen, recovered: &RecoveredLog) -> BTreeSet<GroupId> {
+/// Compares reopened and original state. Returns the groups that are reported as damaged.
+fn check(specimen: &Specimen, reopened: &ReopenedLog) -> BTreeSet<GroupId> {
     let mut damaged = BTreeSet::new();
-    for (id, found) in &recovered.groups {
+    for (id, found) in &reopened.groups {
         let there = specimen.groups.get(id);
         match &found.damage {
             None => {
@@ -98,28 +98,28 @@ fn check(specimen: &Specimen, recovered: &RecoveredLog) -> BTreeSet<GroupId> {
         }
     }
     for id in specimen.groups.keys() {
-        let there = recovered.groups.contains_key(id) || recovered.groups_may_be_missing;
-        assert!(there, "group {id} is missing: {:?}", recovered.findings);
+        let there = reopened.groups.contains_key(id) || reopened.groups_may_be_missing;
+        assert!(there, "group {id} is missing: {:?}", reopened.findings);
     }
     damaged
 }
 
-/// Flips a bit and recovers the log.
-fn flip(specimen: &Specimen, file: &FileName, offset: u64, bit: u8) -> RecoveredLog {
+/// Flips a bit and reopens the log.
+fn flip(specimen: &Specimen, file: &FileName, offset: u64, bit: u8) -> ReopenedLog {
     let mut disk = specimen.disk.clone();
     assert!(disk.flip_bit(file, offset, bit));
     disk.process_crash();
-    let (host, recovered) = Host::start(disk, small_options()).unwrap();
-    if recovered.groups.values().any(|group| group.damage.is_some()) {
-        stays_damaged(host, &recovered);
+    let (host, reopened) = Host::start(disk, small_options()).unwrap();
+    if reopened.groups.values().any(|group| group.damage.is_some()) {
+        stays_damaged(host, &reopened);
     }
-    recovered
+    reopened
 }
 
 /// Later starts report the same damage.
-fn stays_damaged(host: Host, recovered: &RecoveredLog) {
+fn stays_damaged(host: Host, reopened: &ReopenedLog) {
     let (_, again) = Host::start(host.disk, small_options()).unwrap();
-    for (id, group) in &recovered.groups {
+    for (id, group) in &reopened.groups {
         assert_eq!(again.groups[id].damage, group.damage, "group {id}");
         assert_eq!(again.groups[id].entries, group.entries, "group {id}");
     }
@@ -147,8 +147,8 @@ fn one_seed(seed: u64, flips: u64, tally: &mut Tally) {
         let bit = u8::try_from(random.below(8)).unwrap();
         let context =
             format!("seed {seed}, {part:?}, {} offset {} bit {bit}", place.file, place.offset);
-        let recovered = flip(&specimen, &place.file, place.offset, bit);
-        let damaged = check(&specimen, &recovered);
+        let reopened = flip(&specimen, &place.file, place.offset, bit);
+        let damaged = check(&specimen, &reopened);
         tally.flips += 1;
         match part {
             Part::Header => tally.headers += 1,
@@ -156,32 +156,32 @@ fn one_seed(seed: u64, flips: u64, tally: &mut Tally) {
             Part::Payload => tally.payloads += 1,
         }
         if place.proven {
-            assert!(!recovered.findings.is_empty(), "not reported: {context}");
+            assert!(!reopened.findings.is_empty(), "not reported: {context}");
             assert!(
-                recovered.findings[0].contains(place.file.as_str()),
+                reopened.findings[0].contains(place.file.as_str()),
                 "{context}: {:?}",
-                recovered.findings
+                reopened.findings
             );
             tally.reported += 1;
         }
         for id in &damaged {
-            let damage = recovered.groups[id].damage.as_ref().unwrap();
+            let damage = reopened.groups[id].damage.as_ref().unwrap();
             assert_eq!(damage.file, place.file, "{context}");
             assert!(
                 place.groups.contains(id),
                 "group {id} was not touched: {context}: {:?}",
-                recovered.findings
+                reopened.findings
             );
         }
-        assert!(!recovered.groups_may_be_missing, "{context}: {:?}", recovered.findings);
+        assert!(!reopened.groups_may_be_missing, "{context}: {:?}", reopened.findings);
         assert!(
             damaged.len() <= 1,
             "one bit cost several groups: {context}: {:?}",
-            recovered.findings
+            reopened.findings
         );
         tally.groups_hit += damaged.len() as u64;
         let lost = |id: &&GroupId| {
-            let damage = recovered.groups[*id].damage.as_ref();
+            let damage = reopened.groups[*id].damage.as_ref();
             damage.is_some_and(|damage| damage.kind == DamageKind::HardStateLost)
         };
         tally.hard_state_lost += damaged.iter().filter(lost).count() as u64;
@@ -205,12 +205,12 @@ fn lose_sectors(specimen: &Specimen, random: &mut Random, tally: &mut Tally) {
     let proven = specimen.layout.proven_end(&place.file);
     let length = garbage.len().min(usize::try_from(proven.saturating_sub(from)).unwrap());
     assert!(disk.overwrite(&place.file, from, &garbage[..length]));
-    let (_, recovered) = Host::start(disk, small_options()).unwrap();
-    let damaged = check(specimen, &recovered);
+    let (_, reopened) = Host::start(disk, small_options()).unwrap();
+    let damaged = check(specimen, &reopened);
     tally.flips += 1;
     tally.groups_hit += damaged.len() as u64;
     if length > 0 {
-        assert!(!recovered.findings.is_empty(), "{} at {from}, {sectors} sectors", place.file);
+        assert!(!reopened.findings.is_empty(), "{} at {from}, {sectors} sectors", place.file);
         tally.reported += 1;
     }
 }

@@ -50,10 +50,10 @@ fn delays_and_heals(full_at_sync: bool) {
     assert!(full_at_sync || host.disk.used() <= used + (100 << 10));
     host.disk.set_capacity(None);
     let said = host.settle();
-    assert_eq!(said.durable.last(), Some(&(0, client.id)), "the log recovers without a command");
+    assert_eq!(said.durable.last(), Some(&(0, client.id)), "the log reopens without a command");
     assert_eq!(said.headroom.last(), Some(&Headroom::Ample));
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(1)].entries.len() as u64, next - 1);
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(1)].entries.len() as u64, next - 1);
 }
 
 /// Otherwise puts could fill the log before it learns that the disk is full, and no delete would fit.
@@ -222,8 +222,8 @@ fn repeated_starts_do_not_accumulate_segments() {
     }
     some_minutes(&mut host);
     assert!(segments(&mut host) <= 8, "{} segments", segments(&mut host));
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(1)].entries.len(), 30);
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(1)].entries.len(), 30);
 }
 
 /// Right after a start, a group may have applied nothing yet and cannot compact its log.
@@ -265,13 +265,13 @@ fn only_live_entries_are_rewritten() {
     assert_eq!(stats.entries_rewritten % 4, 0, "overwritten entries are not rewritten");
     let first = FileName::new("log-0000000000000001.seg");
     assert!(host.disk.content(&first).is_none(), "the first segment is deleted");
-    let (host, recovered) = restart(host);
-    let found = &recovered.groups[&GroupId(2)].entries;
+    let (host, reopened) = restart(host);
+    let found = &reopened.groups[&GroupId(2)].entries;
     let wanted = [entry(1, 1, 700), entry(2, 1, 700), entry(3, 1, 700), entry(4, 2, 900)];
     assert_eq!(found[..], wanted);
     // A second restart finds the same.
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(2)].entries[..], wanted);
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(2)].entries[..], wanted);
 }
 
 #[test]
@@ -295,8 +295,8 @@ fn a_recreated_group_never_gets_entries_of_its_predecessor() {
         host.settle();
     }
     assert!(host.log.stats().entries_rewritten > 0);
-    let (_, recovered) = restart(host);
-    let group = &recovered.groups[&GroupId(2)];
+    let (_, reopened) = restart(host);
+    let group = &reopened.groups[&GroupId(2)];
     assert_eq!(group.replica, ReplicaId(900));
     assert_eq!(group.entries, [mine]);
 }
@@ -322,9 +322,9 @@ fn old_records_of_recycled_segments_are_never_valid() {
         (0..content.len()).step_by(512).any(foreign)
     });
     assert!(recycled.count() > 0, "a recycled segment has old bytes");
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.findings, Vec::<String>::new());
-    let group = &recovered.groups[&GroupId(1)];
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.findings, Vec::<String>::new());
+    let group = &reopened.groups[&GroupId(1)];
     assert!(group.entries.iter().all(|entry| entry.index > group.base.applied.index));
     assert_eq!(group.base.applied.index, Index(next - 1));
 }
@@ -354,11 +354,11 @@ fn every_segment_holds_the_state_of_four_thousand_groups() {
     }
     let mut disk = host.disk;
     disk.power_loss(PowerLoss::LoseAll);
-    let (_, recovered) = Host::start(disk, options).unwrap();
-    assert_eq!(recovered.groups.len(), 4097);
-    assert!(recovered.findings.is_empty());
-    assert!(recovered.groups.values().all(|group| group.entries[0] == entry(1, 1, 100)));
-    assert_eq!(recovered.groups[&GroupId(7)].entries.len() as u64, next - 1);
+    let (_, reopened) = Host::start(disk, options).unwrap();
+    assert_eq!(reopened.groups.len(), 4097);
+    assert!(reopened.findings.is_empty());
+    assert!(reopened.groups.values().all(|group| group.entries[0] == entry(1, 1, 100)));
+    assert_eq!(reopened.groups[&GroupId(7)].entries.len() as u64, next - 1);
 }
 
 #[test]
@@ -375,8 +375,8 @@ fn entries_of_seventeen_mebibytes_fit_default_segments() {
     assert_eq!(said.durable.last(), Some(&(0, 6)));
     let mut disk = host.disk;
     disk.power_loss(PowerLoss::LoseAll);
-    let (_, recovered) = Host::start(disk, options).unwrap();
-    let lengths = recovered.groups[&GroupId(1)].entries.iter().map(|entry| entry.payload.len());
+    let (_, reopened) = Host::start(disk, options).unwrap();
+    let lengths = reopened.groups[&GroupId(1)].entries.iter().map(|entry| entry.payload.len());
     assert!(lengths.eq([17 << 20; 5]));
 }
 
@@ -400,13 +400,13 @@ fn an_entry_longer_than_a_segment_gets_a_longer_one() {
         // The last batch is not proven durable by a later one, so a start carries it over.
         if next % 3 == 0 {
             host.disk.power_loss(PowerLoss::LoseAll);
-            let (restarted, recovered) = Host::start(host.disk, options).unwrap();
+            let (restarted, reopened) = Host::start(host.disk, options).unwrap();
             (host, client) = (restarted, Client::default());
             let lengths: Vec<_> =
-                recovered.groups[&GroupId(1)].entries.iter().map(|e| e.payload.len()).collect();
+                reopened.groups[&GroupId(1)].entries.iter().map(|e| e.payload.len()).collect();
             let wanted = (1..=next).map(|at| if at % 4 == 0 { LONG } else { 900 });
             assert!(wanted.eq(lengths), "after entry {next}");
-            assert_eq!(recovered.groups[&GroupId(2)].entries, [entry(1, 1, LONG)]);
+            assert_eq!(reopened.groups[&GroupId(2)].entries, [entry(1, 1, LONG)]);
         }
     }
     // When the large entries are no longer needed, the long files are deleted.
@@ -474,9 +474,9 @@ fn as_many_groups_as_settings_allow_fit_every_segment() {
             asked |= said.compaction_needed.len() + 1 >= usize::try_from(groups).unwrap();
             let mut disk = host.disk;
             disk.power_loss(PowerLoss::LoseAll);
-            let recovered;
-            (host, recovered) = Host::start(disk, options).unwrap();
-            assert_eq!(u32::try_from(recovered.groups.len()), Ok(groups));
+            let reopened;
+            (host, reopened) = Host::start(disk, options).unwrap();
+            assert_eq!(u32::try_from(reopened.groups.len()), Ok(groups));
             client = Client::default();
         }
         // With 64 groups, the smallest segment has space for many more terms.
@@ -519,6 +519,6 @@ fn a_start_refuses_segments_too_small_for_the_group_states() {
     let down = down.expect("it cannot go on for ever");
     let LogError::SegmentTooSmall { needed, .. } = down.error else { panic!("{}", down.error) };
     let larger = LogOptions { segment_bytes: needed, log_bytes_target: 2 * needed, ..options };
-    let (_, recovered) = Host::start(*down.disk, larger).unwrap();
-    assert_eq!(recovered.groups.len(), 300);
+    let (_, reopened) = Host::start(*down.disk, larger).unwrap();
+    assert_eq!(reopened.groups.len(), 300);
 }

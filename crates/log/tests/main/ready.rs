@@ -34,9 +34,9 @@ fn two_ready_segments_suffice_while_the_background_lane_is_blocked() {
     assert!(durable_id < client.id, "{durable_id} of {}", client.id);
     host.disk.stall(Lane::Background, false);
     assert_eq!(host.settle().durable.last(), Some(&(0, client.id)));
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.findings, Vec::<String>::new());
-    assert_eq!(recovered.groups[&GroupId(1)].entries.len() as u64, next - 1);
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.findings, Vec::<String>::new());
+    assert_eq!(reopened.groups[&GroupId(1)].entries.len() as u64, next - 1);
 }
 
 /// A host may handle completions of background operations only between two batches. With large
@@ -99,9 +99,9 @@ fn segments_are_used_in_the_order_of_their_ids() {
         assert!(said.failed.is_none(), "{:?}", said.failed);
         let mut disk = host.disk;
         disk.power_loss(PowerLoss::LoseAll);
-        let (_, recovered) = Host::start(disk, options).unwrap();
-        assert_eq!(recovered.findings, Vec::<String>::new());
-        let group = &recovered.groups[&GroupId(1)];
+        let (_, reopened) = Host::start(disk, options).unwrap();
+        assert_eq!(reopened.findings, Vec::<String>::new());
+        let group = &reopened.groups[&GroupId(1)];
         assert_eq!(group.base.applied.index, Index(base));
         assert_eq!(group.entries.len() as u64, next - 1 - base);
     });

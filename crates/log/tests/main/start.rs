@@ -1,9 +1,9 @@
-//! What a start recovers, refuses and reports.
+//! What a start finds, refuses and reports.
 
 use ringfort_disk::{Disk, DiskOperation, FileName, Lane};
 use ringfort_log::{
-    DamageKind, GroupWrite, LogError, LogOptions, LogStore, RecoveredGroup, RecoveredLog,
-    load_payloads_of, recover,
+    DamageKind, GroupWrite, LogError, LogOptions, LogStore, ReopenedGroup, ReopenedLog,
+    load_payloads_of, reopen,
 };
 use ringfort_sim::{PowerLoss, SimDisk};
 use ringfort_types::{GroupId, Index, Monotonic, ReplicaId};
@@ -31,10 +31,10 @@ fn with_a_marker_damage_to_the_last_batch_is_detected() {
         let content = host.disk.content(&file).unwrap();
         let at = content.windows(100).position(|window| window == payload).unwrap();
         assert!(host.disk.flip_bit(&file, at as u64 + 50, 3));
-        let (_, recovered) = restart(host);
-        let group = &recovered.groups[&GroupId(1)];
+        let (_, reopened) = restart(host);
+        let group = &reopened.groups[&GroupId(1)];
         assert!(group.entries.is_empty());
-        assert_eq!(recovered.findings.is_empty(), !marked);
+        assert_eq!(reopened.findings.is_empty(), !marked);
         let lost = DamageKind::EntriesLost { first: Index(1), last: Index(1) };
         assert_eq!(group.damage.as_ref().map(|damage| damage.kind), marked.then_some(lost));
     }
@@ -53,9 +53,9 @@ fn repeated_starts_work_on_a_full_disk() {
     disk.power_loss(PowerLoss::LoseAll);
     let used = disk.used();
     disk.set_capacity(Some(used));
-    let expect_whole = |recovered: &RecoveredLog, next: u64| {
-        assert!(recovered.findings.is_empty(), "{:?}", recovered.findings);
-        let group = &recovered.groups[&GroupId(1)];
+    let expect_whole = |reopened: &ReopenedLog, next: u64| {
+        assert!(reopened.findings.is_empty(), "{:?}", reopened.findings);
+        let group = &reopened.groups[&GroupId(1)];
         assert!(group.damage.is_none());
         assert_eq!(group.entries.len() as u64, next - 1);
     };
@@ -68,15 +68,15 @@ fn repeated_starts_work_on_a_full_disk() {
             cut_short += 1;
             down.disk.power_loss(PowerLoss::Any);
             match Host::start(*down.disk, small_options()) {
-                Ok((_, recovered)) => expect_whole(&recovered, next),
+                Ok((_, reopened)) => expect_whole(&reopened, next),
                 Err(down) => panic!("start {start}, cut short at {operation}: {}", down.error),
             }
         }
-        let (mut host, recovered) = match Host::start(disk, small_options()) {
+        let (mut host, reopened) = match Host::start(disk, small_options()) {
             Ok(started) => started,
             Err(down) => panic!("start {start}: {}", down.error),
         };
-        expect_whole(&recovered, next);
+        expect_whole(&reopened, next);
         // Every start of a node adds this.
         let mut client = Client::default();
         host.submit(client.append(1, vec![entry(next, 1, 100)]));
@@ -118,11 +118,11 @@ fn a_log_under_another_salt_is_refused_and_not_touched() {
     disk.power_loss(PowerLoss::LoseAll);
     let before = disk.list().unwrap();
     let other = LogOptions { salt: 1, ..small_options() };
-    let error = recover(&mut disk, other, Monotonic(0)).unwrap_err();
+    let error = reopen(&mut disk, other, Monotonic(0)).unwrap_err();
     assert!(matches!(error, LogError::Unreadable { .. }), "{error}");
     assert_eq!(disk.list().unwrap(), before);
-    let (_, recovered) = Host::start(disk, small_options()).unwrap();
-    assert!(recovered.groups.contains_key(&GroupId(1)));
+    let (_, reopened) = Host::start(disk, small_options()).unwrap();
+    assert!(reopened.groups.contains_key(&GroupId(1)));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn invalid_options_are_named() {
         LogOptions { segment_bytes: (1 << 20) + 512, ..small_options() },
         LogOptions { log_bytes_target: 1, ..small_options() },
     ];
-    let names = bad.map(|options| match recover(&mut SimDisk::new(1), options, Monotonic(0)) {
+    let names = bad.map(|options| match reopen(&mut SimDisk::new(1), options, Monotonic(0)) {
         Err(LogError::Option { setting, .. }) => setting,
         other => panic!("{other:?}"),
     });
@@ -160,11 +160,11 @@ fn damage_to_an_opening_loses_nothing() {
     for offset in (0..u64::from(u32::from_le_bytes(length))).step_by(5) {
         let mut disk = host.disk.clone();
         assert!(disk.flip_bit(&file, offset, 4));
-        let (_, recovered) = Host::start(disk, small_options()).unwrap();
-        assert!(!recovered.findings.is_empty(), "offset {offset}");
-        assert!(!recovered.groups_may_be_missing, "offset {offset}");
-        assert_eq!(recovered.groups.len(), 8, "offset {offset}");
-        for (id, group) in &recovered.groups {
+        let (_, reopened) = Host::start(disk, small_options()).unwrap();
+        assert!(!reopened.findings.is_empty(), "offset {offset}");
+        assert!(!reopened.groups_may_be_missing, "offset {offset}");
+        assert_eq!(reopened.groups.len(), 8, "offset {offset}");
+        for (id, group) in &reopened.groups {
             assert_eq!(group.damage, None, "group {id}, offset {offset}");
             let last = if id.0 == 1 { next - 1 } else { 1 };
             assert_eq!(group.base.applied.index, Index(last), "group {id}, offset {offset}");
@@ -189,8 +189,8 @@ fn what_a_lost_entry_may_have_replaced_is_lost_too() {
         let content = host.disk.content(&file).unwrap();
         let payload = content.windows(77).position(|window| window == [2; 77]).unwrap();
         assert!(host.disk.flip_bit(&file, payload as u64 - 15, 1), "in its index");
-        let (_, recovered) = restart(host);
-        let group = &recovered.groups[&GroupId(1)];
+        let (_, reopened) = restart(host);
+        let group = &reopened.groups[&GroupId(1)];
         let kind = group.damage.as_ref().expect("found").kind;
         if follower {
             // Entry 2 is useless without its predecessor, so it counts as lost too.
@@ -215,30 +215,30 @@ fn damage_is_reported_until_the_group_is_dropped() {
     let content = host.disk.content(&file).unwrap();
     let at = content.windows(50).position(|window| window == [2; 50]).unwrap() as u64;
     assert!(host.disk.flip_bit(&file, at, 0));
-    let (mut host, recovered) = restart(host);
-    let damage = recovered.groups[&GroupId(1)].damage.clone().expect("found");
+    let (mut host, reopened) = restart(host);
+    let damage = reopened.groups[&GroupId(1)].damage.clone().expect("found");
     // Entry 3 is intact and was acknowledged, but is not returned without entry 2.
     assert_eq!(damage.kind, DamageKind::EntriesLost { first: Index(2), last: Index(3) });
-    assert_eq!(recovered.groups[&GroupId(1)].entries, [entry(1, 1, 50)]);
+    assert_eq!(reopened.groups[&GroupId(1)].entries, [entry(1, 1, 50)]);
     // A leader sends the lost entries again. The damage stays on record.
     host.submit(client.append(1, vec![entry(2, 2, 60)]));
     host.settle();
-    let (mut host, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(1)].damage.as_ref(), Some(&damage));
-    assert_eq!(recovered.groups[&GroupId(1)].entries, [entry(1, 1, 50), entry(2, 2, 60)]);
+    let (mut host, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(1)].damage.as_ref(), Some(&damage));
+    assert_eq!(reopened.groups[&GroupId(1)].entries, [entry(1, 1, 50), entry(2, 2, 60)]);
     host.submit(client.submission(vec![
         GroupWrite::Drop { group: GroupId(1) },
         GroupWrite::Create { group: GroupId(1), replica: ReplicaId(2) },
     ]));
     host.settle();
-    let (_, recovered) = restart(host);
-    assert_eq!(recovered.groups[&GroupId(1)].damage, None);
-    assert_eq!(recovered.groups[&GroupId(1)].replica, ReplicaId(2));
+    let (_, reopened) = restart(host);
+    assert_eq!(reopened.groups[&GroupId(1)].damage, None);
+    assert_eq!(reopened.groups[&GroupId(1)].replica, ReplicaId(2));
 }
 
-/// With little memory, recovery leaves payloads on disk, and the group reads them when it is opened.
+/// With little memory, reopening leaves payloads on disk, and the group reads them when it is opened.
 #[test]
-fn payloads_that_recovery_leaves_on_disk_are_read_later() {
+fn payloads_that_reopening_leaves_on_disk_are_read_later() {
     let mut host = Host::fresh(1, small_options());
     let mut client = Client::default();
     host.submit(client.create(1));
@@ -251,44 +251,44 @@ fn payloads_that_recovery_leaves_on_disk_are_read_later() {
         }
         host.settle();
     }
-    for recovery_bytes_max in [0, 20_000, u64::MAX] {
+    for reopen_bytes_max in [0, 20_000, u64::MAX] {
         let mut disk = host.disk.clone();
-        let options = LogOptions { recovery_bytes_max, ..small_options() };
-        let (_log, mut recovered) = recover(&mut disk, options, Monotonic(0)).unwrap();
-        let groups = recovered.groups.values();
+        let options = LogOptions { reopen_bytes_max, ..small_options() };
+        let (_log, mut reopened) = reopen(&mut disk, options, Monotonic(0)).unwrap();
+        let groups = reopened.groups.values();
         let held: usize =
             groups.flat_map(|group| &group.entries).map(|entry| entry.payload.len()).sum();
         let all: usize = 2 * written.iter().map(|entry| entry.payload.len()).sum::<usize>();
-        assert_eq!(held == all, recovery_bytes_max == u64::MAX, "{held} of {all} bytes");
+        assert_eq!(held == all, reopen_bytes_max == u64::MAX, "{held} of {all} bytes");
         // Small ones are always held.
         assert!(held < 20_000 + all / 4 || held == all, "{held} of {all} bytes");
         // As many as fit, but at least one.
-        let loaded = |recovered: &RecoveredLog| -> Vec<usize> {
-            recovered.groups.values().map(RecoveredGroup::loaded).collect()
+        let loaded = |reopened: &ReopenedLog| -> Vec<usize> {
+            reopened.groups.values().map(ReopenedGroup::loaded).collect()
         };
-        let before = loaded(&recovered);
-        load_payloads_of(&mut disk, recovered.groups.values_mut(), 1);
+        let before = loaded(&reopened);
+        load_payloads_of(&mut disk, reopened.groups.values_mut(), 1);
         let is_scarce = usize::from(held != all);
-        assert_eq!(loaded(&recovered), [before[0] + is_scarce, before[1]]);
-        for group in recovered.groups.values_mut() {
+        assert_eq!(loaded(&reopened), [before[0] + is_scarce, before[1]]);
+        for group in reopened.groups.values_mut() {
             group.load_payloads(&mut disk).unwrap();
             assert_eq!(group.entries, written);
         }
     }
     // A payload that changes in the meantime is not used.
     let mut disk = host.disk.clone();
-    let options = LogOptions { recovery_bytes_max: 0, ..small_options() };
-    let (_log, mut recovered) = recover(&mut disk, options, Monotonic(0)).unwrap();
+    let options = LogOptions { reopen_bytes_max: 0, ..small_options() };
+    let (_log, mut reopened) = reopen(&mut disk, options, Monotonic(0)).unwrap();
     let file = newest_used(&mut host);
     let content = disk.content(&file).unwrap();
     let payload = written[50].payload.clone();
     let at = content.windows(payload.len()).position(|window| window == payload).unwrap() as u64;
     assert!(disk.flip_bit(&file, at, 0));
-    load_payloads_of(&mut disk, recovered.groups.values_mut(), u64::MAX);
-    assert!(recovered.groups.values_mut().any(|group| group.load_payloads(&mut disk).is_err()));
+    load_payloads_of(&mut disk, reopened.groups.values_mut(), u64::MAX);
+    assert!(reopened.groups.values_mut().any(|group| group.load_payloads(&mut disk).is_err()));
 }
 
-/// The log in memory reports and recovers the same as the log on disk.
+/// The log in memory reports and keeps the same as the log on disk.
 #[test]
 fn memory_log_and_file_log_agree() {
     for seed in 0..20 {
@@ -306,9 +306,9 @@ fn memory_log_and_file_log_agree() {
         for (source, id) in said.durable {
             model.durable(source, id);
         }
-        let (_, recovered) = restart(host);
-        model.check(&recovered);
-        model.check(&memory.recovered());
-        assert_eq!(recovered.groups.len(), memory.recovered().groups.len());
+        let (_, reopened) = restart(host);
+        model.check(&reopened);
+        model.check(&memory.reopened());
+        assert_eq!(reopened.groups.len(), memory.reopened().groups.len());
     }
 }

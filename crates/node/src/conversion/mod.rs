@@ -29,7 +29,7 @@ use ringfort_disk::{
     Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
 };
 use ringfort_engine::{EngineError, Generation, Retention, SnapshotId, StorageEngine};
-use ringfort_log::{Base, DamageKind, RecoveredGroup};
+use ringfort_log::{Base, DamageKind, ReopenedGroup};
 use ringfort_types::GroupId;
 
 use crate::open::{OpenError, WorkerPart, open_store};
@@ -151,9 +151,9 @@ struct Conversion<'a> {
 impl Conversion<'_> {
     fn convert_all(&mut self, parts: &mut [WorkerPart]) -> Result<(), ConversionError> {
         for part in parts {
-            for (group, recovered) in &part.groups {
-                if has_store(recovered)
-                    && let Some(reason) = self.convert(*group, recovered.base)?
+            for (group, reopened) in &part.groups {
+                if has_store(reopened)
+                    && let Some(reason) = self.convert(*group, reopened.base)?
                 {
                     part.unconverted.insert(*group, reason);
                 }
@@ -241,9 +241,9 @@ fn count_shards(parts: &[WorkerPart]) -> usize {
 }
 
 /// Whether a group will be opened from a copy of its store. Otherwise it is new, or its replica is closed and keeps its files.
-fn has_store(recovered: &RecoveredGroup) -> bool {
-    let damage = recovered.damage.as_ref().map(|damage| damage.kind);
-    recovered.base.generation > 0 && damage != Some(DamageKind::HardStateLost)
+fn has_store(reopened: &ReopenedGroup) -> bool {
+    let damage = reopened.damage.as_ref().map(|damage| damage.kind);
+    reopened.base.generation > 0 && damage != Some(DamageKind::HardStateLost)
 }
 
 fn is_full(error: &EngineError) -> bool {

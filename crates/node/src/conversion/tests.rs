@@ -239,15 +239,15 @@ impl Node {
     fn part(&self) -> WorkerPart {
         let damage =
             || Damage { file: FileName::new("log"), offset: 0, kind: DamageKind::HardStateLost };
-        let recovered = |logged: &Logged| {
-            let mut group = RecoveredGroup::default();
+        let reopened = |logged: &Logged| {
+            let mut group = ReopenedGroup::default();
             group.replica = ReplicaId(logged.replica);
             group.base = logged.base;
             group.damage = logged.is_damaged.then(damage);
             group
         };
         let mut part = WorkerPart::default();
-        part.groups = self.log.iter().map(|(group, logged)| (*group, recovered(logged))).collect();
+        part.groups = self.log.iter().map(|(group, logged)| (*group, reopened(logged))).collect();
         part
     }
 

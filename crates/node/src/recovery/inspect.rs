@@ -8,7 +8,7 @@ use ringfort_cluster::control::{
 };
 use ringfort_disk::Disk;
 use ringfort_engine::StorageEngine;
-use ringfort_log::{DamageKind, RecoveredGroup, RecoveredLog};
+use ringfort_log::{DamageKind, ReopenedGroup, ReopenedLog};
 use ringfort_replica::Machine;
 use ringfort_types::{Epoch, GroupId, Version};
 
@@ -35,14 +35,14 @@ pub struct Inspection<'a> {
 /// [`CopyError::Failed`]. Damage is no error.
 pub fn inspect(
     disk: &mut dyn Disk,
-    log: RecoveredLog,
+    log: ReopenedLog,
     inspection: &Inspection<'_>,
 ) -> Result<(BTreeMap<GroupId, ReplicaCopy>, Option<CatalogCopy>), CopyError> {
     let disk = &mut ListedDisk::new(disk)?;
     let (mut copies, mut catalog) = (BTreeMap::new(), None);
-    for (group, recovered) in log.groups {
-        let (replica, term) = (recovered.replica, recovered.hard_state.term);
-        let copy = match inspection.read(disk, group, recovered, &mut catalog) {
+    for (group, reopened) in log.groups {
+        let (replica, term) = (reopened.replica, reopened.hard_state.term);
+        let copy = match inspection.read(disk, group, reopened, &mut catalog) {
             Ok(copy) => copy,
             Err(CopyError::Damaged(damage)) => ReplicaCopy { damage, ..ReplicaCopy::default() },
             Err(error) => return Err(CopyError::Failed(format!("{}: {error}", name_of(group)))),
@@ -57,12 +57,12 @@ impl Inspection<'_> {
         &self,
         disk: &mut dyn Disk,
         group: GroupId,
-        recovered: RecoveredGroup,
+        reopened: ReopenedGroup,
         catalog: &mut Option<CatalogCopy>,
     ) -> Result<ReplicaCopy, CopyError> {
-        let mut engine = self.open(disk, group, &recovered)?;
+        let mut engine = self.open(disk, group, &reopened)?;
         let engine = &mut *engine;
-        let (mut health, mut damage) = match &recovered.damage {
+        let (mut health, mut damage) = match &reopened.damage {
             None => (CopyHealth::Whole, String::new()),
             Some(found) => {
                 let lost = match found.kind {
@@ -73,7 +73,7 @@ impl Inspection<'_> {
             }
         };
         let (mut machine, unconfirmed) =
-            replay(disk, engine, (group, recovered), self.initial_groups, self.seed)?;
+            replay(disk, engine, (group, reopened), self.initial_groups, self.seed)?;
         machine.apply_all(engine, &unconfirmed)?;
         if group == GroupId::CATALOG {
             *catalog = Some(self.catalog(&machine, engine)?);
@@ -100,12 +100,12 @@ impl Inspection<'_> {
         &self,
         disk: &mut dyn Disk,
         group: GroupId,
-        recovered: &RecoveredGroup,
+        reopened: &ReopenedGroup,
     ) -> Result<Box<dyn StorageEngine>, CopyError> {
         let mut reasons = Vec::new();
         for files in self.engines {
             let mut engine = files.engine();
-            match open_source(disk, &mut *engine, group, recovered) {
+            match open_source(disk, &mut *engine, group, reopened) {
                 Err(CopyError::Damaged(reason)) => reasons.push(reason),
                 opened => return opened.map(|_| engine),
             }

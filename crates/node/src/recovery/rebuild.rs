@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ringfort_cluster::control::{InitialGroups, Record, RecoveryId};
 use ringfort_disk::{Disk, DiskCompletion};
 use ringfort_engine::{Generation, Retention, StorageEngine};
-use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, RecoveredGroup};
+use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, ReopenedGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{Machine, NewHistory};
@@ -152,7 +152,7 @@ struct Builder<'a> {
 impl Builder<'_> {
     fn continue_from(
         &mut self,
-        old: RecoveredGroup,
+        old: ReopenedGroup,
         initial_groups: &InitialGroups,
     ) -> Result<(), CopyError> {
         let generation = open_source(self.disk, self.engine, self.group, &old)?;

@@ -3,7 +3,7 @@
 use ringfort_cluster::control::InitialGroups;
 use ringfort_disk::{Disk, DiskError};
 use ringfort_engine::{EngineError, Generation, StorageEngine};
-use ringfort_log::{Base, DamageKind, RecoveredGroup};
+use ringfort_log::{Base, DamageKind, ReopenedGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::DecodeError;
 use ringfort_replica::{Machine, MachineError};
@@ -72,13 +72,13 @@ pub(super) fn open_source(
     disk: &mut dyn Disk,
     engine: &mut dyn StorageEngine,
     group: GroupId,
-    recovered: &RecoveredGroup,
+    reopened: &ReopenedGroup,
 ) -> Result<Generation, CopyError> {
-    let base = recovered.base;
+    let base = reopened.base;
     let Some(reason) = open_store(disk, engine, group, base)? else {
         return Ok(Generation(base.generation));
     };
-    let has_lost = recovered.damage.as_ref().is_some_and(|of| of.kind == DamageKind::HardStateLost);
+    let has_lost = reopened.damage.as_ref().is_some_and(|of| of.kind == DamageKind::HardStateLost);
     let later = (1..=LATER_GENERATIONS_MAX).map(|step| base.generation.saturating_add(step));
     for generation in later.filter(|_| has_lost) {
         if engine.applied(group).is_ok() {
@@ -93,10 +93,10 @@ pub(super) fn open_source(
 }
 
 /// Removes all entries if the store has applied another one in their place. The log has lost the record that replaced them.
-fn discard_replaced(recovered: &mut RecoveredGroup, stored: Applied) {
+fn discard_replaced(reopened: &mut ReopenedGroup, stored: Applied) {
     let is_replaced = |entry: &Entry| entry.index == stored.index && entry.term != stored.term;
-    if recovered.entries.iter().any(is_replaced) {
-        recovered.discard_entries();
+    if reopened.entries.iter().any(is_replaced) {
+        reopened.discard_entries();
     }
 }
 
@@ -104,22 +104,22 @@ fn discard_replaced(recovered: &mut RecoveredGroup, stored: Applied) {
 pub(super) fn replay(
     disk: &mut dyn Disk,
     engine: &mut dyn StorageEngine,
-    (group, mut recovered): (GroupId, RecoveredGroup),
+    (group, mut reopened): (GroupId, ReopenedGroup),
     initial_groups: &InitialGroups,
     seed: u64,
 ) -> Result<(Machine, Vec<Entry>), CopyError> {
     let initial = initial_groups.get(&group);
-    let initial = initial.filter(|of| [of.replica, ReplicaId(0)].contains(&recovered.replica));
+    let initial = initial.filter(|of| [of.replica, ReplicaId(0)].contains(&reopened.replica));
     let initial = initial.map_or_else(Configuration::default, |of| of.configuration.clone());
     let known = FeatureLevel::NEWEST;
     let options = LongLogOptions { initial, known, seed, loaded_bytes_max: LOADED_BYTES_MAX };
-    discard_replaced(&mut recovered, engine.applied(group)?);
-    ringfort_log::load_payloads_of(disk, [&mut recovered], LOADED_BYTES_MAX);
-    apply_long_log(disk, engine, group, &mut recovered, &options);
-    recovered.load_payloads(disk).map_err(|error| CopyError::Failed(describe(&error)))?;
+    discard_replaced(&mut reopened, engine.applied(group)?);
+    ringfort_log::load_payloads_of(disk, [&mut reopened], LOADED_BYTES_MAX);
+    apply_long_log(disk, engine, group, &mut reopened, &options);
+    reopened.load_payloads(disk).map_err(|error| CopyError::Failed(describe(&error)))?;
     let applied = engine.applied(group)?.index;
     let mut machine = Machine::open(engine, group, options.initial, known, seed)?;
-    let (commit, mut entries) = (recovered.hard_state.commit, recovered.entries);
+    let (commit, mut entries) = (reopened.hard_state.commit, reopened.entries);
     entries.retain(|entry| entry.index > applied);
     let unconfirmed = entries.split_off(entries.partition_point(|entry| entry.index <= commit));
     machine.apply_all(engine, &entries)?;
@@ -153,16 +153,15 @@ mod tests {
         finish_flush(&mut disk, &mut engine).unwrap();
         // The number of entries behind the snapshot.
         let mut read = |kind, term| {
-            let mut recovered = RecoveredGroup::default();
-            recovered.base =
-                Base { applied: Applied { index: Index(4), ..applied }, generation: 1 };
+            let mut reopened = ReopenedGroup::default();
+            reopened.base = Base { applied: Applied { index: Index(4), ..applied }, generation: 1 };
             let entry = |index| Entry { index: Index(index), term, payload: Default::default() };
-            recovered.entries = vec![entry(5), entry(6)];
-            recovered.damage = Some(Damage { file: FileName::new("log"), offset: 0, kind });
+            reopened.entries = vec![entry(5), entry(6)];
+            reopened.damage = Some(Damage { file: FileName::new("log"), offset: 0, kind });
             let mut engine = new_engine();
-            assert_eq!(open_source(&mut disk, &mut engine, GROUP, &recovered).ok()?, Generation(3));
+            assert_eq!(open_source(&mut disk, &mut engine, GROUP, &reopened).ok()?, Generation(3));
             let replayed =
-                replay(&mut disk, &mut engine, (GROUP, recovered), &InitialGroups::default(), 1);
+                replay(&mut disk, &mut engine, (GROUP, reopened), &InitialGroups::default(), 1);
             Some(replayed.unwrap().1.len())
         };
         assert_eq!(read(DamageKind::HardStateLost, Term(2)), Some(1));

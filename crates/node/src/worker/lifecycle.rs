@@ -84,7 +84,7 @@ pub(crate) struct ReplicaSettings {
 
 /// The state with which a replica starts.
 #[derive(Debug, Default)]
-pub(crate) struct RecoveredReplica {
+pub(crate) struct ReopenedReplica {
     pub(crate) replica: ReplicaId,
     pub(crate) hard_state: HardState,
     pub(crate) base: Base,
@@ -98,11 +98,11 @@ impl ReplicaSettings {
     pub(crate) fn config(
         &self,
         group: GroupId,
-        recovered: RecoveredReplica,
+        reopened: ReopenedReplica,
         clock: Option<ClockMark>,
     ) -> ReplicaConfig {
-        let RecoveredReplica { replica, hard_state, base, entries, lost, initial_configuration } =
-            recovered;
+        let ReopenedReplica { replica, hard_state, base, entries, lost, initial_configuration } =
+            reopened;
         ReplicaConfig {
             group,
             replica,
@@ -322,19 +322,19 @@ impl<W> Worker<W> {
 
     fn start_blank(&mut self, group: GroupId, replica: ReplicaId) -> Result<(), MachineError> {
         self.replicas.engine.create(group)?;
-        self.start_replica(group, RecoveredReplica { replica, ..RecoveredReplica::default() })
+        self.start_replica(group, ReopenedReplica { replica, ..ReopenedReplica::default() })
     }
 
     /// Starts a replica over its open store.
     pub(crate) fn start_replica(
         &mut self,
         group: GroupId,
-        recovered: RecoveredReplica,
+        reopened: ReopenedReplica,
     ) -> Result<(), MachineError> {
         let newest = self.replicas.engine.newest_generation(group);
-        let generation = newest.max(Generation(recovered.base.generation));
-        let clock = self.replicas.clocks.mark_of(group, recovered.replica);
-        let config = self.replicas.settings.config(group, recovered, clock);
+        let generation = newest.max(Generation(reopened.base.generation));
+        let clock = self.replicas.clocks.mark_of(group, reopened.replica);
+        let config = self.replicas.settings.config(group, reopened, clock);
         let replica = Replica::new(config, self.replicas.engine.as_ref(), self.now)?;
         self.replicas.open(group, replica, generation);
         Ok(())

@@ -23,7 +23,7 @@ use large::LargeWrites;
 use leads::Leaders;
 pub use leads::ShardLead;
 pub use lifecycle::LifecycleError;
-pub(crate) use lifecycle::{RecoveredReplica, ReplicaSettings};
+pub(crate) use lifecycle::{ReopenedReplica, ReplicaSettings};
 use list::Listings;
 pub(crate) use list::shards_of_worker;
 use peer_requests::Forwarding;

@@ -71,7 +71,7 @@ impl<W> Worker<W> {
         holdings
     }
 
-    /// Whether every open group of this worker has recovered as far as it can by itself. A group whose only voter is this node has to serve
+    /// Whether every open group of this worker has caught up as far as it can by itself. A group whose only voter is this node has to serve
     /// reads.
     #[must_use]
     pub fn is_replayed(&self, now: Monotonic) -> bool {

@@ -9,7 +9,7 @@ use ringfort_cluster::control::{
     DeltaError, FormationRecord, Gossip, InitialGroup, NodeRecord, NodeState, PendingLearner,
     Record, RecordKey, RecordValue, ReplicaRecord, SettingsError,
 };
-use ringfort_log::{RecoveredGroup, RecoveredLog};
+use ringfort_log::{ReopenedGroup, ReopenedLog};
 use ringfort_node::expected_groups;
 use ringfort_placement::{Capacity, ReplicationFactor, Role, Zone};
 use ringfort_proto::cluster as pb;
@@ -62,11 +62,11 @@ fn the_catalog_of_a_founder_is_derived_from_the_formation_record() {
 fn a_group_that_has_moved_away_is_not_expected() {
     let (node, group) = (NodeNumber(1), of_shard(3));
     let initial = formation(3).initial_groups(node);
-    let expected = |copy: &CatalogCopy, recovered: &RecoveredLog| {
-        expected_groups(initial.clone(), node, &copy.map().unwrap(), recovered)
+    let expected = |copy: &CatalogCopy, reopened: &ReopenedLog| {
+        expected_groups(initial.clone(), node, &copy.map().unwrap(), reopened)
     };
     let mut copy = copy();
-    assert_eq!(expected(&copy, &RecoveredLog::default()), initial);
+    assert_eq!(expected(&copy, &ReopenedLog::default()), initial);
     let mut moved = newer(&copy, 3, 9);
     if let RecordValue::Group(record) = &mut moved.value {
         record.replicas.retain(|replica| replica.id.node() != node);
@@ -74,7 +74,7 @@ fn a_group_that_has_moved_away_is_not_expected() {
     copy.apply_delta(delta(1, 9, vec![moved])).unwrap();
     let mut rest = initial.clone();
     rest.remove(&group);
-    assert_eq!(expected(&copy, &RecoveredLog::default()), rest);
+    assert_eq!(expected(&copy, &ReopenedLog::default()), rest);
     // A learner that is to be added does not exist yet. If the log may have lost it, it counts as lost.
     let mut added = newer(&copy, 3, 10);
     if let RecordValue::Group(record) = &mut added.value {
@@ -82,15 +82,15 @@ fn a_group_that_has_moved_away_is_not_expected() {
         record.replicas.push(ReplicaRecord { id, role, quarantined: false });
     }
     copy.apply_delta(delta(9, 10, vec![added])).unwrap();
-    assert_eq!(expected(&copy, &RecoveredLog::default()), initial);
+    assert_eq!(expected(&copy, &ReopenedLog::default()), initial);
     // Its log still has the replica, which has to learn that it was removed.
-    let mut recovered = RecoveredLog::default();
-    let mut there = RecoveredGroup::default();
+    let mut reopened = ReopenedLog::default();
+    let mut there = ReopenedGroup::default();
     there.replica = initial[&group].replica;
-    recovered.groups.insert(group, there.clone());
-    assert_eq!(expected(&copy, &recovered), initial);
-    recovered.groups = BTreeMap::from([(of_shard(0), there)]);
-    assert!(!expected(&copy, &recovered).contains_key(&group));
+    reopened.groups.insert(group, there.clone());
+    assert_eq!(expected(&copy, &reopened), initial);
+    reopened.groups = BTreeMap::from([(of_shard(0), there)]);
+    assert!(!expected(&copy, &reopened).contains_key(&group));
 }
 
 #[test]

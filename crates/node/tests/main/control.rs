@@ -228,7 +228,7 @@ impl World {
         for learner in learners {
             moving[usize::from(learner.id.node().0)] += 1;
         }
-        // If a replica recovers, its group may still add the requested learner, which is then removed.
+        // If a replica is repaired, its group may still add the requested learner, which is then removed.
         let strays = self.healed as usize;
         assert!(moving.iter().all(|moving| *moving <= MOVES_MAX + strays), "seed {}", self.seed);
     }

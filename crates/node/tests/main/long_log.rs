@@ -42,9 +42,9 @@ fn a_log_that_is_read_in_parts_gives_the_same_state() {
     let now = node.now + Duration::from_secs(1);
     let disk = node.into_disk();
     let mut found = Vec::new();
-    for recovery_bytes_max in [u64::MAX, 0] {
+    for reopen_bytes_max in [u64::MAX, 0] {
         let mut scarce = SimNodeOptions { created_groups: CreatedGroups::All, ..long.clone() };
-        scarce.log.recovery_bytes_max = recovery_bytes_max;
+        scarce.log.reopen_bytes_max = reopen_bytes_max;
         let mut node = SimNode::start(disk.clone(), scarce, now).unwrap();
         node.settle().unwrap();
         assert_eq!(node.findings, [""; 0]);

@@ -203,7 +203,7 @@ fn only_the_node_of_a_replica_can_report_its_damage() {
 
 /// A replica can become readable again after a restart, before its replacement exists.
 #[test]
-fn a_recovered_replica_is_not_replaced() {
+fn a_repaired_replica_is_not_replaced() {
     let mut stage = Stage::new();
     let voters = stage.voters();
     let founding = Configuration::initial(voters.clone());

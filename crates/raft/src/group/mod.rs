@@ -125,7 +125,7 @@ struct Follower {
 }
 
 impl Group {
-    /// Starts a replica with its recovered state.
+    /// Starts a replica with its reopened state.
     ///
     /// # Panics
     /// The entries do not follow the applied position, or cannot be decoded. The host checks both.

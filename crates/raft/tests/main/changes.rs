@@ -325,7 +325,7 @@ impl Operator {
         count(counts, "snapshots installed", counters.snapshots_installed);
     }
 
-    // --- recovery ---
+    // --- restarts ---
 
     /// Ends all faults, waits until the group agrees on a final configuration, and removes replicas
     /// that are not in it.

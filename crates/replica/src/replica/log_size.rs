@@ -27,7 +27,7 @@ pub(super) struct LogSize {
 }
 
 impl LogSize {
-    /// The size of a recovered log, whose entries are applied up to `applied`.
+    /// The size of a reopened log, whose entries are applied up to `applied`.
     pub(super) fn new(base: Index, applied: Index, entries: &[Entry]) -> Self {
         let last = entries.last().map_or(base, |entry| entry.index);
         let (done, pending) =

@@ -88,7 +88,7 @@ impl Survivor {
         let cached = recovered_catalog(path, identity, cached_catalog::read(disk)?);
         let cached = cached.filter(|copy| copy.cluster_id() == formation.cluster_id);
         let log_options =
-            LogOptions { recovery_bytes_max: LOG_BYTES_HELD, ..LogOptions::new(identity.log_salt) };
+            LogOptions { reopen_bytes_max: LOG_BYTES_HELD, ..LogOptions::new(identity.log_salt) };
         let mut log = inspect_log(disk, &log_options)?;
         let shards = formation.settings.shards;
         log.groups.retain(|group, _| group.shard().is_none_or(|shard| shard.0 < shards));

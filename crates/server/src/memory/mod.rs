@@ -39,7 +39,7 @@ fn with_workers(options: &ServerOptions, limit: u64) -> ServerOptions {
 }
 
 /// The part of the free memory that the log may take at start, as a fraction. The data needs the rest.
-const RECOVERY_SHARE: u64 = 16;
+const REOPEN_SHARE: u64 = 16;
 /// `storage.cache_bytes` is at most this fraction of what puts may use. The rest is for files, requests, and changes that wait for the disk.
 const CACHE_SHARE: u64 = 2;
 
@@ -130,8 +130,8 @@ impl MemoryMonitor {
     }
 
     /// How many bytes of the log a start may hold in memory, before the data is there.
-    pub(crate) fn recovery_bytes(&self) -> u64 {
-        let free = |bound: Bound| bound.limit.saturating_sub(bound.used) / RECOVERY_SHARE;
+    pub(crate) fn reopen_bytes(&self) -> u64 {
+        let free = |bound: Bound| bound.limit.saturating_sub(bound.used) / REOPEN_SHARE;
         self.limits.measure().into_iter().map(free).min().unwrap_or(u64::MAX)
     }
 

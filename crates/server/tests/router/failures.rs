@@ -26,7 +26,7 @@ fn await_text(port: u16, target: &str, text: &str) -> Result<Response> {
 }
 
 #[test]
-fn without_a_node_it_refuses_at_once_and_recovers() -> Result<()> {
+fn without_a_node_it_refuses_at_once_and_serves_again() -> Result<()> {
     let mut node = node().prepare()?;
     let mut router = Router::prepare(&[node.port()], |options| options)?;
     router.spawn()?;

@@ -168,14 +168,14 @@ fn log_options(random: &mut Random) -> LogOptions {
         salt: random.next_u64(),
         sync_delay_max: Duration::from_micros([0, 100, 1_000][random.index(3)]),
         marker_delay: Duration::from_millis(random.between(20, 200)),
-        recovery_bytes_max: u64::MAX,
+        reopen_bytes_max: u64::MAX,
     };
-    let recovery_bytes_max = match options.salt % 3 {
+    let reopen_bytes_max = match options.salt % 3 {
         0 => u64::MAX,
         1 => 16 << 10,
         _ => 0,
     };
-    LogOptions { recovery_bytes_max, ..options }
+    LogOptions { reopen_bytes_max, ..options }
 }
 
 /// The greatest drift that a lease's margin covers, in millionths: with a slow leader and a fast voter the lease still

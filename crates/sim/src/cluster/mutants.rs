@@ -2,7 +2,7 @@
 
 use ringfort_engine::suite::TablesDefect;
 use ringfort_engine::{StorageEngine, TableGuard};
-use ringfort_log::RecoveredLog;
+use ringfort_log::ReopenedLog;
 use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
 
@@ -133,10 +133,10 @@ pub(super) fn engine(
     }
 }
 
-/// Applies the mutant to the result of the log's recovery.
-pub(super) fn forget(mutant: Option<Mutant>, recovered: &mut RecoveredLog) {
+/// Applies the mutant to the result of the log's reopening.
+pub(super) fn forget(mutant: Option<Mutant>, reopened: &mut ReopenedLog) {
     if mutant == Some(Mutant::DamageUnnoticed) {
-        recovered.groups.values_mut().for_each(|group| group.damage = None);
+        reopened.groups.values_mut().for_each(|group| group.damage = None);
     }
 }
 

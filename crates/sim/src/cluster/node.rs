@@ -24,7 +24,7 @@ use ringfort_cluster::control::{
 };
 use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::Job;
-use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, recover};
+use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, reopen};
 use ringfort_node::{
     DiskOwner, Driver, ForwardStats, Input, KeyRequest, Layout, Member, NodeGuards, OpenOptions,
     Opened, Part, PartId, ShardSummary, WaitResult, WorkerConfig, WorkerLimits, WorkerStats,
@@ -213,9 +213,9 @@ impl ClusterNode {
         now: Monotonic,
         mut engines: EngineMaker,
     ) -> Result<(Self, Vec<String>), Stopped> {
-        let (mut log, mut recovered) =
-            recover(disk, options.log, now).map_err(|error| stopped(&error))?;
-        mutants::forget(options.mutant, &mut recovered);
+        let (mut log, mut reopened) =
+            reopen(disk, options.log, now).map_err(|error| stopped(&error))?;
+        mutants::forget(options.mutant, &mut reopened);
         let cached = catalog_file::read(disk);
         let had_catalog_file = cached.is_ok();
         let mut unread = Vec::new();
@@ -229,10 +229,10 @@ impl ClusterNode {
             options.initial_groups.as_ref().clone(),
             options.number,
             control.map(),
-            &recovered,
+            &reopened,
         );
         let open_options = OpenOptions { initial_groups: Arc::new(initial_groups), ..open_options };
-        let (mut parts, mut findings) = split_by_worker(recovered, &open_options);
+        let (mut parts, mut findings) = split_by_worker(reopened, &open_options);
         let converted = engines.convert(disk, &mut parts).map_err(|error| stopped(&error))?;
         findings.append(&mut unread);
         let boot = open_options.worker.boot;

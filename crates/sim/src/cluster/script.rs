@@ -45,7 +45,7 @@ pub(super) fn usual_cluster(
             segment_bytes: 4 << 20,
             groups_max: shards + 1,
             log_bytes_target: 16 << 20,
-            recovery_bytes_max: u64::MAX,
+            reopen_bytes_max: u64::MAX,
             ..mix.log
         },
         workers: 1,

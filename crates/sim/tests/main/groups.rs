@@ -44,7 +44,7 @@ fn fixed_seeds_pass_and_are_deterministic() {
         Count::Sleeps,
         Count::Wakes,
         Count::PowerLosses,
-        Count::LossesRecovered,
+        Count::LossesRepaired,
         Count::Promotions,
         Count::Replacements,
     ] {

@@ -1,4 +1,4 @@
-//! An open loop at twice the sustainable rate, and the recovery from it.
+//! An open loop at twice the sustainable rate, and the return to normal.
 //!
 //! A connection has one open request, so the load generator falls behind if the router delays requests instead of refusing them. The
 //! output therefore has the rate that was really sent.
@@ -15,7 +15,7 @@ use crate::lab::process::Guarded;
 
 const SAMPLES_PER_SECOND: u32 = 5;
 /// The wait for normal latencies ends after this time.
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const SETTLING_MAX: Duration = Duration::from_secs(60);
 
 /// Measures, and prints the details.
 pub(super) fn measure(
@@ -37,7 +37,7 @@ pub(super) fn measure(
     let ended = Instant::now();
     let during = running.stop()?;
     let failed = during.errors as f64 / begun.elapsed().as_secs_f64();
-    let recovery =
+    let settling =
         await_normal(setup, &Load { until: Until::Seconds(1), ..normal }, &before, ended);
     let elections = terms(setup)?.saturating_sub(terms_before);
     memory.push(most_mib(setup, 1)?);
@@ -55,7 +55,7 @@ pub(super) fn measure(
             Limit::AtLeast(60.0),
         ),
         Verdict::new("leaders lost", elections as f64, "terms", Limit::AtMost(0.0)),
-        Verdict::new("time until normal", recovery, "s", Limit::AtMost(30.0)),
+        Verdict::new("time until normal", settling, "s", Limit::AtMost(30.0)),
     ];
     for (at, name) in ["router", "nodes"].into_iter().enumerate() {
         let mib: Vec<_> = memory.iter().map(|sample| sample[at]).collect();
@@ -70,7 +70,7 @@ pub(super) fn measure(
 
 /// Seconds until a normal load has ended without an error and with at most 1.5 times its earlier median.
 fn await_normal(setup: &Setup, probe: &Load, before: &LoadResult, since: Instant) -> f64 {
-    while since.elapsed() < RECOVERY_MAX {
+    while since.elapsed() < SETTLING_MAX {
         match probe.run(&setup.executable, &setup.router.target) {
             Ok(now) if now.p50_us <= 1.5 * before.p50_us => return since.elapsed().as_secs_f64(),
             Ok(now) => eprintln!("p50 is {:.0} µs, and was {:.0}", now.p50_us, before.p50_us),

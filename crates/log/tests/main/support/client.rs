@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_disk::{Disk, FileName};
-use ringfort_log::{Base, GroupWrite, LogStore, RecoveredLog, SourceId, Submission, SubmissionId};
+use ringfort_log::{Base, GroupWrite, LogStore, ReopenedLog, SourceId, Submission, SubmissionId};
 use ringfort_sim::PowerLoss;
 use ringfort_types::{Applied, Entry, GroupId, Index, ReplicaId, Term};
 
@@ -42,7 +42,7 @@ pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     Entry { term: Term(term), index: Index(index), payload }
 }
 
-pub(crate) fn restart(host: Host) -> (Host, RecoveredLog) {
+pub(crate) fn restart(host: Host) -> (Host, ReopenedLog) {
     let mut disk = host.disk;
     disk.power_loss(PowerLoss::LoseAll);
     Host::start(disk, small_options()).unwrap()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringfort_disk::{DiskError, DiskOperation, Lane};
 use ringfort_log::{
-    FileLog, Headroom, LogError, LogEvent, LogOptions, LogStore, RecoveredLog, Submission,
+    FileLog, Headroom, LogError, LogEvent, LogOptions, LogStore, ReopenedLog, Submission,
 };
 use ringfort_sim::SimDisk;
 use ringfort_types::{GroupId, Monotonic};
@@ -39,19 +39,19 @@ pub(crate) struct Host {
 
 impl Host {
     /// Starts a log on what is on a disk.
-    pub(crate) fn start(disk: SimDisk, options: LogOptions) -> Result<(Self, RecoveredLog), Down> {
+    pub(crate) fn start(disk: SimDisk, options: LogOptions) -> Result<(Self, ReopenedLog), Down> {
         let mut disk = disk;
         let now = Monotonic(1_000_000_000);
-        match ringfort_log::recover(&mut disk, options, now) {
-            Ok((log, recovered)) => Ok((Self { disk, log, now }, recovered)),
+        match ringfort_log::reopen(&mut disk, options, now) {
+            Ok((log, reopened)) => Ok((Self { disk, log, now }, reopened)),
             Err(error) => Err(Down { disk: Box::new(disk), error }),
         }
     }
 
     /// Starts a log on an empty disk.
     pub(crate) fn fresh(seed: u64, options: LogOptions) -> Self {
-        let (host, recovered) = Self::start(SimDisk::new(seed), options).unwrap();
-        assert!(recovered.groups.is_empty() && recovered.findings.is_empty());
+        let (host, reopened) = Self::start(SimDisk::new(seed), options).unwrap();
+        assert!(reopened.groups.is_empty() && reopened.findings.is_empty());
         host
     }
 

@@ -1,12 +1,12 @@
-//! A model of the state that recovery may return after a crash.
+//! A model of the state that reopening may return after a crash.
 //!
-//! The log writes records in the order of submissions. Recovery must therefore return the groups as
+//! The log writes records in the order of submissions. Reopening must therefore return the groups as
 //! they were after some number of records, at least up to the last submission that was reported
 //! durable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringfort_log::{Base, GroupWrite, RecoveredLog, Submission};
+use ringfort_log::{Base, GroupWrite, ReopenedLog, Submission};
 use ringfort_types::{Entry, GroupId, HardState, Index, ReplicaId};
 
 /// One group.
@@ -91,10 +91,10 @@ impl Model {
         }
     }
 
-    /// Checks that recovery may return this.
-    pub(crate) fn check(&self, recovered: &RecoveredLog) {
-        assert_eq!(recovered.findings, Vec::<String>::new(), "nothing is damaged");
-        let found = plain(recovered);
+    /// Checks that reopening may return this.
+    pub(crate) fn check(&self, reopened: &ReopenedLog) {
+        assert_eq!(reopened.findings, Vec::<String>::new(), "nothing is damaged");
+        let found = plain(reopened);
         let mut groups = self.durable.clone();
         if same(&groups, &found) {
             return;
@@ -113,17 +113,17 @@ impl Model {
         );
     }
 
-    /// Continues from a recovered state.
-    pub(crate) fn apply_full_state(&mut self, recovered: &RecoveredLog) {
-        self.durable = plain(recovered);
+    /// Continues from a reopened state.
+    pub(crate) fn apply_full_state(&mut self, reopened: &ReopenedLog) {
+        self.durable = plain(reopened);
         self.newest = self.durable.clone();
         self.changes.clear();
     }
 }
 
-/// The recovered state, which must have no damage.
-pub(crate) fn plain(recovered: &RecoveredLog) -> Groups {
-    let groups = recovered.groups.iter().map(|(id, group)| {
+/// The reopened state, which must have no damage.
+pub(crate) fn plain(reopened: &ReopenedLog) -> Groups {
+    let groups = reopened.groups.iter().map(|(id, group)| {
         assert_eq!(group.damage, None, "group {id}");
         let plain = ModelGroup {
             replica: group.replica,

@@ -78,19 +78,19 @@ impl Node {
     /// Starts it with the durable state.
     pub(crate) fn start(&mut self, now: Monotonic) {
         self.starts += 1;
-        let recovered = self.log.recovered().groups.remove(&GROUP).unwrap();
+        let reopened = self.log.reopened().groups.remove(&GROUP).unwrap();
         self.engine = engine();
-        if recovered.base.generation > 0 {
-            let file = self.files[&recovered.base.generation].clone();
+        if reopened.base.generation > 0 {
+            let file = self.files[&reopened.base.generation].clone();
             let applied = self.engine.install(GROUP, &mut file.into_iter()).unwrap().unwrap();
-            assert_eq!(applied, recovered.base.applied, "a base matches its generation");
+            assert_eq!(applied, reopened.base.applied, "a base matches its generation");
         }
         let config = ReplicaConfig {
             group: GROUP,
             replica: self.id,
-            hard_state: recovered.hard_state,
-            base: recovered.base,
-            entries: recovered.entries,
+            hard_state: reopened.hard_state,
+            base: reopened.base,
+            entries: reopened.entries,
             lost: DataLoss::None,
             initial_configuration: self.setup.initial.clone(),
             clock: self.clock,
@@ -205,8 +205,8 @@ impl Node {
 
     /// Bytes of the entries in the durable log, as the replica counts them.
     pub(crate) fn durable_log_bytes(&self) -> u64 {
-        let recovered = self.log.recovered().groups.remove(&GROUP).unwrap();
-        recovered.entries.iter().map(|entry| entry.payload.len() as u64 + 64).sum()
+        let reopened = self.log.reopened().groups.remove(&GROUP).unwrap();
+        reopened.entries.iter().map(|entry| entry.payload.len() as u64 + 64).sum()
     }
 
     pub(crate) fn is_installing(&self) -> bool {

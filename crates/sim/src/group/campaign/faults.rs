@@ -190,7 +190,7 @@ impl Run {
         self.queue.push(self.now() + wait, Event::Heal(self.links.count));
     }
 
-    /// Whether data is lost and not recovered, or the replica has to be replaced.
+    /// Whether data is lost and not repaired, or the replica has to be replaced.
     pub(super) fn is_damaged(&self, id: ReplicaId) -> bool {
         let wiped = self.hosts.get(&id).is_some_and(|host| host.wiped);
         wiped || self.cluster.nodes.get(&id).is_none_or(|node| node.disk.lost != DataLoss::None)

@@ -198,7 +198,7 @@ impl Run {
         let (Some(group), DataLoss::Entries(_)) = (&node.group, node.disk.lost) else { return };
         if !group.has_lost_entries() && group.durable() >= group.commit() {
             node.disk.lost = DataLoss::None;
-            self.totals.add(Count::LossesRecovered, 1);
+            self.totals.add(Count::LossesRepaired, 1);
         }
     }
 

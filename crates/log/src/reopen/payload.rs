@@ -1,4 +1,4 @@
-//! Payloads of recovered entries. If the log is long and memory is scarce, most of them stay on disk until their group is opened.
+//! Payloads of reopened entries. If the log is long and memory is scarce, most of them stay on disk until their group is opened.
 
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskErrorKind, DiskOperation};
@@ -6,7 +6,7 @@ use ringfort_disk::{Disk, DiskErrorKind, DiskOperation};
 use super::history::UNPROVEN;
 use super::replay::Source;
 use crate::format::{ENTRY_HEADER_BYTES, SegmentId};
-use crate::{LogError, RecoveredGroup};
+use crate::{LogError, ReopenedGroup};
 
 /// Smaller payloads are always held: their places would take as much memory.
 const SMALL_BYTES: usize = 64;
@@ -81,8 +81,8 @@ impl PayloadMemory {
     }
 }
 
-impl RecoveredGroup {
-    /// Whether [`recover`](crate::recover) left payloads on disk that have not been read yet.
+impl ReopenedGroup {
+    /// Whether [`reopen`](crate::reopen) left payloads on disk that have not been read yet.
     #[must_use]
     pub fn has_payloads_on_disk(&self) -> bool {
         !self.on_disk.is_empty()
@@ -105,7 +105,7 @@ impl RecoveredGroup {
     /// later its segments may be recycled.
     ///
     /// # Errors
-    /// The disk failed, or a payload is not the one that recovery found.
+    /// The disk failed, or a payload is not the one that reopening found.
     pub fn load_payloads(&mut self, disk: &mut dyn Disk) -> Result<(), LogError> {
         for (position, place) in std::mem::take(&mut self.on_disk) {
             let (file, length) = (place.segment.file(), place.length as usize);
@@ -125,10 +125,10 @@ impl RecoveredGroup {
 /// in memory, but at least one. The entries of different groups are next to each other in the log,
 /// so this is much faster than reading each group on its own.
 ///
-/// A payload that cannot be read stays on disk: [`RecoveredGroup::load_payloads`] reports the error.
+/// A payload that cannot be read stays on disk: [`ReopenedGroup::load_payloads`] reports the error.
 pub fn load_payloads_of<'a>(
     disk: &mut dyn Disk,
-    groups: impl IntoIterator<Item = &'a mut RecoveredGroup>,
+    groups: impl IntoIterator<Item = &'a mut ReopenedGroup>,
     bytes_max: u64,
 ) {
     let mut left = bytes_max;

@@ -1,4 +1,4 @@
-//! Recovery: opens a log, reports its content and any damage, and starts a new segment.
+//! Reopens a log, reports its content and any damage, and starts a new segment.
 //!
 //! 1. Find the newest complete segment, where it ends, and which part of it is proven durable.
 //! 2. Follow its headers back to the oldest segment in use. Read all batches in order and rebuild
@@ -15,8 +15,8 @@ mod history;
 mod payload;
 mod reader;
 mod reads;
-mod reopen;
 mod replay;
+mod resume;
 mod scan;
 mod slots;
 mod survey;
@@ -25,7 +25,7 @@ use ringfort_disk::{Disk, FileName};
 use ringfort_types::Monotonic;
 
 use crate::format::SegmentId;
-use crate::{FileLog, LogError, LogOptions, RecoveredLog};
+use crate::{FileLog, LogError, LogOptions, ReopenedLog};
 pub(crate) use payload::PayloadPlace;
 pub use payload::load_payloads_of;
 use reads::Reads;
@@ -44,33 +44,33 @@ impl Location {
 }
 
 /// Opens the log in a data directory, or creates one. When it returns, the log accepts submissions,
-/// and everything recovered is durable in a new segment. Files that do not belong to the log are
+/// and everything that it found is durable in a new segment. Files that do not belong to the log are
 /// not touched.
 ///
 /// # Errors
-/// See [`LogError`]. Damage is not an error: [`RecoveredLog`] reports it for each group. Unreadable
+/// See [`LogError`]. Damage is not an error: [`ReopenedLog`] reports it for each group. Unreadable
 /// places are damage too, unless there are many.
-pub fn recover(
+pub fn reopen(
     disk: &mut dyn Disk,
     options: LogOptions,
     now: Monotonic,
-) -> Result<(FileLog, RecoveredLog), LogError> {
+) -> Result<(FileLog, ReopenedLog), LogError> {
     options.check()?;
     let files = history::segments(disk)?;
     let mut reads = Reads::new(disk);
     let history = history::find(&mut reads, &files, options.salt)?;
-    let restored = history::read(&mut reads, &history, &options)?;
-    reopen::reopen(disk, options, now, &files, restored)
+    let read = history::read(&mut reads, &history, &options)?;
+    resume::resume(disk, options, now, &files, read)
 }
 
-/// Reads the log like [`recover`], and changes nothing. The newest entries may be only in the page cache.
+/// Reads the log like [`reopen`], and changes nothing. The newest entries may be only in the page cache.
 ///
 /// # Errors
-/// See [`recover`].
-pub fn inspect(disk: &mut dyn Disk, options: &LogOptions) -> Result<RecoveredLog, LogError> {
+/// See [`reopen`].
+pub fn inspect(disk: &mut dyn Disk, options: &LogOptions) -> Result<ReopenedLog, LogError> {
     let files = history::segments(disk)?;
     let mut reads = Reads::new(disk);
     let history = history::find(&mut reads, &files, options.salt)?;
-    let restored = history::read(&mut reads, &history, options)?;
-    Ok(reopen::resolve_only(options, &files, restored))
+    let read = history::read(&mut reads, &history, options)?;
+    Ok(resume::resolve_only(options, &files, read))
 }

@@ -13,24 +13,24 @@ use super::replay::{Replay, ReplayedGroup};
 use super::slots::Slots;
 use crate::builder::{Batch, BatchBuilder, SegmentContext};
 use crate::chain::Chain;
-use crate::file_log::RecoveredState;
+use crate::file_log::ReopenedState;
 use crate::format::{ENTRY_HEADER_BYTES, SegmentChecksum, SegmentId, flags};
 use crate::group::Group;
 use crate::live::LiveEntries;
 use crate::opening::{Opening, Rewrite};
 use crate::options::{SHORT_SHARE, opening_bytes};
 use crate::segment_pool::{SegmentPool, zeros};
-use crate::{Damage, DamageKind, FileLog, LogError, LogOptions, RecoveredGroup, RecoveredLog};
+use crate::{Damage, DamageKind, FileLog, LogError, LogOptions, ReopenedGroup, ReopenedLog};
 
 /// Starts a new segment and returns the running log.
-pub(super) fn reopen(
+pub(super) fn resume(
     disk: &mut dyn Disk,
     options: LogOptions,
     now: Monotonic,
     files: &Files,
-    restored: ReplayedLog,
-) -> Result<(FileLog, RecoveredLog), LogError> {
-    let ReplayedLog { replay, links, newest, sequence, unreadable } = restored;
+    read: ReplayedLog,
+) -> Result<(FileLog, ReopenedLog), LogError> {
+    let ReplayedLog { replay, links, newest, sequence, unreadable } = read;
     // Segments with unreadable pages are deleted later instead of recycled.
     let reusable = |id: SegmentId, length: u64| if unreadable.contains(&id) { 0 } else { length };
     let fresh = next_segment(files);
@@ -41,7 +41,7 @@ pub(super) fn reopen(
     chain.push(fresh, options.segment_bytes, 0);
     let hidden = replay.hidden;
     let is_whole = replay.damaged.is_none();
-    let (groups, carried_over, recovered) = resolve_all(replay, &mut chain);
+    let (groups, carried_over, reopened) = resolve_all(replay, &mut chain);
     let previous = chain.previous();
     options.check_states(states_after_start(&groups))?;
     let context = SegmentContext {
@@ -87,23 +87,19 @@ pub(super) fn reopen(
     }
     let sequence = sequence + batches.len() as u64;
     let marked = carried_over.is_empty();
-    let parts = RecoveredState { options, groups, chain, context, sequence, pool, marked };
-    Ok((FileLog::new(parts, now), recovered))
+    let parts = ReopenedState { options, groups, chain, context, sequence, pool, marked };
+    Ok((FileLog::new(parts, now), reopened))
 }
 
 /// Determines the state of all groups without starting a segment.
-pub(super) fn resolve_only(
-    options: &LogOptions,
-    files: &Files,
-    restored: ReplayedLog,
-) -> RecoveredLog {
+pub(super) fn resolve_only(options: &LogOptions, files: &Files, read: ReplayedLog) -> ReopenedLog {
     let mut chain = Chain::default();
-    for link in &restored.links {
+    for link in &read.links {
         chain.push(link.id, link.length, link.end);
     }
     chain.push(next_segment(files), options.segment_bytes, 0);
-    let (_, _, recovered) = resolve_all(restored.replay, &mut chain);
-    recovered
+    let (_, _, reopened) = resolve_all(read.replay, &mut chain);
+    reopened
 }
 
 fn next_segment(files: &Files) -> SegmentId {
@@ -194,15 +190,15 @@ fn write_opening(
 }
 
 /// Resolves all groups. Returns their state for the log, the entries to carry over, and the
-/// recovered state for the host.
+/// reopened state for the host.
 fn resolve_all(
     replay: Replay,
     chain: &mut Chain,
-) -> (BTreeMap<GroupId, Group>, Vec<Rewrite>, RecoveredLog) {
-    let mut recovered = RecoveredLog {
+) -> (BTreeMap<GroupId, Group>, Vec<Rewrite>, ReopenedLog) {
+    let mut reopened = ReopenedLog {
         findings: replay.findings,
         groups_may_be_missing: replay.hidden,
-        ..RecoveredLog::default()
+        ..ReopenedLog::default()
     };
     let mut groups = BTreeMap::new();
     let mut carried_over = Vec::new();
@@ -210,14 +206,14 @@ fn resolve_all(
         let mut resolution = Resolution {
             chain: &mut *chain,
             carried_over: &mut carried_over,
-            findings: &mut recovered.findings,
+            findings: &mut reopened.findings,
             damaged: replay.damaged,
         };
         let (group, outside) = resolve(id, replayed, &mut resolution);
         groups.insert(id, group);
-        recovered.groups.insert(id, outside);
+        reopened.groups.insert(id, outside);
     }
-    (groups, carried_over, recovered)
+    (groups, carried_over, reopened)
 }
 
 /// Creates the file of the new segment, or renames a spare one.
@@ -259,7 +255,7 @@ fn resolve(
     id: GroupId,
     mut replayed: ReplayedGroup,
     resolution: &mut Resolution<'_>,
-) -> (Group, RecoveredGroup) {
+) -> (Group, ReopenedGroup) {
     let Resolution { chain, carried_over, findings, damaged } = resolution;
     let found = found_damage(&replayed, *damaged);
     if let Some(damage) = &found {
@@ -311,7 +307,7 @@ fn resolve(
     }
     let replica = replayed.replica;
     let outside =
-        RecoveredGroup { replica, hard_state, base, entries, on_disk, damage: damage.clone() };
+        ReopenedGroup { replica, hard_state, base, entries, on_disk, damage: damage.clone() };
     let sequence = replayed.sequence;
     let created = replayed.created;
     let (damaged_in, listed) = (hard_state.term, None);

@@ -1,10 +1,10 @@
-//! Recovers the log and the copy of the catalog, and divides what was recovered among the workers.
+//! Reopens the log and the copy of the catalog, and divides their content among the workers.
 
 use std::sync::Arc;
 
 use ringfort_cluster::control::{ControlPlane, CreatedGroups};
 use ringfort_listener::{clock, random};
-use ringfort_node::host::{FileLog, Guards, LogOptions, recover};
+use ringfort_node::host::{FileLog, Guards, LogOptions, reopen};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,
 };
@@ -36,7 +36,7 @@ use crate::upgrade;
 const LOADED_BYTES_MAX: u64 = 16 << 20;
 
 /// What a node has before its first worker starts.
-pub(crate) struct Recovered {
+pub(crate) struct Reopened {
     pub(crate) log: FileLog,
     pub(crate) parts: Vec<WorkerPart>,
     pub(crate) opener: WorkerOpener,
@@ -46,14 +46,14 @@ pub(crate) struct Recovered {
     pub(crate) refusals: Refusals,
 }
 
-/// Recovers a node of a cluster from its data directory.
-pub(crate) fn recover_node(
+/// Reopens a node of a cluster from its data directory.
+pub(crate) fn reopen_node(
     options: &ServerOptions,
     disk: &mut FileDisk,
     membership: &mut Membership,
     phase: &watch::Sender<Phase>,
     memory: &MemoryMonitor,
-) -> Result<Recovered, StartError> {
+) -> Result<Reopened, StartError> {
     let Membership { identity, record, number, boot, .. } = &*membership;
     if identity.is_plan_pending {
         keep_old_data(&options.node.data_dir, identity).map_err(StartError::Recovery)?;
@@ -65,10 +65,10 @@ pub(crate) fn recover_node(
     let log_options = LogOptions {
         log_bytes_target: options.storage.log_bytes.max(engines.log_bytes(disk)?),
         salt: identity.log_salt,
-        recovery_bytes_max: memory.recovery_bytes(),
+        reopen_bytes_max: memory.reopen_bytes(),
         ..log_options(options, shards)
     };
-    let (log, recovered) = recover(disk, log_options, clock::now())?;
+    let (log, reopened) = reopen(disk, log_options, clock::now())?;
     let data_dir = &options.node.data_dir;
     let cached = recovered_catalog(data_dir, identity, cached_catalog::read(disk)?);
     let mut control = ControlPlane::new(*number, record.clone(), cached).map_err(|error| {
@@ -77,7 +77,7 @@ pub(crate) fn recover_node(
     let is_guarded = data_dir.join(AUTH_MARKER).try_exists();
     control.presume_authentication(is_guarded.map_err(system("the data directory"))?);
     let initial_groups =
-        expected_groups(membership.initial_groups(), *number, control.map(), &recovered);
+        expected_groups(membership.initial_groups(), *number, control.map(), &reopened);
     let sizes = Sizes::of(options, &log_options);
     let open_options = OpenOptions {
         shards,
@@ -92,7 +92,7 @@ pub(crate) fn recover_node(
         loaded_bytes_max: LOADED_BYTES_MAX,
         machine_boot: clock::machine_boot().map(|boot| boot ^ identity.name.incarnation.0),
     };
-    let (mut parts, findings) = split_by_worker(recovered, &open_options);
+    let (mut parts, findings) = split_by_worker(reopened, &open_options);
     report(&findings);
     engines.convert(options, disk, &mut parts, &|done, all| {
         phase.send_replace(Phase::Converting { done, all });
@@ -101,7 +101,7 @@ pub(crate) fn recover_node(
     if identity.is_plan_pending {
         let opened = execute::Opened { log, parts, engines };
         execute_plan(data_dir, disk, membership, opened, seed).map_err(StartError::Recovery)?;
-        return recover_node(options, disk, membership, phase, memory);
+        return reopen_node(options, disk, membership, phase, memory);
     }
     let addresses = membership.formation.me.addresses();
     control.handle_own_addresses(clock::now(), *boot, addresses);
@@ -127,10 +127,10 @@ pub(crate) fn recover_node(
     let ledger = start_ledger(disk, identity, *boot, has_peers).map_err(IdentityError::from)?;
     let refusals = Refusals::new(ledger, identity.name.clone(), data_dir.clone(), disk.clone());
     let opener = WorkerOpener { options: open_options, engines };
-    Ok(Recovered { log, parts, opener, control, info, limits: sizes.limits, refusals })
+    Ok(Reopened { log, parts, opener, control, info, limits: sizes.limits, refusals })
 }
 
-/// Logs findings of the recovery.
+/// Logs findings of the reopening.
 pub(crate) fn report(findings: &[String]) {
     for finding in findings {
         tracing::warn!("{finding}");

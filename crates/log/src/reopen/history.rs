@@ -162,7 +162,7 @@ pub(super) fn read(
     options: &LogOptions,
 ) -> Result<ReplayedLog, LogError> {
     let salt = options.salt;
-    let mut replay = Replay::new(options.recovery_bytes_max);
+    let mut replay = Replay::new(options.reopen_bytes_max);
     let mut links = history.older.clone();
     let mut missing = history.missing.iter().rev().peekable();
     let mut expected = None;

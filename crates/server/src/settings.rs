@@ -11,9 +11,9 @@ use ringfort_proto::FRAME_BYTES_MAX;
 use ringfort_request::Limits;
 use ringfort_types::{BootId, FeatureLevel, NodeNumber, limits};
 
-use crate::memory::memory_limit;
 use crate::options::{EngineKind, Reads, ServerOptions, WhenFull};
-use crate::start_error::StartError;
+use crate::start::start_error::StartError;
+use crate::storage::memory::memory_limit;
 
 /// An idle log marks its last batch durable after this time.
 const MARKER_DELAY: Duration = Duration::from_millis(100);

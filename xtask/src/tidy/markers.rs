@@ -58,7 +58,7 @@ const SLEEPS: &[(&str, &str)] = &[
         "calls a server again that is starting: there is nothing to await",
     ),
     (
-        "crates/server/src/disk.rs",
+        "crates/server/src/storage/disk.rs",
         "the core is left to others for a time: nothing says that they are done",
     ),
     (

@@ -13,9 +13,9 @@ use ringfort_request::ReadyCheck;
 use ringfort_types::{Monotonic, Version, text_file};
 
 use super::files;
-use crate::data_dir::AUTH_MARKER;
+use crate::directory::data_dir::AUTH_MARKER;
 use crate::options::{AuthOptions, ServerOptions};
-use crate::start_error::{StartError, system};
+use crate::start::start_error::{StartError, system};
 
 const UNCONFIRMED: &str =
     "the leader of the catalog has not yet confirmed this node's users and roles";

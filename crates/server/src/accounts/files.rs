@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use ringfort_auth::{Accounts, PasswordHash};
 use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 
-use crate::data_dir::{AUTH_MARKER, DataDir, DataDirError};
-use crate::identity::node_id_of;
+use crate::directory::data_dir::{AUTH_MARKER, DataDir, DataDirError};
+use crate::directory::identity::node_id_of;
 
 /// The hash of a new password of `root`, until a start has stored it in the catalog.
 pub(crate) const RESET_FILE: &str = "root.reset";

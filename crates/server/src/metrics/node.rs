@@ -19,8 +19,8 @@ use super::peers::PeerMetrics;
 use super::raft::RaftTotals;
 use super::stages::StageMetrics;
 use super::{disk, forwards, log, memory, tasks};
-use crate::disk_space::DiskFigures;
-use crate::memory::MemoryFigures;
+use crate::storage::disk_space::DiskFigures;
+use crate::storage::memory::MemoryFigures;
 
 /// Metrics of a node, added up over its workers.
 #[derive(Debug, Default)]

@@ -106,7 +106,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_node::worker::peer_requests", Some(Work::Forwarding)),
     ("ringfort_node::forward", Some(Work::Forwarding)),
     ("ringfort_server::peers", Some(Work::Frames)),
-    ("ringfort_server::peer_host", Some(Work::Frames)),
+    ("ringfort_server::worker::peer_", Some(Work::Frames)),
     // Replicas and workers.
     ("ringfort_replica::command", CALLER),
     ("ringfort_replica::layout", CALLER),
@@ -119,17 +119,17 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("Worker<W>>::handle_tick", Some(Work::WakeUps)),
     ("ringfort_raft::", Some(Work::Raft)),
     ("ringfort_node::", Some(Work::Raft)),
-    ("ringfort_server::disk", Some(Work::WriteAndSync)),
-    ("ringfort_server::log_thread", Some(Work::LogRecord)),
+    ("ringfort_server::storage::disk", Some(Work::WriteAndSync)),
+    ("ringfort_server::storage::log_thread", Some(Work::LogRecord)),
     ("ringfort_server::metrics", Some(Work::WakeUps)),
-    ("ringfort_server::inbox", Some(Work::WakeUps)),
+    ("ringfort_server::worker::inbox", Some(Work::WakeUps)),
     ("Host::run_ticks", Some(Work::WakeUps)),
     ("ringfort_api::", Some(Work::Http)),
     ("httparse::", Some(Work::Http)),
     ("hyper_util::", Some(Work::Http)),
     ("hyper::", Some(Work::Http)),
-    ("ringfort_server::listen", Some(Work::Http)),
-    ("ringfort_server::backend", Some(Work::Lead)),
+    ("ringfort_server::start::listen", Some(Work::Http)),
+    ("ringfort_server::worker::backend", Some(Work::Lead)),
     ("ringfort_server::", Some(Work::Raft)),
     // Runtimes and other general code.
     ("tokio::net::", CALLER),
@@ -173,7 +173,8 @@ mod tests {
     fn a_sync_is_a_sync_while_it_waits() {
         let sync =
             ["__schedule", "schedule", "io_schedule", "ext4_sync_file", "__x64_sys_fdatasync"];
-        let log = "<ringfort_server::disk::FileDisk as ringfort_disk::operation::Disk>::execute";
+        let log =
+            "<ringfort_server::storage::disk::FileDisk as ringfort_disk::operation::Disk>::execute";
         assert_eq!(work_of(&sync, &[log]), Work::WriteAndSync);
         let idle = ["__schedule", "schedule", "do_epoll_wait", "__x64_sys_epoll_wait"];
         assert_eq!(work_of(&idle, &["mio::poll"]), Work::WakeUps);

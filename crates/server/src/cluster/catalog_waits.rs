@@ -1,0 +1,44 @@
+//! Passes a [`Wait`] to the first worker's driver, from any thread, and returns its result.
+
+use ringfort_listener::{clock, random};
+use ringfort_node::{Wait, WaitResult, Waited};
+use ringfort_request::{Code, Context, Refusal};
+use ringfort_types::{Monotonic, SessionId};
+use tokio::sync::oneshot;
+
+use crate::worker::host::Host;
+
+/// Waits for the catalog or for other nodes.
+///
+/// # Errors
+/// The condition does not hold at the deadline, or the server is stopping.
+pub(crate) async fn wait(host: &Host, wait: Wait, deadline: Monotonic) -> WaitResult {
+    let (sender, receiver) = oneshot::channel();
+    let begin = move |host: &Host| {
+        if let Some(id) = host.with_driver(|driver| driver.wait(clock::now(), wait, deadline)) {
+            host.changes.waits.add(id, sender);
+        }
+    };
+    host.on_host(0, begin).await?;
+    receiver.await.map_err(|_| Refusal::new(Code::Unavailable, "the server is stopping"))?
+}
+
+/// Opens a session.
+///
+/// # Errors
+/// `conflict`: the feature level does not allow sessions.
+pub(crate) async fn open_session(host: &Host, context: &Context) -> Result<SessionId, Refusal> {
+    let random = random::u64().map_err(|error| {
+        Refusal::not_applied(Code::Internal, format!("no random number for a session: {error}"))
+    })?;
+    let session = Wait::Session { principal: context.principal.clone(), random };
+    match wait(host, session, context.deadline).await {
+        Ok(Waited::Session(id)) => Ok(id),
+        Ok(_) => Err(mismatch()),
+        Err(refusal) => Err(Refusal::not_applied(refusal.code, refusal.detail)),
+    }
+}
+
+pub(crate) fn mismatch() -> Refusal {
+    Refusal::unknown(Code::Internal, "the result belongs to another kind of wait")
+}

@@ -1,0 +1,51 @@
+//! Warns about data that lies just below or above a data directory, as `ringfort dev` leaves it. A node would silently start without it.
+
+use std::path::{Path, PathBuf};
+
+use crate::directory::identity;
+
+/// The nodes of `ringfort dev` have the directories `n0` to `n9`.
+const DEV_NODES: usize = 10;
+
+/// The warning about a data directory, if there is one. The directory need not exist yet.
+pub(crate) fn warning(data_dir: &Path) -> Option<String> {
+    let of_dev = |parent: &Path| -> Vec<PathBuf> {
+        (0..DEV_NODES).map(|node| parent.join(format!("n{node}"))).collect()
+    };
+    let has_node = |path: &Path| path.join(identity::FILE).is_file();
+    let directory = data_dir.display();
+    if let Some(below) = of_dev(data_dir).into_iter().find(|path| has_node(path)) {
+        return Some(format!(
+            "{below} has the data of another node, as `ringfort dev` leaves it, and this node does not serve it: run `ringfort dev --data-dir \
+             {directory}`, or set node.data_dir to {below} if that was the only node. If the data is not needed, move it away",
+            below = below.display()
+        ));
+    }
+    let above = data_dir.parent().filter(|above| has_node(above))?;
+    of_dev(above).iter().any(|path| path == data_dir).then(|| {
+        format!(
+            "{above} has the data of another node, and the node in {directory} does not serve it: run `ringfort server` with node.data_dir \
+             set to {above}. If the data is not needed, choose another directory",
+            above = above.display()
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_below_and_above_is_named() {
+        let home = tempfile::tempdir().unwrap();
+        let (top, first) = (home.path(), home.path().join("n0"));
+        std::fs::create_dir(&first).unwrap();
+        assert_eq!((warning(top), warning(&first)), (None, None));
+        std::fs::write(first.join(identity::FILE), "").unwrap();
+        assert!(warning(top).unwrap().starts_with(&format!("{} has the data", first.display())));
+        assert_eq!((warning(&first), warning(&top.join("n1"))), (None, None));
+        std::fs::write(top.join(identity::FILE), "").unwrap();
+        assert!(warning(&first).unwrap().starts_with(&format!("{} has the data", top.display())));
+        assert_eq!(warning(&top.join("before-recovery-1")), None);
+    }
+}

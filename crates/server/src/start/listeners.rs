@@ -1,0 +1,85 @@
+//! The listening sockets of a node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ringfort_api::{BuildInfo, HttpOptions};
+use ringfort_listener::accept::SharedListener;
+use ringfort_listener::certificates::Certificates;
+use ringfort_listener::listeners::{self, ClientListeners, ListenerOptions};
+use ringfort_tls::{RouterTrust, load_router_trust};
+
+use crate::options::ServerOptions;
+use crate::peers::TlsError;
+use crate::start::start_error::StartError;
+
+impl ServerOptions {
+    /// Where and how clients are served.
+    #[must_use]
+    pub fn for_clients(&self) -> ListenerOptions {
+        let http = HttpOptions {
+            build: BuildInfo {
+                version: crate::VERSION.to_owned(),
+                // Both from build.rs.
+                revision: env!("RINGFORT_REVISION").to_owned(),
+                target: env!("RINGFORT_TARGET").to_owned(),
+            },
+            allowed_origins: self.auth.allowed_origins.clone(),
+            idle_timeout: self.limits.idle_timeout,
+            ..HttpOptions::default()
+        };
+        ListenerOptions {
+            client: self.listen.client,
+            health: self.listen.health,
+            advertised: self.listen.advertise_client.clone(),
+            tls: self.client_tls.clone(),
+            http,
+        }
+    }
+}
+
+/// The listening sockets of a node, bound once. Several threads accept from them.
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    pub(crate) clients: ClientListeners,
+    peer: SharedListener,
+}
+
+impl Listeners {
+    /// Reads the certificates for clients, and binds all addresses.
+    ///
+    /// # Errors
+    /// The certificates cannot be used, or an address cannot be bound.
+    pub(crate) fn bind(
+        options: &ServerOptions,
+        certificates: &Certificates,
+    ) -> Result<Self, StartError> {
+        let routers = router_trust(options, certificates)?;
+        let clients = ClientListeners::bind(options.for_clients(), routers, certificates)?;
+        Ok(Self { clients, peer: listeners::bind("listen.peer", options.listen.peer)? })
+    }
+
+    /// Where other nodes connect.
+    pub(crate) fn peer_address(&self) -> SocketAddr {
+        self.peer.address
+    }
+
+    /// The socket that other nodes connect to.
+    ///
+    /// # Errors
+    /// The operating system refused it.
+    pub(crate) fn peer_socket(&self) -> std::io::Result<std::net::TcpListener> {
+        self.peer.try_clone()
+    }
+}
+
+/// Routers have certificates of the peer CA, and connect as clients.
+fn router_trust(
+    options: &ServerOptions,
+    certificates: &Certificates,
+) -> Result<Option<RouterTrust>, TlsError> {
+    let (Some(peer), Some(_)) = (&options.peer_tls, &options.client_tls) else { return Ok(None) };
+    let files = Arc::new(load_router_trust(&peer.ca, peer.crl.as_deref())?);
+    certificates.add(None, Arc::clone(&files), |trust| &trust.findings);
+    Ok(Some(files.subscribe()))
+}

@@ -1,0 +1,92 @@
+//! Starts the threads of the workers.
+
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::thread::JoinHandle;
+
+use ringfort_cluster::control::ControlPlane;
+use ringfort_listener::accept::Handoffs;
+use ringfort_listener::limits;
+use ringfort_node::WorkerPart;
+use tokio::sync::watch;
+
+use crate::options::ServerOptions;
+use crate::peers::PeerOptions;
+use crate::phase::Phase;
+use crate::start::bootstrap::Membership;
+use crate::start::listeners::Listeners;
+use crate::start::reopen::WorkerOpener;
+use crate::start::start_error::{StartError, system};
+use crate::storage::background::Job;
+use crate::storage::disk::FileDisk;
+use crate::storage::engine_jobs::EngineJobs;
+use crate::worker::host::Shared;
+use crate::worker::worker_thread::{OpenedPart, WorkerStart};
+
+/// What all workers' threads start with.
+pub(crate) struct WorkerSpawner<'a> {
+    pub(crate) options: &'a ServerOptions,
+    pub(crate) listeners: &'a Listeners,
+    pub(crate) membership: &'a Membership,
+    pub(crate) opener: &'a WorkerOpener,
+    pub(crate) disk: &'a FileDisk,
+    pub(crate) shared: &'a Arc<Shared>,
+    pub(crate) background: &'a Sender<Job>,
+    pub(crate) engine_jobs: &'a EngineJobs,
+    pub(crate) phases: &'a watch::Receiver<Phase>,
+    pub(crate) opened: &'a Sender<OpenedPart>,
+    pub(crate) done: &'a Sender<()>,
+}
+
+impl WorkerSpawner<'_> {
+    /// Starts a thread for each part. The first worker takes the node's part in the catalog, and the connections that were
+    /// accepted during the start.
+    pub(crate) fn spawn(
+        &self,
+        parts: Vec<WorkerPart>,
+        control: ControlPlane,
+        handoffs: Vec<Handoffs>,
+    ) -> Result<Vec<JoinHandle<()>>, StartError> {
+        let Self { options, listeners, membership, .. } = *self;
+        let mut member = Some((control, membership.clone()));
+        let mut handoffs = handoffs.into_iter();
+        // Each worker accepts from each listener.
+        let acceptors = parts.len() * listeners.clients.count();
+        let slots = limits::connection_slots(options.limits.connections, acceptors);
+        // Clones share what was logged about other nodes: no line comes once for each worker.
+        let peer_options = PeerOptions {
+            connections_max: limits::peer_connections(),
+            ledger: self.shared.refusals.ledger.clone(),
+            ..PeerOptions::default()
+        };
+        let mut workers = Vec::with_capacity(parts.len());
+        for (number, part) in parts.into_iter().enumerate() {
+            let start = WorkerStart {
+                number,
+                part,
+                opener: self.opener.clone(),
+                disk: self.disk.clone(),
+                opened: self.opened.clone(),
+                done: self.done.clone(),
+                shared: Arc::clone(self.shared),
+                background: self.background.clone(),
+                engine_jobs: self.engine_jobs.clone(),
+                listeners: listeners
+                    .clients
+                    .for_thread(slots, &mut handoffs)
+                    .map_err(system("a socket"))?,
+                slots,
+                member: member.take(),
+                peer_socket: listeners.peer_socket().map_err(system("a socket"))?,
+                own: membership.own(),
+                tls: membership.tls.clone(),
+                peer_options: peer_options.clone(),
+                stop_timeout: options.server.stop_timeout,
+                when_full: options.storage.when_full,
+                phases: self.phases.clone(),
+            };
+            workers.push(start.spawn().map_err(system("a thread"))?);
+        }
+        Ok(workers)
+    }
+}

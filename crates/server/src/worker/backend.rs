@@ -1,0 +1,197 @@
+//! The API's backend: hands requests to the worker that owns their shard, on this thread or another.
+
+use std::rc::Rc;
+
+use ringfort_api::{
+    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, RecoveryView,
+    Serving, UpgradeView,
+};
+use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
+use ringfort_listener::clock;
+use ringfort_listener::inflight::BytesInFlight;
+use ringfort_node::KeyRequest;
+use ringfort_request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
+    OperationResult, Page, ReadyCheck, Refusal, RequestResult, Response, SettingsUpdate, Write,
+};
+use ringfort_types::{ClusterId, Key, Monotonic, Outcome, SessionId, ShardId};
+
+use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, upgrade, view};
+use crate::worker::host::Host;
+use crate::worker::unavailable::{explained, explained_listing};
+use crate::worker::{readiness, scrape};
+
+/// The backend of the client connections of one worker's thread.
+pub(crate) struct NodeBackend {
+    pub(crate) host: Rc<Host>,
+}
+
+impl NodeBackend {
+    /// Has a worker execute a request, on this thread or another.
+    async fn execute(
+        &self,
+        worker: usize,
+        context: &Context,
+        request: KeyRequest,
+    ) -> RequestResult {
+        if worker == self.host.number {
+            return self.host.execute(context, request).result().await;
+        }
+        let outcome = request.is_write().then_some(Outcome::NotApplied);
+        let context = context.clone();
+        let execute = move |host: &Host| host.execute(&context, request);
+        let executing = self.host.on_host(worker, execute).await;
+        executing.map_err(|refusal| Refusal { outcome, ..refusal })?.result().await
+    }
+
+    /// Executes a request that may span shards.
+    async fn execute_many(&self, context: &Context, request: KeyRequest) -> RequestResult {
+        let worker = self.host.shared.layout().worker_for(&request);
+        self.execute(worker.unwrap_or(self.host.number), context, request).await
+    }
+
+    /// Which worker owns a shard.
+    fn worker_of(&self, shard: ShardId) -> usize {
+        self.host.shared.layout().worker_of(shard)
+    }
+}
+
+impl Keys for NodeBackend {
+    async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
+        let shard = self.host.shard_of(&get.key);
+        let got = self.execute(self.worker_of(shard), context, KeyRequest::Get(get)).await;
+        got.and_then(Response::into_read).map_err(|refusal| explained(&self.host, shard, refusal))
+    }
+
+    async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
+        let shard = self.host.shard_of(write.operation.key());
+        let written = self.execute(self.worker_of(shard), context, KeyRequest::Write(write)).await;
+        written
+            .and_then(Response::into_operation)
+            .map_err(|refusal| explained(&self.host, shard, refusal))
+    }
+
+    async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
+        let shards: Vec<_> =
+            batch.operations.iter().map(|operation| self.host.shard_of(operation.key())).collect();
+        let first = shards.first().copied().unwrap_or(ShardId(0));
+        let answers = self
+            .execute_many(context, KeyRequest::Batch(batch))
+            .await
+            .and_then(Response::into_batch);
+        let answers = answers.map_err(|refusal| explained(&self.host, first, refusal))?;
+        let explain = |(answer, shard): (Result<_, Refusal>, _)| {
+            answer.map_err(|refusal| explained(&self.host, shard, refusal))
+        };
+        Ok(answers.into_iter().zip(shards).map(explain).collect())
+    }
+
+    async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
+        catalog_waits::open_session(&self.host, context).await
+    }
+
+    async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
+        let page =
+            self.execute_many(context, KeyRequest::List(list)).await.and_then(Response::into_page);
+        page.map_err(|refusal| explained_listing(&self.host, refusal))
+    }
+}
+
+impl Administration for NodeBackend {
+    async fn cluster(&self, _context: &Context) -> Result<ClusterReport, Refusal> {
+        view::cluster(&self.host).await
+    }
+
+    async fn recoveries(&self) -> Result<Vec<RecoveryView>, Refusal> {
+        self.host.on_host(0, recovery::view::recoveries).await
+    }
+
+    async fn upgrade(&self) -> Result<Option<UpgradeView>, Refusal> {
+        self.host.on_host(0, upgrade::view).await
+    }
+
+    async fn change_cluster(
+        &self,
+        context: &Context,
+        change: ClusterChange,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        cluster_changes::change(&self.host, context, change, dry_run).await
+    }
+
+    async fn change_settings(
+        &self,
+        context: &Context,
+        update: SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        cluster_changes::change_settings(&self.host, context, &update, dry_run).await
+    }
+
+    async fn update_cluster(
+        &self,
+        context: &Context,
+        update: ClusterUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        cluster_changes::update(&self.host, context, update, dry_run).await
+    }
+
+    async fn init_cluster(&self, _context: &Context) -> Result<ClusterId, Refusal> {
+        Err(view::refuse_init(&self.host))
+    }
+
+    async fn change_accounts(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        change: Change,
+    ) -> Result<Receipt, Refusal> {
+        account_changes::change(&self.host, context.deadline, Some(caller), &change).await
+    }
+
+    async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {
+        account_changes::issue_token(&self.host, context.deadline, caller).await
+    }
+}
+
+impl Serving for NodeBackend {
+    type Admission = BytesInFlight;
+
+    fn now(&self) -> Monotonic {
+        clock::now()
+    }
+
+    fn limits(&self) -> Limits {
+        self.host.shared.limits
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.host.shared.accounts.authenticator
+    }
+
+    async fn readiness(&self) -> Vec<ReadyCheck> {
+        let mut checks = readiness::checks(&self.host).await;
+        if self.host.is_stopping.get() {
+            let detail = "the node is stopping: use another one".to_owned();
+            checks.push(ReadyCheck { name: "stays", ok: false, detail });
+        }
+        checks
+    }
+
+    async fn metrics(&self, format: MetricsFormat) -> String {
+        scrape::metrics(&self.host, format).await
+    }
+
+    fn admit(&self, bytes: usize) -> Result<BytesInFlight, Refusal> {
+        self.host.inflight.admit(bytes)
+    }
+
+    fn observe(&self, observation: Observation) {
+        self.host.requests.borrow_mut().observe(observation);
+    }
+
+    fn shard_of(&self, key: &Key) -> ShardId {
+        self.host.shard_of(key)
+    }
+}

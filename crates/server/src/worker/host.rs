@@ -1,0 +1,277 @@
+//! The state of a worker's thread, and what all threads of a server share.
+//!
+//! Everything that runs on a worker's thread (connections, links to other nodes, the turns of its driver) meets here, and
+//! reaches other workers through their inboxes.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::mem::ManuallyDrop;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+use ringfort_cluster::control::{ClusterMap, Configured};
+use ringfort_listener::certificates::Certificates;
+use ringfort_listener::clock;
+use ringfort_listener::connections::OpenConnections;
+use ringfort_listener::inflight::InFlight;
+use ringfort_node::host::TableStore;
+use ringfort_node::{Driver, Input, KeyRequest, Laggards, Layout, Part, WorkerView};
+use ringfort_request::{Code, Context, Limits, Refusal};
+use ringfort_types::{ClusterId, Key, Lagging, Monotonic, NodeId, NodeNumber, ShardId};
+use tokio::sync::{oneshot, watch};
+
+use crate::accounts::AccountsCopy;
+use crate::cluster::formation_status::FormationStatus;
+use crate::cluster::refusals::Refusals;
+use crate::cluster::waiting_changes::WaitingChanges;
+use crate::fatal;
+use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
+use crate::options::EngineKind;
+use crate::peers::WindowPermit;
+use crate::storage::disk_space::DiskSpace;
+use crate::storage::engines::FailedCompactions;
+use crate::storage::log_thread::LogInput;
+use crate::storage::memory::MemoryMonitor;
+use crate::worker::inbox::Inbox;
+use crate::worker::inflight::{Executing, Waiter};
+use crate::worker::peer_connections::PeerConnections;
+use crate::worker::unsynced::Unsynced;
+
+/// The state of a worker's core, for reading.
+pub(crate) type NodeWorker<'a> = WorkerView<'a, Waiter>;
+
+/// A function that runs on a worker's thread.
+pub(crate) type Call = Box<dyn FnOnce(&Host) + Send>;
+
+/// An input of a worker's thread.
+pub(crate) enum WorkerInput {
+    /// For the driver, as it is.
+    Driver(Input),
+    Call(Call),
+    /// A part of a request that another worker has split.
+    Part(Box<Part<Waiter>>),
+    /// A frame of another node.
+    Frame {
+        input: Input,
+        /// Held until the frame is handled, or until what it brought is durable.
+        permit: Arc<WindowPermit>,
+        until_durable: bool,
+    },
+}
+
+/// The identity of this node, and what its start found out.
+pub(crate) struct NodeInfo {
+    pub(crate) node_id: NodeId,
+    pub(crate) number: NodeNumber,
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) segment_bytes: u64,
+    pub(crate) engine: EngineKind,
+    /// The tables of the engine, if it has any.
+    pub(crate) tables: Option<Arc<dyn TableStore>>,
+    pub(crate) failed_compactions: FailedCompactions,
+    pub(crate) warnings: Vec<String>,
+    /// This node knows that it was removed from its cluster.
+    pub(crate) is_removed: AtomicBool,
+    pub(crate) configured: Configured,
+}
+
+/// What all threads of a server share.
+pub(crate) struct Shared {
+    pub(crate) workers: Vec<Inbox<WorkerInput>>,
+    pub(crate) log: Sender<LogInput>,
+    pub(crate) log_stats: Arc<PublishedLogStats>,
+    pub(crate) limits: Limits,
+    pub(crate) shards: u32,
+    pub(crate) inflight_bytes: usize,
+    pub(crate) info: NodeInfo,
+    pub(crate) accounts: Arc<AccountsCopy>,
+    pub(crate) certificates: Certificates,
+    pub(crate) refusals: Refusals,
+    pub(crate) laggards: Mutex<Laggards>,
+    pub(crate) disk_space: DiskSpace,
+    pub(crate) memory: MemoryMonitor,
+    pub(crate) formation: watch::Receiver<FormationStatus>,
+    /// Bytes of the disk that each worker needs for its flushes, as of its last look.
+    pub(crate) for_flushes: Vec<AtomicU64>,
+    pub(crate) started: Monotonic,
+    /// The newest map that this node knows.
+    pub(crate) map: RwLock<Arc<ClusterMap>>,
+}
+
+impl Shared {
+    /// The present warnings of this node.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.certificates.warnings();
+        warnings.extend(self.refusals.warnings(&self.map()));
+        warnings.extend(self.info.failed_compactions.warning());
+        let (map, lagging) = (self.map(), self.laggards().nodes());
+        let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
+        warnings.extend(lagging.map(|id| Lagging::new(id.as_str()).to_string()));
+        warnings.extend(self.accounts.authenticator.provider_status().warnings);
+        warnings.extend(self.info.configured.warnings(&self.map()));
+        warnings.extend_from_slice(&self.info.warnings);
+        warnings.extend_from_slice(&self.formation.borrow().seed_problems);
+        warnings
+    }
+
+    /// The nodes that lag behind the leaders here.
+    pub(crate) fn laggards(&self) -> MutexGuard<'_, Laggards> {
+        // Changed by single calls: valid even after a panic.
+        self.laggards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How the shards are divided among the workers.
+    pub(crate) fn layout(&self) -> Layout {
+        Layout { shards: self.shards, workers: self.workers.len() }
+    }
+
+    /// The newest map that this node knows.
+    pub(crate) fn map(&self) -> Arc<ClusterMap> {
+        Arc::clone(&self.map.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn set_map(&self, map: &Arc<ClusterMap>) {
+        *self.map.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(map);
+    }
+}
+
+/// The state of a worker's thread. Used on that thread only.
+pub(crate) struct Host {
+    pub(crate) number: usize,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) requests: RefCell<RequestMetrics>,
+    pub(crate) stages: RefCell<StageMetrics>,
+    /// Client connections that are open.
+    pub(crate) connections: OpenConnections,
+    /// Never dropped: the end of the process frees the memory at once, a drop would free it record by record.
+    driver: ManuallyDrop<RefCell<Driver<Waiter>>>,
+    pub(crate) peers: PeerConnections,
+    /// Windows of other nodes' connections that wait for the log.
+    pub(crate) unsynced: RefCell<Unsynced>,
+    /// Changed on this thread; an answer that counts here may be dropped on another one.
+    pub(crate) inflight: InFlight,
+    /// Commands and waits that have not ended, on the first worker.
+    pub(crate) changes: WaitingChanges,
+    /// Whether the node is stopping.
+    pub(crate) is_stopping: Cell<bool>,
+}
+
+impl Host {
+    pub(crate) fn new(
+        number: usize,
+        shared: &Arc<Shared>,
+        driver: Driver<Waiter>,
+        peers: PeerConnections,
+    ) -> Self {
+        Self {
+            number,
+            shared: Arc::clone(shared),
+            requests: RefCell::default(),
+            stages: RefCell::default(),
+            connections: OpenConnections::default(),
+            driver: ManuallyDrop::new(RefCell::new(driver)),
+            peers,
+            unsynced: RefCell::default(),
+            inflight: InFlight::new(shared.inflight_bytes),
+            changes: WaitingChanges::default(),
+            is_stopping: Cell::default(),
+        }
+    }
+
+    /// The shard of a key.
+    pub(crate) fn shard_of(&self, key: &Key) -> ShardId {
+        self.shared.layout().shard_of(key)
+    }
+
+    /// This worker's inbox.
+    pub(crate) fn inbox(&self) -> &Inbox<WorkerInput> {
+        &self.shared.workers[self.number]
+    }
+
+    /// Reads the state of the worker.
+    pub(crate) fn with_worker<T>(&self, used: impl FnOnce(NodeWorker<'_>) -> T) -> T {
+        self.with_driver(|driver| used(driver.view()))
+    }
+
+    /// Uses the driver. A turn follows if that left work.
+    pub(crate) fn with_driver<T>(&self, used: impl FnOnce(&mut Driver<Waiter>) -> T) -> T {
+        // A panic in here leaves the core half changed: it must not be served from again.
+        fatal::guard(|| {
+            let mut driver = self.driver.borrow_mut();
+            let result = used(&mut driver);
+            if driver.has_work() {
+                self.inbox().wake();
+            }
+            result
+        })
+    }
+
+    /// The driver, for the turns themselves: no turn follows.
+    pub(crate) fn driver(&self) -> RefMut<'_, Driver<Waiter>> {
+        self.driver.borrow_mut()
+    }
+
+    /// Passes a client's request to this worker.
+    pub(crate) fn execute(&self, context: &Context, request: KeyRequest) -> Executing {
+        let is_write = request.is_write();
+        let mut receiver = None;
+        let waiter = || {
+            let (waiter, waiting) = Waiter::of_client();
+            receiver = Some(waiting);
+            waiter
+        };
+        let result =
+            self.with_driver(|driver| driver.request(clock::now(), context, request, waiter));
+        match (result, receiver) {
+            (None, Some(receiver)) => Executing::Waiting { receiver, is_write },
+            (Some(response), _) => Executing::Done(response),
+            (None, None) => {
+                Executing::Done(Err(Refusal::unknown(Code::Internal, "a request was lost")))
+            }
+        }
+    }
+
+    /// Hands the driver an input. A turn follows.
+    pub(crate) fn handle(&self, input: Input) {
+        if let Err(error) = self.with_driver(|driver| driver.handle(clock::now(), input)) {
+            fatal::disk_failed(&error);
+        }
+        self.inbox().wake();
+    }
+
+    /// Runs a function on a worker's thread some time soon, and does not wait for it.
+    pub(crate) fn send_call(&self, number: usize, call: impl FnOnce(&Self) + Send + 'static) {
+        self.shared.workers[number].push(WorkerInput::Call(Box::new(call)));
+    }
+
+    /// Reads the state of any worker: at once if it is this one, else on its thread.
+    ///
+    /// # Errors
+    /// The server is stopping; the function was not run.
+    pub(crate) async fn on_worker<T: Send + 'static>(
+        &self,
+        number: usize,
+        used: impl FnOnce(NodeWorker<'_>) -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.on_host(number, move |host| host.with_worker(used)).await
+    }
+
+    /// Runs a function on any worker's thread.
+    ///
+    /// # Errors
+    /// The server is stopping; the function was not run.
+    pub(crate) async fn on_host<T: Send + 'static>(
+        &self,
+        number: usize,
+        used: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        if number == self.number {
+            return Ok(used(self));
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.send_call(number, move |host| drop(sender.send(used(host))));
+        receiver.await.map_err(|_| Refusal::new(Code::Unavailable, "the server is stopping"))
+    }
+}

@@ -1,0 +1,60 @@
+//! Measures the disk and the memory for a worker's driver, and passes on what the worker reports in return.
+
+use std::sync::atomic::Ordering;
+
+use ringfort_node::host::SourceId;
+use ringfort_node::{AdmissionReport, Measurement, Space};
+
+use crate::storage::disk;
+use crate::storage::disk_space::LogShortage;
+use crate::storage::log_thread::{Holdings, LogInput};
+use crate::worker::host::{Host, NodeWorker};
+
+/// The regular measurement. A disk whose space cannot be read counts as full.
+pub(crate) fn for_admission(host: &Host, worker: &NodeWorker<'_>) -> Measurement {
+    let space = disk::space(&host.shared.info.data_dir).unwrap_or_else(|error| {
+        tracing::warn!("the free space of the data directory cannot be read: {error}");
+        (0, 0)
+    });
+    measure(host, worker, space)
+}
+
+/// The measurement for a pass of eviction. `None` if the disk has a fault that eviction does not mend; the workers report it.
+pub(crate) fn for_eviction(host: &Host, worker: &NodeWorker<'_>) -> Option<Measurement> {
+    let (free, total) = disk::space(&host.shared.info.data_dir).ok()?;
+    let free = match host.shared.disk_space.log_shortage() {
+        None => free,
+        // The free space does not show a quota.
+        Some(LogShortage::Space) => 0,
+        Some(LogShortage::Other) => return None,
+    };
+    Some(measure(host, worker, (free, total)))
+}
+
+/// Passes a worker's report to the status of memory, disk and engine, and tells the log by how much the data may grow.
+pub(crate) fn report(host: &Host, worker: &NodeWorker<'_>, report: &AdmissionReport) {
+    let (shared, number) = (&host.shared, host.number);
+    let &AdmissionReport { space, disk_refused, disk_is_full, memory } = report;
+    shared.memory.handle_worker(number, memory);
+    shared.info.failed_compactions.handle_worker(number, worker.failed_compaction());
+    // A refusal is reported even if there is space again by now.
+    shared.disk_space.handle_worker(number, &space, disk_is_full || disk_refused);
+    let growth = space.growth_max();
+    let holdings = Holdings {
+        bytes: worker.holdings().stored,
+        growth_max: growth.saturating_mul(space.workers),
+        is_short: disk_refused || growth == 0,
+    };
+    let source = SourceId(u16::try_from(number).unwrap_or(u16::MAX));
+    // The log thread ends last; if it has ended, it needs no sizes any more.
+    drop(shared.log.send(LogInput::Holdings { source, holdings }));
+}
+
+fn measure(host: &Host, worker: &NodeWorker<'_>, (free, total): (u64, u64)) -> Measurement {
+    let (shared, holdings) = (&host.shared, worker.holdings());
+    let memory = shared.memory.measure(host.number, holdings.stored);
+    shared.for_flushes[host.number].store(holdings.for_flushes(), Ordering::Relaxed);
+    let for_flushes = shared.for_flushes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+    let (segment, workers) = (shared.info.segment_bytes, shared.workers.len() as u64);
+    Measurement { space: Space { free, total, segment, for_flushes, workers }, memory }
+}

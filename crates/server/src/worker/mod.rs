@@ -1,0 +1,16 @@
+//! A worker's thread: the host of its driver, and what passes requests, frames and measurements in and results out.
+
+pub(crate) mod backend;
+pub(crate) mod eviction;
+pub(crate) mod host;
+pub(crate) mod inbox;
+pub(crate) mod inflight;
+pub(crate) mod measurements;
+pub(crate) mod peer_connections;
+pub(crate) mod peer_events;
+pub(crate) mod readiness;
+pub(crate) mod scrape;
+pub(crate) mod turns;
+pub(crate) mod unavailable;
+pub(crate) mod unsynced;
+pub(crate) mod worker_thread;

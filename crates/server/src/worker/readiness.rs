@@ -1,0 +1,78 @@
+//! The checks of `/readyz` on a node that has a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringfort_cluster::Contact;
+use ringfort_listener::clock;
+use ringfort_node::{Reach, Routes};
+use ringfort_request::ReadyCheck;
+use ringfort_types::{Monotonic, NodeNumber};
+
+use crate::cluster::removed;
+use crate::worker::host::{Host, NodeWorker};
+
+/// Whether the node can serve. [`Routes`] has the rules about shards.
+pub(crate) async fn checks(host: &Host) -> Vec<ReadyCheck> {
+    let (now, shared, map) = (clock::now(), &host.shared, host.shared.map());
+    // A worker that does not answer is stopping: the node then counts as not replayed.
+    let contacts = host.on_host(0, move |host| contacts(host, now)).await.unwrap_or_default();
+    let mut routes = Routes {
+        now,
+        started: shared.started,
+        me: shared.info.number,
+        map: &map,
+        contacts,
+        open: BTreeSet::new(),
+        reach: Reach { whole: Some(now), ..Reach::default() },
+        closed: 0,
+        leads: Vec::new(),
+    };
+    let mut is_replayed = true;
+    for number in 0..shared.workers.len() {
+        let contacts = routes.contacts.clone();
+        let look = move |worker: NodeWorker<'_>| {
+            let reach = worker.reach(|node| contacts.get(&node) == Some(&Contact::Direct));
+            (worker.is_replayed(now), reach, worker.shards(), worker.leaders(now))
+        };
+        let (replayed, reach, held, leads) = host.on_worker(number, look).await.unwrap_or_default();
+        is_replayed &= replayed;
+        routes.reach.led += reach.led;
+        routes.reach.missed += reach.missed;
+        routes.reach.lost += reach.lost;
+        routes.reach.whole = routes.reach.whole.min(reach.whole);
+        routes.closed += held.iter().filter(|held| held.closed.is_some()).count();
+        routes.open.extend(held.iter().filter(|held| held.closed.is_none()).map(|held| held.shard));
+        routes.leads.extend(leads);
+    }
+    let detail =
+        if is_replayed { "the log is replayed" } else { "shards are still being replayed" };
+    let mut checks = vec![ReadyCheck { name: "replayed", ok: is_replayed, detail: detail.into() }];
+    if let Some(removed) = removed::check(shared) {
+        // The other checks would advise to start nodes.
+        checks.push(removed);
+        return checks;
+    }
+    let detail = match map.members().count() {
+        1 => "a cluster of one node".to_owned(),
+        nodes => format!("a cluster of {nodes} nodes"),
+    };
+    let joined = ReadyCheck { name: "joined", ok: true, detail };
+    let routed = routes.check();
+    let mut auth = shared.accounts.check(now);
+    // Without valid users `cluster status` is refused, so only these checks can name the missing nodes.
+    if let Some(auth) = auth.as_mut().filter(|auth| !auth.ok && routed.ok) {
+        auth.detail += &routes.missing_of_catalog();
+    }
+    checks.extend([joined, routed, shared.disk_space.check(), shared.memory.check()]);
+    checks.extend(auth);
+    checks
+}
+
+/// How this node reaches each of the others. Runs on the first worker's thread.
+fn contacts(host: &Host, now: Monotonic) -> BTreeMap<NodeNumber, Contact> {
+    let contact = |node| {
+        let link = host.peers.is_up(node);
+        host.with_driver(|driver| Some((node, driver.member()?.contact(now, node, link))))
+    };
+    host.peers.directory().peers.keys().copied().filter_map(contact).collect()
+}

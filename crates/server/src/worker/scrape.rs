@@ -1,0 +1,88 @@
+//! Gathers the metrics of all threads when `/metrics` is requested.
+
+use ringfort_api::MetricsFormat;
+use ringfort_listener::metrics::credentials::CredentialMetrics;
+use ringfort_node::host::EngineStats;
+use ringfort_node::{ForwardStats, WorkerStats};
+use ringfort_types::GroupId;
+
+use crate::cluster::view;
+use crate::metrics::{
+    self, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
+};
+use crate::peers::PeerStats;
+use crate::worker::host::Host;
+
+/// The metrics of one worker's thread.
+struct WorkerMetrics {
+    requests: RequestMetrics,
+    stages: StageMetrics,
+    connections: usize,
+    inflight_bytes: usize,
+    pending: usize,
+    keys_evicted: u64,
+    stats: WorkerStats,
+    engine: EngineStats,
+    forwards: ForwardStats,
+    peers: PeerStats,
+}
+
+impl WorkerMetrics {
+    fn of(host: &Host) -> Self {
+        let (pending, stats, engine, forwards) = host.with_worker(|worker| {
+            (worker.pending(), worker.stats(), worker.engine_stats(), worker.forward_stats())
+        });
+        Self {
+            requests: host.requests.borrow().clone(),
+            stages: host.stages.borrow().clone(),
+            connections: host.connections.get(),
+            inflight_bytes: host.inflight.bytes(),
+            pending,
+            keys_evicted: host.with_worker(|worker| worker.keys_evicted()),
+            stats,
+            engine,
+            forwards,
+            peers: host.peers.stats(),
+        }
+    }
+}
+
+/// All metrics of the node, as text.
+pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
+    let mut all = NodeMetrics { process: ProcessMetrics::read(), ..NodeMetrics::default() };
+    for number in 0..host.shared.workers.len() {
+        // A server that is stopping answers with the workers that are left.
+        let Ok(worker) = host.on_host(number, WorkerMetrics::of).await else { continue };
+        all.peers.add(&host.shared.map(), &worker.peers);
+        all.requests.add(&worker.requests);
+        all.stages.add(&worker.stages);
+        all.connections += worker.connections as u64;
+        all.inflight_bytes += worker.inflight_bytes as u64;
+        all.pending += worker.pending as u64;
+        all.keys_evicted += worker.keys_evicted;
+        all.workers.push(worker.stats);
+        all.engine.workers.push(worker.engine);
+        all.forwards.push(worker.forwards);
+    }
+    all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
+    let own = |host: &Host| {
+        host.with_driver(|driver| {
+            driver.member().map(|member| (member.health(), member.gossip_stats()))
+        })
+    };
+    let (health, stats) = host.on_host(0, own).await.ok().flatten().unwrap_or_default();
+    let conditions = view::conditions(host).await.unwrap_or_default();
+    let feature_level = host.shared.map().settings().feature_level.0;
+    all.gossip = GossipMetrics { conditions, health, stats, feature_level };
+    all.shards = view::summaries(host).await.unwrap_or_default();
+    let catalog = |host: &Host| host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
+    all.catalog = host.on_host(0, catalog).await.unwrap_or_default();
+    (all.log, all.log_figures) = host.shared.log_stats.read();
+    all.disk = host.shared.disk_space.figures();
+    all.engine.name = host.shared.info.engine.name();
+    all.engine.tables = host.shared.info.tables.as_ref().map(|tables| tables.stats());
+    all.memory = host.shared.memory.figures();
+    all.credentials =
+        CredentialMetrics::of(&host.shared.certificates, &host.shared.accounts.authenticator);
+    metrics::write(all, format)
+}

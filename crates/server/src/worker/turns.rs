@@ -1,0 +1,300 @@
+//! The turns of a worker: hands its driver what came in, and does what the driver asks for.
+//!
+//! A turn begins when something waits: requests that connections enqueued, events of the log, completions of disk operations,
+//! calls from other workers. Tasks that are ready run before the turn's task does, so that a turn takes along what all of
+//! them enqueued.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use ringfort_listener::clock;
+use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage};
+use ringfort_types::Monotonic;
+use tokio::sync::oneshot;
+
+use crate::cluster::formation::FormationHost;
+use crate::directory::lineage_files::unix_ms;
+use crate::fatal;
+use crate::storage::background::Job;
+use crate::storage::engine_jobs::EngineJobs;
+use crate::storage::log_thread::LogInput;
+use crate::worker::eviction::EvictionLog;
+use crate::worker::host::{Host, NodeWorker, WorkerInput};
+use crate::worker::inflight::Waiter;
+use crate::worker::{measurements, peer_events};
+
+/// How often deadlines and expiry are looked at.
+const TICK: Duration = Duration::from_millis(20);
+/// Longest time that a node which stops waits for others to take over its leadership.
+const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+/// After a longer turn the thread yields its core: under the batch policy no other thread gets it before the next tick of the
+/// system's clock, and other nodes on the same machine, or the log's thread, would wait for that at each step of a write.
+const LONG_TURN: Duration = Duration::from_micros(500);
+/// How often free space and the size of the data are measured.
+const SPACE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The turns of one worker.
+pub(crate) struct Turns {
+    host: Rc<Host>,
+    background: Sender<Job>,
+    engine_jobs: EngineJobs,
+    /// On the first worker's thread.
+    formation: Option<Rc<FormationHost>>,
+    /// Signalled once when every open shard can be read and written.
+    ready: Cell<Option<Sender<()>>>,
+    /// Signalled once when this worker has no leadership left that another node could take over. Present while leadership is
+    /// handed over.
+    handing_over: Cell<Option<oneshot::Sender<()>>>,
+    evictions: EvictionLog,
+}
+
+impl Turns {
+    pub(crate) fn new(
+        host: &Rc<Host>,
+        (background, engine_jobs): (Sender<Job>, EngineJobs),
+        formation: Option<Rc<FormationHost>>,
+        ready: Sender<()>,
+    ) -> Self {
+        let ready = Cell::new(Some(ready));
+        let (host, handing_over, evictions) =
+            (Rc::clone(host), Cell::default(), EvictionLog::default());
+        Self { host, background, engine_jobs, formation, ready, handing_over, evictions }
+    }
+
+    /// Runs turns until the task is dropped.
+    pub(crate) async fn run(self: Rc<Self>) {
+        let inbox = self.host.inbox();
+        loop {
+            let turn_due = self.host.driver().turn_due();
+            match turn_due {
+                None => inbox.notified().await,
+                Some(until) => {
+                    let wait = until.since(clock::now());
+                    // The turn finds out by itself which of the two it was.
+                    let _ = tokio::time::timeout(wait, inbox.notified()).await;
+                }
+            }
+            let began = clock::now();
+            // The runtime would catch a panic and go on.
+            fatal::guard(|| self.turn());
+            if clock::now().since(began) >= LONG_TURN {
+                std::thread::yield_now();
+            }
+            // Another turn follows one that leaves work, or during which more came in: ticks, connections and links run in between.
+            if self.host.driver().has_work() || !inbox.is_empty() {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Gives the driver its ticks until the task is dropped.
+    pub(crate) async fn run_ticks(self: Rc<Self>) {
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut since_space = SPACE_INTERVAL;
+        loop {
+            ticks.tick().await;
+            since_space += TICK;
+            if since_space >= SPACE_INTERVAL {
+                since_space = Duration::ZERO;
+                let measure =
+                    |worker: NodeWorker<'_>| measurements::for_admission(&self.host, &worker);
+                self.host.handle(Input::Measured(self.host.with_worker(measure)));
+                self.announce_status();
+            }
+            if let Some(formation) = &self.formation {
+                peer_events::report_discovered(&self.host, formation);
+            }
+            self.host.handle(Input::Tick);
+        }
+    }
+
+    /// Passes the slowest recent sync of the log, the wall clock and the warnings to the node's part in the catalog, which announces them.
+    fn announce_status(&self) {
+        let host = &*self.host;
+        let shards = host.with_worker(|worker| worker.shards());
+        host.shared.laggards().handle_shards(host.number, &shards);
+        if host.number == 0 {
+            let sync = host.shared.log_stats.slowest_sync(clock::now());
+            let warnings = host.shared.warnings();
+            host.handle(Input::Member(MemberInput::Status { sync, warnings }));
+            host.handle(Input::Member(MemberInput::WallClock(unix_ms())));
+        }
+    }
+
+    fn turn(&self) {
+        let host = &*self.host;
+        // Calls first: they see everything applied that the turn before took note of.
+        let (calls, inputs): (Vec<_>, Vec<_>) = host
+            .inbox()
+            .take()
+            .into_iter()
+            .partition(|input| matches!(input, WorkerInput::Call(_)));
+        for input in calls {
+            if let WorkerInput::Call(call) = input {
+                call(host);
+            }
+        }
+        for input in inputs {
+            match input {
+                WorkerInput::Driver(input) => self.handle(input),
+                WorkerInput::Frame { input, permit, until_durable } => {
+                    self.handle(input);
+                    if until_durable {
+                        host.unsynced.borrow_mut().hold(permit);
+                    }
+                }
+                WorkerInput::Part(part) => host.driver().handle_part(clock::now(), *part),
+                WorkerInput::Call(_) => {}
+            }
+        }
+        let mut driver = host.driver();
+        let now = clock::now();
+        self.continue_hand_over(&mut driver, now);
+        host.peers.each_backlog(|node, bytes| pass(&mut driver, now, Input::Backlog(node, bytes)));
+        driver.poll(now);
+        if let Some(input) = driver.member().and_then(|of| host.shared.accounts.follow(now, of)) {
+            pass(&mut driver, now, Input::Member(input));
+        }
+        while let Some(output) = driver.poll_output() {
+            self.perform(&mut driver, output);
+        }
+        if driver.has_work() {
+            host.inbox().wake();
+        }
+        host.unsynced.borrow_mut().end_turn();
+        if let Some(ready) = self.ready.take() {
+            if driver.view().is_replayed(clock::now()) {
+                // The start may have been given up.
+                let _ = ready.send(());
+            } else {
+                self.ready.set(Some(ready));
+            }
+        }
+    }
+
+    /// Hands an input to the driver within a turn.
+    fn handle(&self, input: Input) {
+        let host = &*self.host;
+        match &input {
+            Input::Durable(source, id) => {
+                host.shared.refusals.ledger.handle_write();
+                host.unsynced.borrow_mut().durable(*source, *id);
+            }
+            Input::FromWorker(WorkerMessage::Map(map)) => host.peers.handle_map(map),
+            _ => {}
+        }
+        pass(&mut host.driver(), clock::now(), input);
+    }
+
+    /// Does what the driver asks for.
+    fn perform(&self, driver: &mut Driver<Waiter>, output: Output<Waiter>) {
+        let host = &*self.host;
+        match output {
+            Output::Frame(to, channel, frame) => {
+                // A frame that no link takes comes back before the turn ends.
+                if let Err((frame, why)) = host.peers.send(to, channel, *frame) {
+                    pass(driver, clock::now(), Input::Unsent { to, channel, frame, why });
+                }
+            }
+            Output::Submit(submission) => {
+                host.unsynced.borrow_mut().submitted(&submission);
+                // The log thread ends last; if it has ended, no request waits for an answer any more.
+                drop(host.shared.log.send(LogInput::Submit(submission)));
+            }
+            Output::Disk(owner, request) => {
+                let inbox = host.inbox().clone();
+                let done = Box::new(move |completion| {
+                    inbox.push(WorkerInput::Driver(Input::Disk(owner, completion)));
+                });
+                // The background thread ends after this one.
+                drop(self.background.send(Job { request, done }));
+            }
+            Output::Job(job) => {
+                let inbox = host.inbox().clone();
+                let done = move |done| inbox.push(WorkerInput::Driver(Input::Job(done)));
+                self.engine_jobs.run(job, done);
+            }
+            Output::Response { waiter, result, stages } => {
+                host.stages.borrow_mut().observe(&stages);
+                match waiter.deliver(&host.inflight, result) {
+                    Some((id, result)) if id.worker() == host.number => {
+                        pass(driver, clock::now(), Input::PartResult(id, result));
+                    }
+                    Some((id, result)) => {
+                        let input = WorkerInput::Driver(Input::PartResult(id, result));
+                        host.shared.workers[id.worker()].push(input);
+                    }
+                    None => {}
+                }
+            }
+            Output::Part(worker, part) => host.shared.workers[worker].push(WorkerInput::Part(part)),
+            Output::Admission(report) => measurements::report(host, &driver.view(), &report),
+            Output::MeasureForEviction => {
+                let measured = measurements::for_eviction(host, &driver.view());
+                pass(driver, clock::now(), Input::MeasuredForEviction(measured));
+            }
+            Output::Evicting(shortage) => self.evictions.handle(clock::now(), &shortage),
+            Output::HandedOver => {
+                if let Some(done) = self.handing_over.take() {
+                    // The receiver may have given up.
+                    let _ = done.send(());
+                }
+            }
+            Output::WaitEnded(id, result) => host.changes.waits.finish(&id, result),
+            Output::ToWorker(worker, message) => {
+                if let WorkerMessage::Map(map) = &message {
+                    crate::cluster::upgrade::log_rise(&host.shared.map(), map);
+                    host.shared.set_map(map);
+                    host.changes.handle_map();
+                    crate::cluster::removed::handle_map(&host.shared, map);
+                }
+                host.shared.workers[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
+            }
+            Output::ProbeAddress(node, address) => {
+                peer_events::probe_address(&self.host, node, address);
+            }
+            Output::Introduce(node, records) => {
+                crate::cluster::introductions::send(host, node, &records)
+            }
+            Output::CommandEnded(id, result) => host.changes.commands.finish(&id, result),
+            Output::Message(message) | Output::CatalogError(message) => {
+                tracing::warn!(worker = host.number, "{message}");
+            }
+        }
+    }
+
+    /// Hands leadership over to other nodes, turn by turn, until none is left or the time is up. Requests are answered
+    /// meanwhile: through the new leaders.
+    pub(crate) async fn hand_over(&self) {
+        self.host.is_stopping.set(true);
+        let (done, handed_over) = oneshot::channel();
+        self.handing_over.set(Some(done));
+        self.host.handle(Input::Stop);
+        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() {
+            tracing::warn!(
+                worker = self.host.number,
+                "other nodes did not take over all leadership in time"
+            );
+        }
+        self.handing_over.set(None);
+    }
+
+    fn continue_hand_over(&self, driver: &mut Driver<Waiter>, now: Monotonic) {
+        let Some(done) = self.handing_over.take() else { return };
+        self.handing_over.set(Some(done));
+        let peers = &self.host.peers;
+        let mut nodes: Vec<_> = peers.directory().peers.keys().copied().collect();
+        nodes.retain(|node| peers.is_up(*node) == Some(true));
+        pass(driver, now, Input::HandOver(nodes));
+    }
+}
+
+/// Hands an input to a driver that is in its turn.
+fn pass(driver: &mut Driver<Waiter>, now: Monotonic, input: Input) {
+    if let Err(error) = driver.handle(now, input) {
+        fatal::disk_failed(&error);
+    }
+}

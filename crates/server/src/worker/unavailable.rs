@@ -1,0 +1,108 @@
+//! Explains to a client why a key is unavailable: which nodes are missing, and what helps.
+
+use ringfort_node::NO_LEADER;
+use ringfort_node::host::Replica;
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{ShardId, join_names};
+
+use crate::worker::host::Host;
+
+/// The refusal of a request about one key. If its shard has no leader, the refusal says why.
+pub(crate) fn explained(host: &Host, shard: ShardId, refusal: Refusal) -> Refusal {
+    if !lacks_leader(&refusal) {
+        return refusal;
+    }
+    let detail = match missing(host, shard) {
+        Some(missing) => format!("This key is unavailable: {missing}"),
+        None => "This key has no leader at the moment: its replicas elect one. Try again.".into(),
+    };
+    Refusal { detail: detail.into(), ..refusal }
+}
+
+/// The same of a listing, which may need every shard.
+pub(crate) fn explained_listing(host: &Host, refusal: Refusal) -> Refusal {
+    if !lacks_leader(&refusal) {
+        return refusal;
+    }
+    let mut shards = (0..host.shared.shards).map(ShardId);
+    let detail = match shards.find_map(|shard| missing(host, shard)) {
+        Some(missing) => format!("Some of these keys are unavailable: {missing}"),
+        None => {
+            "Some of these keys have no leader at the moment: their replicas elect one. Try again."
+                .into()
+        }
+    };
+    Refusal { detail: detail.into(), ..refusal }
+}
+
+fn lacks_leader(refusal: &Refusal) -> bool {
+    refusal.code == Code::Unavailable && refusal.detail == NO_LEADER
+}
+
+/// What a shard lacks to elect a leader; `None` if nothing is known to be missing.
+fn missing(host: &Host, shard: ShardId) -> Option<String> {
+    let map = host.shared.map();
+    let voters = || map.replicas(shard).iter().filter(|replica| replica.is_voter());
+    // It does not help to start a node that was removed, or whose replica is damaged.
+    let can_vote =
+        |replica: &&Replica| !replica.quarantined && map.member(replica.id.node()).is_some();
+    let is_up = |replica: &&Replica| {
+        let node = replica.id.node();
+        node == host.shared.info.number || host.peers.is_up(node) != Some(false)
+    };
+    let (there, away): (Vec<_>, Vec<_>) = voters().filter(can_vote).partition(is_up);
+    let names: Vec<_> = away.iter().map(|replica| replica.node.as_str()).collect();
+    described(voters().count(), there.len(), &names)
+}
+
+/// Describes a shard with this number of voters: how many are reachable, and the nodes of those that can return.
+fn described(all: usize, reachable: usize, away: &[&str]) -> Option<String> {
+    let needed = all / 2 + 1;
+    let lacking = needed.checked_sub(reachable).filter(|lacking| *lacking > 0)?;
+    let is = if reachable == 1 { "is" } else { "are" };
+    let remedy = if lacking > away.len() {
+        "Too many are damaged or removed: see `ringfort cluster recover --help`".to_owned()
+    } else if lacking == away.len() {
+        format!("Start {}", join_names(away, "and"))
+    } else if lacking == 1 {
+        format!("Start {}", join_names(away, "or"))
+    } else {
+        format!("Start {lacking} of {}", join_names(away, "and"))
+    };
+    Some(format!(
+        "{reachable} of its {all} replicas {is} reachable, and {needed} are needed. {remedy}."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_that_are_missing_are_named() {
+        for (reachable, away, expected) in [
+            (
+                1,
+                &["b", "c"][..],
+                Some("1 of its 3 replicas is reachable, and 2 are needed. Start b or c."),
+            ),
+            (
+                0,
+                &["a", "b", "c"],
+                Some("0 of its 3 replicas are reachable, and 2 are needed. Start 2 of a, b and c."),
+            ),
+            (1, &["b"], Some("1 of its 2 replicas is reachable, and 2 are needed. Start b.")),
+            (2, &["c"], None),
+            (1, &[], None),
+        ] {
+            assert_eq!(described(reachable + away.len(), reachable, away).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn only_nodes_that_would_help_are_to_be_started() {
+        assert!(described(3, 1, &["b"]).unwrap().ends_with("Start b."));
+        let lost = described(3, 0, &["b"]).unwrap();
+        assert!(lost.contains("cluster recover") && !lost.contains("Start"), "{lost}");
+    }
+}

@@ -34,10 +34,10 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/client/tests/main/nodes.rs", "polls a condition without blocking the runtime"),
     ("crates/ringfort/tests/library/mod.rs", "polls a condition without blocking the runtime"),
     ("crates/dial/src/tests.rs", "time is virtual there"),
-    ("crates/api/src/http/bell.rs", "its test, where time is virtual"),
-    ("crates/api/src/http/connection.rs", "the alarm of a connection's deadlines"),
+    ("crates/api/src/http/connection/bell.rs", "its test, where time is virtual"),
+    ("crates/api/src/http/connection/serve.rs", "the alarm of a connection's deadlines"),
     (
-        "crates/api/src/http/leaving.rs",
+        "crates/api/src/http/connection/leaving.rs",
         "a connection that closes leaves its client time for a request that is on its way",
     ),
     ("crates/api/src/grpc/health.rs", "a backend does not announce changes of its readiness"),

@@ -15,7 +15,7 @@ use super::compression::Compression;
 use super::fields::invalid;
 use super::method::Method;
 use crate::Serving;
-use crate::http::upload::Arriving;
+use crate::http::request::upload::Arriving;
 use crate::rules::admission::Reservation;
 
 /// The flag and the length before each message.

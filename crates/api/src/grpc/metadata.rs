@@ -8,7 +8,7 @@ use http::{HeaderMap, Method, Uri, Version};
 use ringfort_request::{Code, Refusal};
 
 use super::fields::invalid;
-use crate::http::head::Head;
+use crate::http::request::head::Head;
 
 pub(super) const MEDIA_TYPE: &str = "application/grpc";
 

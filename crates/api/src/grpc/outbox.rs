@@ -13,8 +13,8 @@ use prost::Message;
 use ringfort_request::{Code, Refusal};
 
 use super::inbox::PREFIX_BYTES;
-use crate::http::body::{Frames, Piece};
-use crate::http::link::Link;
+use crate::http::connection::link::Link;
+use crate::http::response::body::{Frames, Piece};
 
 /// Holds one message until hyper takes it.
 #[derive(Default)]

@@ -8,13 +8,14 @@
 //! ```text
 //!  bytes ─► stream ─► hyper ─► API ──► host ─► route ─┬─► kv        one key: the fast path
 //!             ├─ heads          │                     ├─► list      listing and its cursors
-//!             └─ link ◄─ monitor  │                     ├─► batch     many operations, JSON ─► json_body
+//!             └─ link ◄─ monitor│                     ├─► batch     many operations, JSON ─► json_body
 //!                slow clients   │                     └─► cluster, change, auth, documents
 //!                               └─ reply, problem ─► one place that writes responses
 //! ```
 //!
-//! A handler is given a [`call::Call`] and gives a [`reply::Reply`] or a [`ringfort_request::Refusal`]; neither knows of
-//! hyper. What is said of the outcome of a refused write is completed in one place, [`crate::rules::outcome`].
+//! A handler is given a [`Call`](request::call::Call) and gives a [`Reply`](response::reply::Reply) or a
+//! [`ringfort_request::Refusal`]; neither knows of hyper.
+//! What is said of the outcome of a refused write is completed in one place, [`crate::rules::outcome`].
 //!
 //! # Invariants
 //!
@@ -31,55 +32,18 @@
 //!
 //! Sources: RFC 9110 (semantics), RFC 9112 (HTTP/1.1), RFC 9113 (HTTP/2), RFC 9457 (problems).
 
-mod accept;
 mod api;
-mod auth;
-mod auth_json;
-mod batch;
-mod batch_request;
-mod bell;
-pub(crate) mod body;
-mod call;
-mod change;
-mod cluster;
-mod connection;
-mod cors;
-mod ending;
-pub(crate) mod head;
-mod heads;
-pub(crate) mod host;
-mod json;
-mod json_body;
-mod kv;
-mod leaving;
-pub(crate) mod link;
-mod list;
-mod member;
-mod monitor;
-mod object;
+pub(crate) mod connection;
 mod options;
-mod percent;
-mod pieces;
-mod problem;
-mod protocols;
-mod query;
-mod relay;
-mod reply;
-mod request_id;
-mod rest;
-mod route;
-mod session;
-mod stream;
-mod tags;
-mod turn;
-mod update;
-pub(crate) mod upload;
+pub(crate) mod request;
+pub(crate) mod response;
+mod routes;
 
 pub use api::HttpApi;
 pub(crate) use api::caught;
-pub use connection::ConnectionError;
+pub(crate) use connection::protocols::STREAMS_MAX;
+pub use connection::serve::ConnectionError;
 pub use options::{BuildInfo, Hosts, HttpOptions, Surface};
-pub(crate) use protocols::STREAMS_MAX;
-pub(crate) use reply::REQUEST_ID;
-pub use rest::OPENAPI;
-pub use route::{ROUTES, RouteInfo};
+pub(crate) use response::reply::REQUEST_ID;
+pub use routes::rest::OPENAPI;
+pub use routes::route::{ROUTES, RouteInfo};

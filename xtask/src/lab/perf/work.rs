@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_socket_is_whose_code_uses_it() {
-        let api = "<ringfort_api::http::stream::Stream<I> as AsyncWrite>::poll_write";
+        let api = "<ringfort_api::http::connection::stream::Stream<I> as AsyncWrite>::poll_write";
         let task = "tokio::runtime::task::raw::poll";
         assert_eq!(work_of(&SEND, &[POLL_WRITE, api, "hyper::x", task]), Work::Http);
         let link = "ringfort_server::peers::link::run::{{closure}}";

@@ -14,8 +14,8 @@ use hyper::body::Incoming;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 
-use super::ending::{ENDING_TIME_MAX, UPLOAD_TIME_MAX};
 use crate::Serving;
+use crate::http::connection::ending::{ENDING_TIME_MAX, UPLOAD_TIME_MAX};
 use crate::rules::admission::{Limit, Reservation};
 
 /// Once so much of a body of known length is here, its buffer gets its whole length.

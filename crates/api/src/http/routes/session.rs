@@ -3,12 +3,12 @@
 use ringfort_request::Refusal;
 use ringfort_types::limits::RETRY_MEMORY_MS;
 
-use super::call::Call;
-use super::head::Head;
-use super::json_body;
-use super::reply::Reply;
-use super::upload::Arriving;
 use crate::Keys;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::json_body;
+use crate::http::request::upload::Arriving;
+use crate::http::response::reply::Reply;
 
 /// Answers with the id as a string, because JSON numbers do not hold 64 bits in every language.
 pub(crate) async fn open<B: Keys>(

@@ -11,8 +11,8 @@ use http::request::Parts;
 use http::{HeaderValue, Version, header};
 use ringfort_request::{Code, Refusal};
 
-use super::options::Hosts;
 use super::query::shown;
+use crate::http::options::Hosts;
 
 /// Refuses a request without exactly one host, or one that is meant for another.
 pub(crate) fn check(parts: &Parts, hosts: &Hosts) -> Result<(), Refusal> {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes};
 use http_body::{Frame, SizeHint};
 
-use super::link::{Link, Untaken};
+use crate::http::connection::link::{Link, Untaken};
 
 /// A body that is produced piece by piece, because the whole of it might be far larger than what memory should hold.
 pub(crate) trait Pieces {

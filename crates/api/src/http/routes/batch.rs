@@ -2,15 +2,16 @@
 
 use ringfort_request::{Batch, BatchResults, Done, OperationResult, Refusal};
 
-use super::call::Call;
-use super::head::Head;
-use super::json::{self, BytesWriter};
-use super::pieces::{self, Document, Step};
-use super::query::Query;
-use super::reply::{Content, Reply};
-use super::upload::Arriving;
-use super::{batch_request, json_body, problem};
 use crate::Keys;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::query::Query;
+use crate::http::request::upload::Arriving;
+use crate::http::request::{batch_request, json_body};
+use crate::http::response::json::{self, BytesWriter};
+use crate::http::response::pieces::{self, Document, Step};
+use crate::http::response::problem;
+use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::batch::{admit_values, execute};
 

@@ -4,19 +4,21 @@ use http::Method;
 use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
-use super::body::Body;
-use super::call::Call;
-use super::head::Head;
-use super::options::BuildInfo;
-use super::query::Query;
-use super::reply::{Content, Reply};
 use super::route::Route;
-use super::upload::Arriving;
-use super::{HttpApi, accept, auth, batch, change, cluster, list, relay, session, update};
+use super::{auth, batch, change, cluster, list, relay, session, update};
 use crate::Backend;
+use crate::http::HttpApi;
+use crate::http::options::BuildInfo;
+use crate::http::request::accept;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::query::Query;
+use crate::http::request::upload::Arriving;
+use crate::http::response::body::Body;
+use crate::http::response::reply::{Content, Reply};
 
 /// The API's own description.
-pub const OPENAPI: &str = include_str!("openapi.json");
+pub const OPENAPI: &str = include_str!("../openapi.json");
 
 /// The answer to `GET /`. It needs no credentials, so it says nothing about the cluster.
 const INDEX: &str = concat!(

@@ -16,9 +16,10 @@ use ringfort_types::Key;
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 
+use super::json_body;
 use super::member::Member;
 use super::object::{Object, refuse_text};
-use super::{json_body, kv};
+use crate::http::routes::kv;
 use crate::rules::batch;
 use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
 

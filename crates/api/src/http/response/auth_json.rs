@@ -10,9 +10,9 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use super::json_body;
-use super::member::Member;
-use super::object::Object;
+use crate::http::request::json_body;
+use crate::http::request::member::Member;
+use crate::http::request::object::Object;
 
 /// The body of `PUT /v1/auth/users/{name}`. `None`: the member is omitted.
 pub(crate) struct UserChange {

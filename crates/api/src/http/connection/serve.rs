@@ -17,15 +17,16 @@ use hyper_util::server::conn::auto;
 use ringfort_auth::Peer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::api::serve;
 use super::bell::Bell;
-use super::body::Outgoing;
+use super::ending;
 use super::leaving::{ON_ITS_WAY, leave};
 use super::link::Link;
 use super::monitor::{Monitor, Verdict};
 use super::stream::Stream;
-use super::{HttpApi, ending};
 use crate::Backend;
+use crate::http::HttpApi;
+use crate::http::api::serve;
+use crate::http::response::body::Outgoing;
 
 /// Why a connection ended early. For logs: the client can no longer receive it.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use hyper_util::rt::TokioTimer;
 use hyper_util::rt::tokio::TokioLocalExecutor;
 use hyper_util::server::conn::auto;
 
-use super::options::HttpOptions;
+use crate::http::options::HttpOptions;
 
 /// Largest head of an HTTP/1 request, in bytes, and largest list of headers over HTTP/2. A head that is longer by less than a
 /// read may pass. The longest path and query that mean anything, three bytes for each of a key's, fit well.

@@ -5,14 +5,15 @@ use ringfort_auth::{Accounts, Caller, Change, CredentialKind, ROOT, unix_seconds
 use ringfort_request::{Code, Refusal};
 use serde_json::{Value, json};
 
-use super::call::Call;
 use super::cluster::render;
-use super::head::Head;
-use super::reply::Reply;
 use super::route::AuthRoute;
-use super::upload::Arriving;
-use super::{auth_json, json_body, percent, query};
 use crate::Administration;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::upload::Arriving;
+use crate::http::request::{json_body, percent, query};
+use crate::http::response::auth_json;
+use crate::http::response::reply::Reply;
 use crate::rules::admission::Limit;
 
 const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };

@@ -5,15 +5,15 @@ use std::ops::RangeInclusive;
 use ringfort_request::Refusal;
 use ringfort_types::NodeId;
 
-use super::call::Call;
 use super::change::{ChangeDocument, LIMIT, invalid, is_dry_run, node_of};
 use super::cluster::render;
-use super::head::Head;
-use super::json_body;
-use super::object::Object;
-use super::query::{self, Query};
-use super::reply::Reply;
-use super::upload::Arriving;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::json_body;
+use crate::http::request::object::Object;
+use crate::http::request::query::{self, Query};
+use crate::http::request::upload::Arriving;
+use crate::http::response::reply::Reply;
 use crate::rules::cluster::update_cluster;
 use crate::{Administration, ClusterUpdate};
 

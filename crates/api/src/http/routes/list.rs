@@ -4,14 +4,14 @@ use bytes::Bytes;
 use ringfort_request::{Code, Item, List, Refusal};
 use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
-use super::call::Call;
-use super::head::Head;
-use super::json::{self, BytesWriter};
-use super::pieces::{self, Document, Step};
-use super::query::{self, Query};
-use super::reply::{Content, Reply};
-use super::upload::Arriving;
 use crate::Keys;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::query::{self, Query};
+use crate::http::request::upload::Arriving;
+use crate::http::response::json::{self, BytesWriter};
+use crate::http::response::pieces::{self, Document, Step};
+use crate::http::response::reply::{Content, Reply};
 use crate::rules::{cursor, held, listing};
 
 /// Answers a request for a listing.

@@ -17,8 +17,8 @@ use ringfort_request::{Code, Refusal};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
-use super::problem;
 use super::protocols::HEAD_BYTES_MAX;
+use crate::http::response::problem;
 
 /// How long the last bytes may take to leave, and how long a client whose input is dropped may be silent.
 pub(crate) const ENDING_TIME_MAX: Duration = Duration::from_secs(2);

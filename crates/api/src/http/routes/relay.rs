@@ -9,14 +9,14 @@ use http::{HeaderName, Method, Request, Response, StatusCode, Uri};
 use ringfort_request::Refusal;
 use ringfort_types::Version;
 
-use super::body::Body;
-use super::call::Call;
-use super::head::Head;
-use super::query::without_plus;
-use super::reply::{Content, Reply};
 use super::route::{AuthRoute, Route};
-use super::upload::Arriving;
 use crate::Serving;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::query::without_plus;
+use crate::http::request::upload::Arriving;
+use crate::http::response::body::Body;
+use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
 use crate::upstream::{Upstream, refusal_of};
 

@@ -11,15 +11,15 @@ use ringfort_request::{
 use ringfort_types::{NodeId, Outcome};
 use serde::Serialize;
 
-use super::call::Call;
 use super::cluster::render;
-use super::head::Head;
-use super::member::Member;
-use super::object::Object;
-use super::query::Query;
-use super::reply::Reply;
-use super::upload::Arriving;
-use super::{json_body, percent};
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::member::Member;
+use crate::http::request::object::Object;
+use crate::http::request::query::Query;
+use crate::http::request::upload::Arriving;
+use crate::http::request::{json_body, percent};
+use crate::http::response::reply::Reply;
 use crate::rules::admission::Limit;
 use crate::rules::cluster::{change_settings, execute, parse_node};
 use crate::{Administration, ClusterSettingsView};
@@ -115,7 +115,7 @@ pub(crate) async fn init<B: Administration>(
 }
 
 #[derive(Serialize)]
-pub(super) struct ChangeDocument<'a> {
+pub(crate) struct ChangeDocument<'a> {
     /// The path that shows the progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     watch: Option<&'a str>,
@@ -150,17 +150,17 @@ fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSetti
     }
 }
 
-pub(super) fn is_dry_run(query: &Query) -> Result<bool, Refusal> {
+pub(crate) fn is_dry_run(query: &Query) -> Result<bool, Refusal> {
     query.flag("dry_run")
 }
 
-pub(super) fn node_of(raw: &str) -> Result<NodeId, Refusal> {
+pub(crate) fn node_of(raw: &str) -> Result<NodeId, Refusal> {
     let decoded = percent::decode(raw)
         .map_err(|_| invalid("the node id in the path has a % without two hexadecimal digits"))?;
     parse_node(&String::from_utf8_lossy(&decoded))
 }
 
-pub(super) const LIMIT: Limit = Limit { part: "body", bytes_max: BODY_BYTES_MAX, setting: "fixed" };
+pub(crate) const LIMIT: Limit = Limit { part: "body", bytes_max: BODY_BYTES_MAX, setting: "fixed" };
 
 async fn read_settings<B: Administration>(
     backend: &B,
@@ -213,6 +213,6 @@ fn count_of(member: Member<'_>, name: &'static str) -> Result<u32, Refusal> {
     u32::try_from(count).map_err(|_| invalid(format!("{name} is too large; got {count}")))
 }
 
-pub(super) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
+pub(crate) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::not_applied(Code::InvalidArgument, detail)
 }

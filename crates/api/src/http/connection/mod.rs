@@ -1,0 +1,12 @@
+//! One connection from its first byte to its last: its stream, its limits, the monitor of slow clients, and its end.
+
+pub(crate) mod bell;
+pub(crate) mod ending;
+pub(crate) mod heads;
+pub(crate) mod leaving;
+pub(crate) mod link;
+pub(crate) mod monitor;
+pub(crate) mod protocols;
+pub(crate) mod serve;
+pub(crate) mod stream;
+pub(crate) mod turn;

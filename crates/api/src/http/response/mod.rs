@@ -1,0 +1,8 @@
+//! Writes a response: its headers, its body, JSON, and refusals.
+
+pub(crate) mod auth_json;
+pub(crate) mod body;
+pub(crate) mod json;
+pub(crate) mod pieces;
+pub(crate) mod problem;
+pub(crate) mod reply;

@@ -1,0 +1,13 @@
+//! The table of routes, and their handlers.
+
+pub(crate) mod auth;
+pub(crate) mod batch;
+pub(crate) mod change;
+pub(crate) mod cluster;
+pub(crate) mod kv;
+pub(crate) mod list;
+pub(crate) mod relay;
+pub(crate) mod rest;
+pub(crate) mod route;
+pub(crate) mod session;
+pub(crate) mod update;

@@ -18,6 +18,7 @@
 mod choice;
 mod journal;
 mod queue;
+mod renamed;
 mod sink;
 mod subscriber;
 

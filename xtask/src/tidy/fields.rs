@@ -29,7 +29,7 @@ pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
 }
 
 /// The structs with named fields, and how many those are.
-fn structs(source: &str) -> Vec<(String, usize)> {
+pub(super) fn structs(source: &str) -> Vec<(String, usize)> {
     let tokens = product_tokens(source);
     let mut found = Vec::new();
     for (at, pair) in tokens.windows(2).enumerate() {

@@ -7,6 +7,7 @@ mod arrows;
 mod cycles;
 mod documents;
 mod fields;
+mod growth;
 mod imports;
 mod leaks;
 mod length;
@@ -94,6 +95,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
     findings.extend(markers::check_allow_list(paths));
     findings.extend(cycles::check(files));
     findings.extend(fields::check(files));
+    findings.extend(growth::check(files));
     findings
 }
 

@@ -230,7 +230,9 @@ impl<W> Worker<W> {
     pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
         self.disk.change_memory(|memory| memory.measure(share));
         let MemoryReport { refused, is_full } = std::mem::take(&mut self.disk.memory.report);
-        MemoryReport { refused, is_full: is_full || self.is_out_of_memory() }
+        // Whether this node has almost no memory for growth, or less than a recently refused put needed.
+        let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);
+        MemoryReport { refused, is_full: is_full || is_out_of_memory }
     }
 
     /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
@@ -248,10 +250,5 @@ impl<W> Worker<W> {
     #[must_use]
     pub fn nodes_without_memory(&self) -> Vec<NodeNumber> {
         self.disk.memory.peers.full(self.now).collect()
-    }
-
-    /// Whether this node has almost no memory for growth, or less than a recently refused put needed.
-    fn is_out_of_memory(&self) -> bool {
-        self.disk.memory.own() < self.disk.memory.peers.needed(self.now)
     }
 }

@@ -10,7 +10,7 @@ use ringfort_request::{
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, SessionId, ShardId};
 
-use crate::report::{ClusterReport, RecoveryView, UpgradeView};
+use crate::report::ClusterReport;
 use crate::upstream::Upstream;
 
 /// A change of the cluster that [`ClusterChange`] lacks. Repeating it has no further effect.
@@ -126,18 +126,8 @@ pub trait Keys: Serving {
 
 /// The requests of operators: the state of the cluster, its changes, and users and roles.
 pub trait Administration: Serving {
-    /// The cluster as this node knows it. Recoveries and upgrade may be missing: the API adds them for the one route that shows them.
+    /// The cluster as this node knows it.
     fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterReport, Refusal>>;
-
-    /// The recoveries of the cluster, the oldest first.
-    fn recoveries(&self) -> impl Future<Output = Result<Vec<RecoveryView>, Refusal>> {
-        std::future::ready(Ok(Vec::new()))
-    }
-
-    /// How far an upgrade is. `None`: unknown.
-    fn upgrade(&self) -> impl Future<Output = Result<Option<UpgradeView>, Refusal>> {
-        std::future::ready(Ok(None))
-    }
 
     /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the nodes show the change; its progress
     /// is in [`Administration::cluster`]. A dry run changes nothing and answers the same.

@@ -3,8 +3,7 @@
 use std::rc::Rc;
 
 use ringfort_api::{
-    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, RecoveryView,
-    Serving, UpgradeView,
+    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Serving,
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
@@ -99,15 +98,10 @@ impl Keys for NodeBackend {
 
 impl Administration for NodeBackend {
     async fn cluster(&self, _context: &Context) -> Result<ClusterReport, Refusal> {
-        view::cluster(&self.host).await
-    }
-
-    async fn recoveries(&self) -> Result<Vec<RecoveryView>, Refusal> {
-        self.host.on_host(0, recovery::view::recoveries).await
-    }
-
-    async fn upgrade(&self) -> Result<Option<UpgradeView>, Refusal> {
-        self.host.on_host(0, upgrade::view).await
+        let report = view::cluster(&self.host).await?;
+        let read = |host: &Host| (recovery::view::recoveries(host), upgrade::view(host));
+        let (recoveries, upgrade) = self.host.on_host(0, read).await?;
+        Ok(ClusterReport { recoveries, upgrade, ..report })
     }
 
     async fn change_cluster(

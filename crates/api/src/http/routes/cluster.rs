@@ -42,11 +42,7 @@ pub(crate) async fn read<B: Administration>(
         (Route::Settings, _) => render(&view.settings),
         (Route::Map, _) => return Ok(tagged(render(&map_document(&view)), head)),
         (Route::WhereIs, Some(key)) => route_document(backend, &view, &key, base64)?,
-        _ => render(&ClusterReport {
-            recoveries: backend.recoveries().await?,
-            upgrade: backend.upgrade().await?,
-            ..view
-        }),
+        _ => render(&view),
     };
     Ok(Reply::json(document))
 }

@@ -66,7 +66,7 @@ struct InFlight {
     started: Monotonic,
 }
 
-/// The log in segment files. [`crate::reopen`] opens it.
+/// The log in segment files. [`crate::reopen()`] opens it.
 #[derive(Debug)]
 pub struct FileLog {
     options: LogOptions,

@@ -1,11 +1,11 @@
 //! The write-ahead log of a node. All its replicas share it.
 //!
-//! [`LogStore`] is the interface. [`FileLog`] keeps the log in segment files; [`reopen`] opens it
+//! [`LogStore`] is the interface. [`FileLog`] keeps the log in segment files; [`reopen()`] opens it
 //! and reports its content and any damage. [`MemoryLog`] implements the same interface without a
 //! disk.
 //!
 //! Both logs are state machines without I/O: the host polls disk operations and events from them,
-//! and passes in completions and the time. Only [`reopen`] blocks; it runs at start.
+//! and passes in completions and the time. Only [`reopen()`] blocks; it runs at start.
 //!
 //! # Invariants
 //!
@@ -17,7 +17,7 @@
 //!   emits [`LogEvent::Failed`], and the process must end without another acknowledgement. The same
 //!   holds for every other failed sync, with one exception: if the disk has no space for a new
 //!   segment file, that file is deleted, because nothing refers to it yet.
-//! - **Restart.** After a start, the newest entries may be only in the page cache. [`reopen`] writes
+//! - **Restart.** After a start, the newest entries may be only in the page cache. [`reopen()`] writes
 //!   and syncs again what is not proven durable, before any replica votes, acknowledges or answers.
 //! - **Damage is contained.** Damage is reported with file and offset, and only the groups that it
 //!   affects stop serving. Nothing is guessed, and the other groups continue. If a group has

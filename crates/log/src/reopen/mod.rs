@@ -63,10 +63,10 @@ pub fn reopen(
     resume::resume(disk, options, now, &files, read)
 }
 
-/// Reads the log like [`reopen`], and changes nothing. The newest entries may be only in the page cache.
+/// Reads the log like [`reopen()`], and changes nothing. The newest entries may be only in the page cache.
 ///
 /// # Errors
-/// See [`reopen`].
+/// See [`reopen()`].
 pub fn inspect(disk: &mut dyn Disk, options: &LogOptions) -> Result<ReopenedLog, LogError> {
     let files = history::segments(disk)?;
     let mut reads = Reads::new(disk);

@@ -82,7 +82,7 @@ impl PayloadMemory {
 }
 
 impl ReopenedGroup {
-    /// Whether [`reopen`](crate::reopen) left payloads on disk that have not been read yet.
+    /// Whether [`reopen`](crate::reopen()) left payloads on disk that have not been read yet.
     #[must_use]
     pub fn has_payloads_on_disk(&self) -> bool {
         !self.on_disk.is_empty()

@@ -1,6 +1,6 @@
 //! Flips random bits in the used part of the log.
 //!
-//! For every bit, this must hold: Reopening returns only entries exactly as submitted. Damage before
+//! For every bit, this must hold: a start returns only entries exactly as submitted. Damage before
 //! the last proven offset is reported. A group that is not reported as damaged is unchanged. Damage
 //! affects only groups with a record in the damaged batch.
 

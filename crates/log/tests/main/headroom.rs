@@ -50,7 +50,7 @@ fn delays_and_heals(full_at_sync: bool) {
     assert!(full_at_sync || host.disk.used() <= used + (100 << 10));
     host.disk.set_capacity(None);
     let said = host.settle();
-    assert_eq!(said.durable.last(), Some(&(0, client.id)), "the log reopens without a command");
+    assert_eq!(said.durable.last(), Some(&(0, client.id)), "the log continues without a command");
     assert_eq!(said.headroom.last(), Some(&Headroom::Ample));
     let (_, reopened) = restart(host);
     assert_eq!(reopened.groups[&GroupId(1)].entries.len() as u64, next - 1);

@@ -257,7 +257,7 @@ impl Turns {
                 peer_events::probe_address(&self.host, node, address);
             }
             Output::Introduce(node, records) => {
-                crate::cluster::introductions::send(host, node, &records)
+                crate::cluster::introductions::send(host, node, &records);
             }
             Output::CommandEnded(id, result) => host.changes.commands.finish(&id, result),
             Output::Message(message) | Output::CatalogError(message) => {

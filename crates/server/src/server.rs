@@ -108,8 +108,7 @@ impl Server {
             certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });
-        let (opened, openings) = channel();
-        let (done, workers_done) = channel();
+        let ((opened, openings), (done, workers_done)) = (channel(), channel());
         let spawner = WorkerSpawner {
             options,
             listeners: &listeners,

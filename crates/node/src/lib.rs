@@ -29,8 +29,8 @@
 //! use ringfort_node::{Driver, Input, KeyRequest, Output, Stages, Waiter, WorkerError};
 //! use ringfort_request::{Context, RequestResult};
 //! use ringfort_types::Monotonic;
-//! # use ringfort_env::DiskRequest;
-//! # use ringfort_node::control::{CommandId, CommandResult, Record};
+//! # use ringfort_disk::DiskRequest;
+//! # use ringfort_cluster::control::{CommandId, CommandResult, Record};
 //! # use ringfort_node::host::Job;
 //! # use ringfort_node::{AdmissionReport, DiskOwner, Part, Shortage, WaitId, WaitResult, WorkerMessage};
 //! # use ringfort_proto::peer::{Channel, Frame};
@@ -126,17 +126,13 @@ mod batching;
 mod bulk;
 mod checkpoint;
 mod clocks;
-mod conditions;
-pub mod control;
 mod conversion;
 mod coordinator;
 mod driver;
 mod eviction;
 mod forward;
 mod fullness;
-mod gossip;
 mod guard;
-mod health;
 mod heartbeats;
 mod laggards;
 mod limits;
@@ -172,10 +168,8 @@ pub use coordinator::{
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
-pub use fullness::{Fullness, FullnessWatch};
-pub use gossip::{GOSSIP_ROUND, GossipStats};
+pub use fullness::{Fullness, FullnessMonitor};
 pub use guard::{NodeGuard, NodeGuards};
-pub use health::{Health, SlowNodes, Vitals};
 pub use laggards::Laggards;
 pub use limits::{WORKERS_MAX, WorkerLimits};
 pub use measurement::{AdmissionReport, Measurement};
@@ -187,9 +181,9 @@ pub use open::{
     expected_groups, open, split_by_worker,
 };
 pub use outbox::Untaken;
-pub use readiness::{Contact, Routes};
-pub use ringfort_route::NO_LEADER;
-pub use room::NodeRoom;
+pub use readiness::Routes;
+pub use ringfort_retry::NO_LEADER;
+pub use room::room_of;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use stages::Stages;
 pub use view::WorkerView;
@@ -206,7 +200,7 @@ pub mod host {
     };
     pub use ringfort_log::{
         FileLog, GroupWrite, Headroom, LogError, LogEvent, LogOptions, LogStats, LogStore,
-        SourceId, Submission, SubmissionId, inspect as inspect_log, recover,
+        SourceId, Submission, SubmissionId, inspect as inspect_log, reopen,
     };
     pub use ringfort_placement::{
         Capacity, MemberState, Replica, ReplicationFactor, Role as ReplicaRole, ShardPlacement,

@@ -1,10 +1,10 @@
 //! What a host can read of a worker.
 
+use ringfort_cluster::control::GroupReport;
 use ringfort_engine::{EngineStats, TableError};
 use ringfort_raft::{Configuration, Status};
 use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId};
 
-use crate::control::GroupReport;
 use crate::forward::ForwardStats;
 use crate::space::Holdings;
 use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats};
@@ -61,7 +61,7 @@ impl<'a, W> WorkerView<'a, W> {
         self.0.holdings()
     }
 
-    /// Whether every open group has recovered as far as it can by itself.
+    /// Whether every open group has caught up as far as it can by itself.
     #[must_use]
     pub fn is_replayed(&self, now: Monotonic) -> bool {
         self.0.is_replayed(now)

@@ -5,38 +5,38 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
 
-use ringfort_node::control::{CreatedGroups, IdentityContent};
+use ringfort_cluster::control::{CreatedGroups, IdentityContent};
+use ringfort_listener::certificates::{CertificateMonitor, Certificates};
+use ringfort_listener::clock;
+use ringfort_listener::limits;
 use ringfort_node::creation_submission;
 use ringfort_node::host::{GroupWrite, Headroom};
-use ringfort_serving::certificates::{CertificateWatch, Certificates};
-use ringfort_serving::clock;
-use ringfort_serving::limits;
 use tokio::sync::{mpsc, watch};
 
 use crate::accounts::AccountsCopy;
-use crate::background;
-use crate::bootstrap::bootstrap;
-use crate::data_dir::DataDir;
-use crate::disk::FileDisk;
-use crate::disk_space::DiskSpace;
-use crate::engine_jobs::EngineJobs;
-use crate::formation::Init;
-use crate::formation_status::FormationStatus;
-use crate::host::Shared;
-use crate::identity;
-use crate::inbox::Inbox;
-use crate::listeners::Listeners;
-use crate::log_events::LogEvents;
-use crate::log_thread::{LogInput, LogThread};
-use crate::memory::MemoryWatch;
+use crate::cluster::formation::Init;
+use crate::cluster::formation_status::FormationStatus;
+use crate::directory::data_dir::DataDir;
+use crate::directory::identity;
 use crate::metrics::LogFigures;
 use crate::options::{EngineKind, ServerOptions};
 use crate::phase::Phase;
-use crate::recovery::{Recovered, recover_node, report};
-use crate::start_error::{StartError, system};
-use crate::startup_responder;
-use crate::worker_spawner::WorkerSpawner;
-use crate::worker_thread::OpenedPart;
+use crate::start::bootstrap::bootstrap;
+use crate::start::listeners::Listeners;
+use crate::start::reopen::{Reopened, reopen_node, report};
+use crate::start::start_error::{StartError, system};
+use crate::start::startup_responder;
+use crate::start::worker_spawner::WorkerSpawner;
+use crate::storage::background;
+use crate::storage::disk::FileDisk;
+use crate::storage::disk_space::DiskSpace;
+use crate::storage::engine_jobs::EngineJobs;
+use crate::storage::log_events::LogEvents;
+use crate::storage::log_thread::{LogInput, LogThread};
+use crate::storage::memory::MemoryMonitor;
+use crate::worker::host::Shared;
+use crate::worker::inbox::Inbox;
+use crate::worker::worker_thread::OpenedPart;
 
 type ClientEnds = (mpsc::Sender<Init>, watch::Receiver<FormationStatus>);
 type FormationEnds = (mpsc::Receiver<Init>, watch::Sender<FormationStatus>);
@@ -52,7 +52,7 @@ pub struct Server {
     log_thread: JoinHandle<()>,
     background: JoinHandle<()>,
     engine_threads: Vec<JoinHandle<()>>,
-    _certificate_watch: Option<CertificateWatch>,
+    _certificate_monitor: Option<CertificateMonitor>,
     _data_dir: DataDir,
 }
 
@@ -64,12 +64,12 @@ impl Server {
     /// See [`StartError`]. Damage of a shard is no error: the shard is closed, and the reason is logged.
     pub fn start(options: &ServerOptions, certificates: &Certificates) -> Result<Self, StartError> {
         limits::raise_open_files();
-        let (memory, ref options) = MemoryWatch::start(options);
+        let (memory, ref options) = MemoryMonitor::start(options);
         let data_dir = DataDir::hold(&options.node.data_dir)?;
         let accounts = Arc::new(AccountsCopy::open(options)?);
         // Before the log is touched: a start fails early if an address is in use.
         let listeners = Listeners::bind(options, certificates)?;
-        let certificate_watch = watch_certificates(options, certificates)?;
+        let certificate_monitor = monitor_certificates(options, certificates)?;
         // An error below drops the sender, and the threads that follow the phase end.
         let (phase, phases) = watch::channel(Phase::Forming);
         let (to_formation, inits) = formation_channels();
@@ -83,8 +83,8 @@ impl Server {
             bootstrap(&mut disk, options, certificates, &listeners, inits, phases.clone())?
                 .ok_or(StartError::Stopped)?;
         phase.send_replace(Phase::Opening);
-        let Recovered { log, parts, opener, control, info, limits, refusals } =
-            recover_node(options, &mut disk, &mut membership, &phase, &memory)?;
+        let Reopened { log, parts, opener, control, info, limits, refusals } =
+            reopen_node(options, &mut disk, &mut membership, &phase, &memory)?;
         let (to_log, log_inbox) = channel();
         let (to_background, background) =
             background::start(disk.clone()).map_err(system("a thread"))?;
@@ -108,8 +108,7 @@ impl Server {
             certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });
-        let (opened, openings) = channel();
-        let (done, workers_done) = channel();
+        let ((opened, openings), (done, workers_done)) = (channel(), channel());
         let spawner = WorkerSpawner {
             options,
             listeners: &listeners,
@@ -159,7 +158,7 @@ impl Server {
             log_thread,
             background,
             engine_threads,
-            _certificate_watch: certificate_watch,
+            _certificate_monitor: certificate_monitor,
             _data_dir: data_dir,
         })
     }
@@ -201,13 +200,13 @@ fn formation_channels() -> (ClientEnds, FormationEnds) {
     ((to_formation, statuses), (inits, status))
 }
 
-/// Watches the files of TLS, if there are any.
-fn watch_certificates(
+/// Monitors the files of TLS, if there are any.
+fn monitor_certificates(
     options: &ServerOptions,
     certificates: &Certificates,
-) -> Result<Option<CertificateWatch>, StartError> {
+) -> Result<Option<CertificateMonitor>, StartError> {
     let has_tls = options.client_tls.is_some() || options.peer_tls.is_some();
-    has_tls.then(|| certificates.watch()).transpose().map_err(system("a thread"))
+    has_tls.then(|| certificates.monitor()).transpose().map_err(system("a thread"))
 }
 
 /// Writes the creation of new groups to the log, and waits until it is durable.

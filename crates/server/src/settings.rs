@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_node::control::{BalancerSettings, ClusterSettings, ReadsBy};
+use ringfort_cluster::control::{BalancerSettings, ClusterSettings, ReadsBy};
 use ringfort_node::host::{
     Capacity, LogOptions, Reads as RaftReads, ReplicationFactor, Settings, SourceId,
 };
@@ -11,9 +11,9 @@ use ringfort_proto::FRAME_BYTES_MAX;
 use ringfort_request::Limits;
 use ringfort_types::{BootId, FeatureLevel, NodeNumber, limits};
 
-use crate::memory::memory_limit;
 use crate::options::{EngineKind, Reads, ServerOptions, WhenFull};
-use crate::start_error::StartError;
+use crate::start::start_error::StartError;
+use crate::storage::memory::memory_limit;
 
 /// An idle log marks its last batch durable after this time.
 const MARKER_DELAY: Duration = Duration::from_millis(100);
@@ -136,7 +136,7 @@ pub(crate) fn log_options(options: &ServerOptions, shards: u32) -> LogOptions {
         groups_max: shards + 1,
         log_bytes_target: options.storage.log_bytes,
         salt: 0,
-        recovery_bytes_max: u64::MAX,
+        reopen_bytes_max: u64::MAX,
         sync_delay_max: options.storage.sync_delay_max,
         marker_delay: MARKER_DELAY,
     }

@@ -8,10 +8,10 @@
 
 use std::collections::VecDeque;
 
+use ringfort_disk::DiskError;
 use ringfort_engine::{StorageEngine, StoreSize};
-use ringfort_env::DiskError;
 use ringfort_log::SourceId;
-use ringfort_route::BudgetConfig;
+use ringfort_retry::BudgetConfig;
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use admission::DiskAdmission;
@@ -23,7 +23,7 @@ use large::LargeWrites;
 use leads::Leaders;
 pub use leads::ShardLead;
 pub use lifecycle::LifecycleError;
-pub(crate) use lifecycle::{RecoveredReplica, ReplicaSettings};
+pub(crate) use lifecycle::{ReopenedReplica, ReplicaSettings};
 use list::Listings;
 pub(crate) use list::shards_of_worker;
 use peer_requests::Forwarding;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::control::{
+use ringfort_cluster::control::{
     Addresses, BalancerSettings, CatalogCopy, CatalogDelta, ClusterSettings, ControlEffect,
     ControlPlane, FormationRecord, Gossip, GroupProgress, GroupReport, HeldReplica, LeaderState,
     MOVES_MAX, MembershipChange, NodeInfo, NodeName, ProposalId, ProposalOutcome, RawRecord,
@@ -228,7 +228,7 @@ impl World {
         for learner in learners {
             moving[usize::from(learner.id.node().0)] += 1;
         }
-        // If a replica recovers, its group may still add the requested learner, which is then removed.
+        // If a replica is repaired, its group may still add the requested learner, which is then removed.
         let strays = self.healed as usize;
         assert!(moving.iter().all(|moving| *moving <= MOVES_MAX + strays), "seed {}", self.seed);
     }

@@ -1,9 +1,9 @@
 //! Metrics of the data directory's disk.
 
 use prometheus_client::encoding::DescriptorEncoder;
-use ringfort_serving::metrics::encoding::{Encoded, gauge};
+use ringfort_listener::metrics::encoding::{Encoded, gauge};
 
-use crate::disk_space::DiskFigures;
+use crate::storage::disk_space::DiskFigures;
 
 pub(super) fn encode(disk: &DiskFigures, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     let help = "Bytes that are free on the disk of the data directory";

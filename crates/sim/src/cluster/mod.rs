@@ -1,7 +1,7 @@
 //! Simulates a whole cluster with its clients: one thread, one seed, random faults.
 //!
 //! ```text
-//!   clients ──requests──▶ node: door ▸ workers ▸ log ──▶ simulated disk
+//!   clients ──requests──▶ node: API  ▸ workers ▸ log ──▶ simulated disk
 //!      ▲                        │  ▲ member
 //!      └── answers, or silence  ▼  │ encoded frames
 //!                             simulated network
@@ -93,7 +93,7 @@ mod wait_scenarios;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use ringfort_node::control::InitialGroups;
+use ringfort_cluster::control::InitialGroups;
 use ringfort_types::NodeNumber;
 
 use crate::{Random, SimDisk};

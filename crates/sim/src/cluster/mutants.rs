@@ -2,7 +2,7 @@
 
 use ringfort_engine::suite::TablesDefect;
 use ringfort_engine::{StorageEngine, TableGuard};
-use ringfort_log::RecoveredLog;
+use ringfort_log::ReopenedLog;
 use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
 
@@ -92,7 +92,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a clock that stands still in a pause", Mutant::ClockStops),
         ("clocks drift beyond the bound", Mutant::Drift),
         ("a stale map is accepted", Mutant::WithoutNode(NodeGuard::OnlyLeadersServe)),
-        ("a sleeper is forgotten", Mutant::WithoutNode(NodeGuard::QuiescedAreWatched)),
+        ("a sleeper is forgotten", Mutant::WithoutNode(NodeGuard::QuiescedAreMonitored)),
         ("a pending put cannot expire", Mutant::WithoutNode(NodeGuard::PendingPutsExpire)),
         ("acknowledged before a quorum has it", Mutant::Without(G::CommitByQuorum)),
         ("acknowledged before it is durable", Mutant::Without(G::AckDurable)),
@@ -133,10 +133,10 @@ pub(super) fn engine(
     }
 }
 
-/// Applies the mutant to the result of the log's recovery.
-pub(super) fn forget(mutant: Option<Mutant>, recovered: &mut RecoveredLog) {
+/// Applies the mutant to the result of the log's reopening.
+pub(super) fn forget(mutant: Option<Mutant>, reopened: &mut ReopenedLog) {
     if mutant == Some(Mutant::DamageUnnoticed) {
-        recovered.groups.values_mut().for_each(|group| group.damage = None);
+        reopened.groups.values_mut().for_each(|group| group.damage = None);
     }
 }
 

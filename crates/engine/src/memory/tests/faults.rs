@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use ringfort_env::{DiskAnswer, DiskErrorKind, FileName};
+use ringfort_disk::{DiskAnswer, DiskErrorKind, FileName};
 
 use super::*;
 use crate::store::WriteOperation;
@@ -71,7 +71,7 @@ fn settle(engine: &mut MemoryEngine, disk: &mut dyn Disk) -> Result<Vec<FlushEnd
 fn a_flush_syncs_its_file_in_parts() {
     let mut engine = filled_engine();
     let (mut unsynced, mut longest, mut written) = (0, 0, 0);
-    let watch = |_: usize, operation: &DiskOperation| {
+    let observe = |_: usize, operation: &DiskOperation| {
         match operation {
             DiskOperation::WriteAt { bytes, .. } => {
                 unsynced += bytes.len();
@@ -85,7 +85,7 @@ fn a_flush_syncs_its_file_in_parts() {
         }
         false
     };
-    let mut disk = Faulty::new(watch);
+    let mut disk = Faulty::new(observe);
     engine.flush(GROUP, Generation(1)).unwrap();
     let ended = settle(&mut engine, &mut disk).unwrap();
     assert!(matches!(ended[..], [Ok(_)]), "{ended:?}");
@@ -183,7 +183,7 @@ fn a_flush_encodes_and_writes_one_part_at_a_time() {
     let mut writes = 0;
     while let Some(request) = engine.poll_disk() {
         assert!(engine.poll_disk().is_none(), "one operation at a time");
-        assert_eq!(request.lane, ringfort_env::Lane::Background);
+        assert_eq!(request.lane, ringfort_disk::Lane::Background);
         if let DiskOperation::WriteAt { bytes, .. } = &request.operation {
             assert!(bytes.len() <= (256 << 10) + 1024);
             writes += 1;

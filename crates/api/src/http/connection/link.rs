@@ -1,0 +1,198 @@
+//! The state that the parts of one connection share: the bytes that went through it, the requests it carries.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::task::Poll;
+
+use ringfort_auth::{Connection, Peer};
+use ringfort_types::Monotonic;
+use tokio::sync::Notify;
+
+use super::heads::Heads;
+use super::turn::Turn;
+
+/// Shared by a connection's stream, its driver and its requests.
+#[derive(Debug, Default)]
+pub(crate) struct Link {
+    /// The client, and its latest credentials.
+    pub(crate) client: Connection,
+    /// Requests whose head was complete.
+    pub(crate) requests: Cell<u64>,
+    /// Requests that have no answer yet.
+    pub(crate) open_requests: Cell<u32>,
+    /// Those among them that are streaming gRPC calls.
+    open_streams: Cell<u32>,
+    /// Bytes were read since the last head was complete (over HTTP/1: of the next head).
+    pub(crate) head_begun: Cell<bool>,
+    /// Bytes written; over HTTP/2 those of bodies alone, since pings and windows are written whatever the client takes.
+    pub(crate) written: Cell<u64>,
+    /// Answers over HTTP/2 that the client has not taken whole.
+    untaken: Cell<usize>,
+    /// Those among them of which it took something in this tick, or that are new.
+    moving: Cell<usize>,
+    /// Counts the ticks of the monitor.
+    tick: Cell<u64>,
+    /// The client does not take what there is to write.
+    pub(crate) write_blocked: Cell<bool>,
+    /// Where requests begin in what was read.
+    heads: RefCell<Heads>,
+    /// The frames that were read since the connection was last polled.
+    pub(crate) turn: RefCell<Turn>,
+    /// The connection began as one of HTTP/2.
+    pub(crate) is_http2: Cell<bool>,
+    /// A request was answered behind which there is input that is not going to be read: the rest of its body, or more
+    /// requests.
+    pub(crate) input_left: Cell<bool>,
+    /// When the connection began, or its last answer did.
+    pub(crate) active_at: Cell<Monotonic>,
+    /// The connection is to close (see `leaving`); `written` when that began.
+    pub(crate) closing: Cell<Option<u64>>,
+    /// Tells streams when that begins.
+    closing_began: Notify,
+    /// It closes behind what is under way, without another request.
+    pub(crate) ends: Cell<bool>,
+    /// Its client did not agree to that in time.
+    pub(crate) is_given_up: Cell<bool>,
+    /// What looks like a bare answer and is not sent yet.
+    pub(crate) held: RefCell<Vec<u8>>,
+    /// It is to be sent.
+    pub(crate) release: Cell<bool>,
+}
+
+/// Counts a request as open for as long as it lives.
+pub(crate) struct OpenRequest<'a>(&'a Cell<u32>);
+
+impl Link {
+    pub(crate) fn new(peer: Peer) -> Self {
+        Self { client: Connection::new(peer), ..Self::default() }
+    }
+
+    /// Notes bytes that were read, at least one.
+    pub(crate) fn note_read(&self, bytes: &[u8]) {
+        let mut heads = self.heads.borrow_mut();
+        heads.read(bytes);
+        if heads.is_http2() {
+            self.is_http2.set(true);
+        }
+        self.turn.borrow_mut().note_read(bytes, heads.is_http2());
+        // While a request is open, what comes is its body, or waits its turn.
+        self.head_begun.set(self.open_requests.get() == 0);
+    }
+
+    /// Notes what an attempt to write gave.
+    pub(crate) fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written
+            && !self.is_http2.get()
+        {
+            self.written.set(self.written.get() + bytes as u64);
+        }
+        self.write_blocked.set(written.is_pending());
+        written
+    }
+
+    /// Holds bytes back that look like a bare answer.
+    pub(crate) fn hold(&self, bytes: &[u8]) {
+        self.release.set(false);
+        self.held.borrow_mut().extend_from_slice(bytes);
+    }
+
+    /// Lets go of what was held back; true if there was something.
+    pub(crate) fn release(&self) -> bool {
+        let held = !self.held.borrow().is_empty();
+        held && !self.release.replace(true)
+    }
+
+    /// Whether the target of the request that was opened last holds a `#`. Over HTTP/2 it cannot be seen: false.
+    pub(crate) fn target_holds_hash(&self) -> bool {
+        self.heads.borrow().hash_in() == Some(self.requests.get())
+    }
+
+    /// Whether the answer to the request that was opened last is the connection's last one: the connection is to close, and
+    /// no further request has arrived.
+    pub(crate) fn is_last_answer(&self) -> bool {
+        let has_next = || self.heads.borrow().begun() > self.requests.get();
+        self.ends.get() || self.closing.get().is_some() && !has_next()
+    }
+
+    /// Whether there is an answer over HTTP/2 that the client has not taken whole.
+    pub(crate) fn has_untaken(&self) -> bool {
+        self.untaken.get() > 0
+    }
+
+    /// Begins the next tick. True if there is an answer over HTTP/2 of which the client took nothing in the whole of the last.
+    pub(crate) fn next_tick(&self) -> bool {
+        self.tick.set(self.tick.get() + 1);
+        self.moving.replace(0) < self.untaken.get()
+    }
+
+    /// Notes a request whose head is complete.
+    pub(crate) fn open_request(&self) -> OpenRequest<'_> {
+        self.requests.set(self.requests.get() + 1);
+        self.open_requests.set(self.open_requests.get() + 1);
+        self.head_begun.set(false);
+        OpenRequest(&self.open_requests)
+    }
+
+    /// Notes that an open request is a stream. `None` if so many are open already.
+    pub(crate) fn open_stream(&self, streams_max: u32) -> Option<OpenRequest<'_>> {
+        (self.open_streams.get() < streams_max).then(|| {
+            self.open_streams.set(self.open_streams.get() + 1);
+            OpenRequest(&self.open_streams)
+        })
+    }
+
+    /// Notes that the connection is to close.
+    pub(crate) fn begin_closing(&self) {
+        self.closing.set(Some(self.written.get()));
+        self.closing_began.notify_waiters();
+    }
+
+    /// Waits until the connection is to close.
+    pub(crate) async fn until_closing(&self) {
+        if self.closing.get().is_none() {
+            self.closing_began.notified().await;
+        }
+    }
+}
+
+/// Counts an answer over HTTP/2 as untaken for as long as it lives: its body and the pieces of it share one.
+pub(crate) struct Untaken {
+    link: Rc<Link>,
+    /// The tick in which it moved last.
+    moved: Cell<u64>,
+}
+
+impl Untaken {
+    /// Begins with a new answer.
+    pub(crate) fn new(link: Rc<Link>) -> Self {
+        link.untaken.set(link.untaken.get() + 1);
+        link.moving.set(link.moving.get() + 1);
+        Self { moved: Cell::new(link.tick.get()), link }
+    }
+
+    /// Notes bytes that the client's windows let through.
+    pub(crate) fn note_taken(&self, bytes: usize) {
+        let link = &self.link;
+        link.written.set(link.written.get() + bytes as u64);
+        if self.moved.replace(link.tick.get()) < link.tick.get() {
+            link.moving.set(link.moving.get() + 1);
+        }
+    }
+}
+
+impl Drop for Untaken {
+    fn drop(&mut self) {
+        let link = &self.link;
+        link.untaken.set(link.untaken.get() - 1);
+        if self.moved.get() == link.tick.get() {
+            link.moving.set(link.moving.get() - 1);
+        }
+    }
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}

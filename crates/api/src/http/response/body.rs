@@ -1,0 +1,124 @@
+//! Bodies of answers: one concrete type, so that no answer is boxed for being sent.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use http_body::{Frame, SizeHint};
+
+use crate::http::connection::link::{Link, Untaken};
+
+/// A body that is produced piece by piece, because the whole of it might be far larger than what memory should hold.
+pub(crate) trait Pieces {
+    /// The next piece, never empty; `None` at the end.
+    fn next_piece(&mut self) -> Option<Bytes>;
+}
+
+/// A body over HTTP/2 that may wait for its next frame, and may end with trailers.
+pub(crate) trait Frames {
+    /// The next frame; `None` at the end.
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Piece>>>;
+}
+
+/// The body of an answer.
+pub(crate) enum Body {
+    /// Nothing.
+    Empty,
+    /// Everything at once.
+    Full(Bytes),
+    /// Piece by piece.
+    Pieces(Box<dyn Pieces>),
+    /// Frame by frame.
+    Frames(Box<dyn Frames>),
+}
+
+impl Body {
+    /// The length in bytes, where it is known.
+    pub(crate) fn len(&self) -> Option<u64> {
+        match self {
+            Self::Empty => Some(0),
+            Self::Full(bytes) => Some(bytes.len() as u64),
+            Self::Pieces(_) | Self::Frames(_) => None,
+        }
+    }
+}
+
+/// A body on its way. Over HTTP/2 its connection's link knows of it until the client has taken it all.
+pub(crate) struct Outgoing {
+    body: Body,
+    untaken: Option<Rc<Untaken>>,
+}
+
+impl Outgoing {
+    /// Sends a body. `link` is that of an HTTP/2 connection.
+    pub(crate) fn new(body: Body, link: Option<Rc<Link>>) -> Self {
+        Self { body, untaken: link.map(|link| Rc::new(Untaken::new(link))) }
+    }
+}
+
+impl http_body::Body for Outgoing {
+    type Data = Piece;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Piece>, Infallible>>> {
+        let Self { body, untaken } = self.get_mut();
+        let bytes = match body {
+            Body::Empty => None,
+            Body::Full(bytes) => Some(std::mem::take(bytes)),
+            Body::Pieces(pieces) => pieces.next_piece(),
+            Body::Frames(frames) => return frames.poll_frame(cx).map(|frame| frame.map(Ok)),
+        };
+        if !matches!(body, Body::Pieces(_)) || bytes.is_none() {
+            *body = Body::Empty;
+        }
+        let piece = |bytes| Piece { bytes, untaken: untaken.clone() };
+        Poll::Ready(bytes.map(|bytes| Ok(Frame::data(piece(bytes)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.body {
+            Body::Empty => true,
+            Body::Full(bytes) => bytes.is_empty(),
+            Body::Pieces(_) | Body::Frames(_) => false,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.len().map_or_else(SizeHint::new, SizeHint::with_exact)
+    }
+}
+
+/// Bytes of a body. Over HTTP/2 hyper has them for as long as the client's windows are closed, long after their body is gone.
+pub(crate) struct Piece {
+    bytes: Bytes,
+    untaken: Option<Rc<Untaken>>,
+}
+
+impl Piece {
+    /// A piece that counts as an answer of its own for the monitor of slow clients: a pause between two is not the client's fault.
+    pub(crate) fn monitored(bytes: Bytes, link: Rc<Link>) -> Self {
+        Self { bytes, untaken: Some(Rc::new(Untaken::new(link))) }
+    }
+}
+
+impl Buf for Piece {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.bytes.advance(bytes);
+        if let Some(untaken) = &self.untaken {
+            untaken.note_taken(bytes);
+        }
+    }
+}

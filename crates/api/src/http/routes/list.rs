@@ -1,0 +1,140 @@
+//! `GET /v1/kv`: listings, page by page.
+
+use bytes::Bytes;
+use ringfort_request::{Code, Item, List, Refusal};
+use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
+
+use crate::Keys;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::query::{self, Query};
+use crate::http::request::upload::Arriving;
+use crate::http::response::json::{self, BytesWriter};
+use crate::http::response::pieces::{self, Document, Step};
+use crate::http::response::reply::{Content, Reply};
+use crate::rules::{cursor, held, listing};
+
+/// Answers a request for a listing.
+pub(crate) async fn serve<B: Keys>(
+    backend: &B,
+    call: &Call<'_>,
+    parameters: &[&'static str],
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    let head = Head::parse(&call.parts.headers)?;
+    head.refuse_identity()?;
+    let query = Query::parse(call.parts.uri.query(), parameters)?;
+    let (list, base64) = parse(&query)?;
+    body.expect_none(backend, call.deadline(&head)).await?;
+    let context = call.hand_over(backend, &head).await?;
+    let page = call.access.list(backend, &context, list.clone()).await?;
+    let next_cursor =
+        listing::continues_after(&page)?.map(|last| cursor::write(&list, base64, last));
+    let bytes = page.items.iter().map(|item| item.key.as_bytes().len() + item.value.len()).sum();
+    let reservation = held::admit(backend, bytes)?;
+    let document = PageDocument {
+        items: page.items.into_iter(),
+        open_item: None,
+        begun: false,
+        first: true,
+        next_cursor,
+        keys_only: list.keys_only,
+        base64,
+    };
+    Ok(Reply {
+        staleness_ms: call.aged(backend.now(), page.staleness_ms),
+        ..Reply::new(Content::Json, pieces::body(document, reservation))
+    })
+}
+
+fn parse(query: &Query) -> Result<(List, bool), Refusal> {
+    let limit = match query.text("limit")? {
+        None => LIST_LIMIT_DEFAULT,
+        Some(text) => parse_limit(text)?,
+    };
+    let mut list = List {
+        prefix: bound(query, "prefix")?,
+        start: bound(query, "start")?,
+        end: Some(bound(query, "end")?).filter(|end| !end.is_empty()),
+        after: None,
+        limit,
+        bytes_max: LIST_PAGE_BYTES_MAX,
+        keys_only: query.flag("keys_only")?,
+        consistency: query.consistency()?,
+    };
+    let base64 = query.base64()?;
+    if let Some(cursor) = query.bytes("cursor").filter(|cursor| !cursor.is_empty()) {
+        list.after = Some(cursor::read(&list, base64, cursor)?);
+    }
+    Ok((list, base64))
+}
+
+fn parse_limit(text: &str) -> Result<usize, Refusal> {
+    let digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    match text.parse() {
+        Ok(limit @ 1..=LIST_LIMIT_MAX) if digits => Ok(limit),
+        _ => {
+            let shown = query::shown(text.as_bytes());
+            let detail = format!(
+                "the query parameter limit is a whole number from 1 to {LIST_LIMIT_MAX}; got {shown}"
+            );
+            Err(Refusal::new(Code::InvalidArgument, detail))
+        }
+    }
+}
+
+/// The beginning or end of a range; empty means that there is none.
+fn bound(query: &Query, name: &'static str) -> Result<Bytes, Refusal> {
+    let bytes = query.bytes(name).cloned().unwrap_or_default();
+    listing::bound(bytes, format_args!("the query parameter {name}"))
+}
+
+/// `{"items":[…],"next_cursor":…}`.
+struct PageDocument {
+    items: std::vec::IntoIter<Item>,
+    /// The item whose value is being written.
+    open_item: Option<Item>,
+    begun: bool,
+    first: bool,
+    next_cursor: Option<String>,
+    keys_only: bool,
+    base64: bool,
+}
+
+impl Document for PageDocument {
+    fn write_next(&mut self, out: &mut Vec<u8>) -> Step {
+        if !self.begun {
+            self.begun = true;
+            out.extend_from_slice(b"{\"items\":[");
+            return Step::More;
+        }
+        if let Some(item) = self.open_item.take() {
+            out.extend_from_slice(b",\"version\":");
+            json::write_number(out, item.version.0);
+            if let Some(ttl_ms) = item.ttl_ms {
+                out.extend_from_slice(b",\"ttl_ms\":");
+                json::write_number(out, ttl_ms);
+            }
+            out.push(b'}');
+            return Step::More;
+        }
+        let Some(mut item) = self.items.next() else {
+            out.extend_from_slice(b"],\"next_cursor\":");
+            match &self.next_cursor {
+                Some(cursor) => json::write_text(out, cursor),
+                None => out.extend_from_slice(b"null"),
+            }
+            out.push(b'}');
+            return Step::End;
+        };
+        out.extend_from_slice(if std::mem::take(&mut self.first) { b"{" } else { b",{" });
+        json::write_bytes(out, "key", item.key.to_bytes(), self.base64);
+        let value = std::mem::take(&mut item.value);
+        self.open_item = Some(item);
+        if self.keys_only {
+            return Step::More;
+        }
+        out.push(b',');
+        Step::Value(BytesWriter::begin(out, "value", value, self.base64))
+    }
+}

@@ -1,0 +1,100 @@
+//! The routes of cluster and users on a router. A node checks their bodies and answers them.
+
+use bytes::Bytes;
+use http::header::{
+    CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, LOCATION, ORIGIN,
+};
+use http::request::Parts;
+use http::{HeaderName, Method, Request, Response, StatusCode, Uri};
+use ringfort_request::Refusal;
+use ringfort_types::Version;
+
+use super::route::{AuthRoute, Route};
+use crate::Serving;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::query::without_plus;
+use crate::http::request::upload::Arriving;
+use crate::http::response::body::Body;
+use crate::http::response::reply::{Content, Reply};
+use crate::rules::admission::Limit;
+use crate::upstream::{Upstream, refusal_of};
+
+/// The largest body that any of these routes takes.
+const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
+
+/// The only headers of a client that a node gets. None of them concerns framing or identity.
+const PASSED_ON: [HeaderName; 5] =
+    [CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, ORIGIN];
+
+/// Answers a request with the answer of a node.
+pub(crate) async fn serve<B: Serving>(
+    backend: &B,
+    upstream: &dyn Upstream,
+    call: &Call<'_>,
+    route: Route<'_>,
+    head: &Head<'_>,
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    let upload = body.read(backend, LIMIT, call.deadline(head)).await?;
+    let context = call.hand_over(backend, head).await?;
+    let response = upstream.relay(&context, request(call.parts, upload.bytes.clone())).await?;
+    Ok(Reply { is_secret: route == Route::Auth(AuthRoute::Token), ..reply(response)? })
+}
+
+fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {
+    let mut request = Request::new(body);
+    // The answer to HEAD needs the length of the document.
+    *request.method_mut() =
+        if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
+    *request.uri_mut() = target(&parts.uri);
+    for name in PASSED_ON {
+        for value in parts.headers.get_all(&name) {
+            request.headers_mut().append(&name, value.clone());
+        }
+    }
+    request
+}
+
+/// The path and query for the node. Earlier versions refuse or misread a `+` in the query.
+fn target(uri: &Uri) -> Uri {
+    let rewritten = uri.query().map(|query| format!("{}?{}", uri.path(), without_plus(query)));
+    // A query that gets too long for a URI is sent unchanged: it exceeds the limit of every parameter, and the node says so.
+    let rewritten = rewritten.and_then(|target| target.parse().ok());
+    rewritten.or_else(|| uri.path_and_query().cloned().map(Uri::from)).unwrap_or_default()
+}
+
+fn reply(response: Response<Bytes>) -> Result<Reply, Refusal> {
+    let content = match response.status() {
+        StatusCode::NOT_MODIFIED => Content::None,
+        status if status.is_success() => Content::Json,
+        _ => return Err(refusal_of(&response)),
+    };
+    let (mut head, body) = response.into_parts();
+    let tag =
+        head.headers.get(ETAG).and_then(|tag| tag.to_str().ok()?.trim_matches('"').parse().ok());
+    let body = if content == Content::None { Body::Empty } else { Body::Full(body) };
+    Ok(Reply {
+        status: head.status,
+        etag: tag.map(Version),
+        location: head.headers.remove(LOCATION),
+        is_relayed: true,
+        ..Reply::new(content, body)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_gets_no_plus_in_a_query() {
+        for (given, relayed) in [
+            ("http://router/v1/cluster/route?key=a+b%2Bc", "/v1/cluster/route?key=a%20b%2Bc"),
+            ("/v1/auth/users/a+b", "/v1/auth/users/a+b"),
+        ] {
+            let (parts, ()) = Request::get(given).body(()).unwrap().into_parts();
+            assert_eq!(request(&parts, Bytes::new()).uri().to_string(), relayed);
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The condition of each node, for operators. It combines the node's record, the failure detector, the connection to the node, and what the
+//! node says about its health.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ringfort_placement::{MemberState, ShardPlacement};
+use ringfort_types::{Monotonic, NodeCondition, NodeNumber, format_duration};
+
+use crate::contact::Contact;
+use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
+use crate::health::Monitor;
+
+/// Only this many of the nodes that have left are shown, those with the highest numbers.
+const LEFT_SHOWN: usize = 16;
+
+/// What the conditions follow from.
+pub struct Conditions<'a> {
+    /// The present time.
+    pub now: Monotonic,
+    /// This node.
+    pub me: NodeNumber,
+    /// When this process began to monitor the other nodes.
+    pub started: Monotonic,
+    /// Its control plane.
+    pub control: &'a ControlPlane,
+    /// The health of all nodes.
+    pub monitor: &'a Monitor,
+    /// The nodes that this one cannot connect to, and since when.
+    pub unconnected: &'a BTreeMap<NodeNumber, Monotonic>,
+}
+
+/// A state, its reason, and since when it holds in milliseconds of Unix time.
+type State = (&'static str, String, Option<u64>);
+
+impl Conditions<'_> {
+    /// The members in the order of their numbers, then nodes that have left.
+    pub fn all(&self) -> Vec<NodeCondition> {
+        let map = self.control.map();
+        let left = map.left().iter().skip(map.left().len().saturating_sub(LEFT_SHOWN));
+        let left = left.map(|(number, name)| {
+            let reason = "it was removed or replaced".to_owned();
+            let mut condition = NodeCondition::new(name.id.removed(*number), "left", reason);
+            condition.since_unix_ms = self.recorded_since(*number);
+            condition
+        });
+        let is_down =
+            |node: &NodeNumber| self.failure(*node).is_some_and(|(state, ..)| state == "down");
+        let down = map.members().map(|member| member.number).filter(is_down).collect();
+        map.members().map(|member| self.of_member(member, &down)).chain(left).collect()
+    }
+
+    fn of_member(&self, member: &MapMember, down: &BTreeSet<NodeNumber>) -> NodeCondition {
+        let number = member.number;
+        let failed = self
+            .failure(number)
+            .filter(|(state, ..)| *state == "down" || member.state != MemberState::Draining);
+        let (state, reason, since) = failed.unwrap_or_else(|| self.membership(member));
+        let reason = match state {
+            "down" | "suspect" if self.is_one_way(number) => format!(
+                "it runs, but this node cannot connect to it at {}: open that port, or correct its listen.advertise_peer and restart it",
+                member.info.peer
+            ),
+            "down" => format!("{reason}; {}", self.repair(member, down)),
+            _ => reason,
+        };
+        let mut condition = NodeCondition::new(member.info.name.id.clone(), state, reason);
+        condition.since_unix_ms = since;
+        let health =
+            if number == self.me { Some(self.monitor.own()) } else { self.monitor.of(number) };
+        if let Some(health) = health.filter(|_| state != "down") {
+            condition.problems = health.problems();
+            condition.requests_per_second = Some(health.requests_per_second);
+            condition.disk_free_bytes = health.disk_free_bytes;
+        }
+        condition
+    }
+
+    /// The state of a node that does not answer as it should.
+    fn failure(&self, number: NodeNumber) -> Option<State> {
+        let now = self.now;
+        if number == self.me {
+            return None;
+        }
+        let down = |why: &str, since| Some(("down", why.to_owned(), since));
+        let suspect =
+            |why: &str, since| Some(("suspect", why.to_owned(), self.control.unix_ms(since)));
+        match (self.control.verdict(number), self.unconnected.get(&number).copied()) {
+            (Some((Verdict::Down, since)), unconnected) => down(
+                "it answers no probes",
+                self.control.unix_ms(since.min(unconnected.unwrap_or(since))),
+            ),
+            // By now the failure detector would have found it down.
+            (Some((Verdict::Alive, _)), Some(since)) if now.since(since) >= DEAD_AFTER => {
+                suspect("this node cannot connect to it, but other nodes reach it", since)
+            }
+            (_, Some(since)) => down("this node cannot connect to it", self.control.unix_ms(since)),
+            (Some((Verdict::Suspect, since)), None) => suspect("it has missed a probe", since),
+            (Some((Verdict::Alive, _)), None) => None,
+            (None, None) => {
+                let heard = self.control.heard(number).filter(|at| now.since(*at) > DEAD_AFTER)?;
+                suspect("it is connected, but sends nothing", heard)
+            }
+        }
+    }
+
+    fn is_one_way(&self, node: NodeNumber) -> bool {
+        let broken = self.unconnected.get(&node).copied();
+        Contact::of(self.now, self.control, node, (Some(broken.is_none()), broken))
+            == Contact::OneWay
+    }
+
+    /// The state of a node that answers.
+    fn membership(&self, member: &MapMember) -> State {
+        let recorded = self.recorded_since(member.number);
+        if member.state == MemberState::Draining {
+            return ("draining", "an operator moves its replicas to other nodes".into(), recorded);
+        }
+        if member.is_joining {
+            return ("joining", "it has not received its share of the data yet".into(), recorded);
+        }
+        let answers = self.control.verdict(member.number).map_or(self.started, |(_, since)| since);
+        let reason = match self.control.heard(member.number) {
+            None if member.number != self.me => "this node has not heard from it yet",
+            _ if member.is_given_up => {
+                "it answers, but was down for too long, and gets no replicas yet"
+            }
+            _ => "it answers",
+        };
+        ("active", reason.into(), recorded.max(self.control.unix_ms(answers)))
+    }
+
+    /// What happens to the replicas of a node that is down, and what helps.
+    fn repair(&self, member: &MapMember, down: &BTreeSet<NodeNumber>) -> String {
+        let map = self.control.map();
+        let holds = |group: &&ShardPlacement| {
+            group.replicas().iter().any(|replica| replica.id.node() == member.number)
+        };
+        let lacks_majority = |group: &ShardPlacement| {
+            let intact = group.voters().filter(|voter| !voter.quarantined);
+            let nodes = intact.map(|voter| voter.id.node());
+            let up = nodes.filter(|node| map.member(*node).is_some() && !down.contains(node));
+            up.count() * 2 <= group.voters().count()
+        };
+        // Without a majority, no node can join or be removed, and no replica is rebuilt.
+        let stopped = if lacks_majority(map.catalog()) {
+            Some("the cluster has lost its")
+        } else {
+            map.shards()
+                .iter()
+                .filter(holds)
+                .any(lacks_majority)
+                .then_some("shards have lost their")
+        };
+        if let Some(stopped) = stopped {
+            return format!(
+                "{stopped} majority: start the nodes that are down, or see `ringfort cluster recover --help` if they are lost for good"
+            );
+        }
+        if !map.shards().iter().any(|shard| holds(&shard)) {
+            return "it holds no data: start it again, or remove it".into();
+        }
+        if member.state == MemberState::Draining || map.vacated().contains(&member.number) {
+            return "other nodes take over its replicas".into();
+        }
+        let is_usable = |other: &&MapMember| {
+            other.number != member.number
+                && other.state == MemberState::Active
+                && !other.is_given_up
+        };
+        if map.members().filter(is_usable).count() < map.settings().replication_factor.get() {
+            return "no other node can take its replicas: start it again, or add a node".into();
+        }
+        match self.control.time_to_repair(member.number) {
+            None => "its replicas stay until it returns or is removed".into(),
+            Some(Duration::ZERO) => "its replicas are rebuilt once the catalog has a leader".into(),
+            Some(left) => {
+                let seconds = left.as_secs() + 1;
+                let rounded = if seconds > 120 { seconds.div_ceil(60) * 60 } else { seconds };
+                let left = format_duration(Duration::from_secs(rounded));
+                format!("other nodes rebuild its replicas unless it returns within {left}")
+            }
+        }
+    }
+
+    fn recorded_since(&self, node: NodeNumber) -> Option<u64> {
+        let (_, record) = self.control.catalog().node(node)?;
+        (record.since_unix_ms > 0).then_some(record.since_unix_ms)
+    }
+}

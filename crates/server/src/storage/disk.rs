@@ -1,0 +1,207 @@
+//! Executes disk operations in the data directory, through the standard library.
+//!
+//! Files under write are kept open ([`handles`]), and so is the directory itself: an operation that an acknowledgement waits for needs no
+//! new descriptor. A file that is only read is opened for each read.
+
+mod handles;
+
+#[cfg(test)]
+mod tests;
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, FileName};
+use ringfort_listener::clock;
+
+use self::handles::Handles;
+
+/// Prefix of files that are written again after a rename: the log's segments, which are recycled.
+const RECYCLED_PREFIX: &str = "log-";
+
+/// Largest single write. The page cache keeps a write in one piece, and each small batch that is written over it
+/// later costs a walk through the piece.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// If a core comes back later than this after a yield, another thread wanted it.
+const TAKEN: Duration = Duration::from_micros(20);
+/// Shorter reads are frequent, and cost less than the pause would.
+const LONG_READ_BYTES: usize = 256 << 10;
+/// The pause after a long read if another thread wanted the core.
+const LEFT_FOR: Duration = Duration::from_millis(1);
+
+/// The data directory. Clones share their open files, so that a rename on one thread is known on the others.
+#[derive(Clone, Debug)]
+pub(crate) struct FileDisk {
+    directory: Arc<Directory>,
+    handles: Arc<Mutex<Handles>>,
+}
+
+#[derive(Debug)]
+struct Directory {
+    path: PathBuf,
+    /// To sync it.
+    handle: File,
+}
+
+impl FileDisk {
+    /// Opens the data directory, which exists.
+    pub(crate) fn new(path: &Path) -> io::Result<Self> {
+        let directory = Directory { path: path.to_owned(), handle: File::open(path)? };
+        Ok(Self { directory: Arc::new(directory), handles: Arc::default() })
+    }
+
+    fn run(&self, operation: &DiskOperation) -> io::Result<DiskAnswer> {
+        match operation {
+            DiskOperation::Create(file) => {
+                let created = OpenOptions::new()
+                    .read(true)
+                    .write(true)
+                    .create_new(true)
+                    .open(self.path(file))?;
+                self.handles().keep(file, created, true);
+            }
+            DiskOperation::WriteAt { file, offset, bytes } => {
+                let file = self.for_write(file)?;
+                for (piece, at) in bytes.chunks(PIECE_BYTES).zip((*offset..).step_by(PIECE_BYTES)) {
+                    file.write_all_at(piece, at)?;
+                }
+            }
+            DiskOperation::Read { file, offset, len } => {
+                let read = read_at(&*self.for_read(file)?, *offset, *len)?;
+                give_way(read.len());
+                return Ok(DiskAnswer::Read(read));
+            }
+            DiskOperation::SyncData(file) => self.for_sync(file)?.sync_data()?,
+            DiskOperation::SyncDirectory => self.directory.handle.sync_all()?,
+            DiskOperation::Rename { from, to } => self.rename(from, to)?,
+            DiskOperation::Truncate { file, len } => self.for_write(file)?.set_len(*len)?,
+            DiskOperation::Delete(file) => {
+                self.handles().close(file);
+                std::fs::remove_file(self.path(file))?;
+            }
+            DiskOperation::List => return self.list_files().map(DiskAnswer::Listed),
+        }
+        Ok(DiskAnswer::Done)
+    }
+
+    fn rename(&self, from: &FileName, to: &FileName) -> io::Result<()> {
+        let written_on = to.as_str().starts_with(RECYCLED_PREFIX);
+        if written_on && self.handles().for_read(from).is_none() {
+            // Opened here, because a failed rename is tried again and a failed write is not.
+            let file = self.open_to_write(from)?;
+            self.handles().keep(from, file, false);
+        }
+        std::fs::rename(self.path(from), self.path(to))?;
+        self.handles().renamed(from, to, written_on);
+        Ok(())
+    }
+
+    fn list_files(&self) -> io::Result<Vec<(FileName, u64)>> {
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(&self.directory.path)? {
+            let entry = entry?;
+            let metadata = match entry.metadata() {
+                // Another thread has removed it since.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
+            // This program writes only UTF-8 names.
+            if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
+                files.push((FileName::new(&name), metadata.len()));
+            }
+        }
+        files.sort();
+        Ok(files)
+    }
+
+    fn path(&self, file: &FileName) -> PathBuf {
+        self.directory.path.join(file.as_str())
+    }
+
+    fn for_write(&self, name: &FileName) -> io::Result<Arc<File>> {
+        if let Some(file) = self.handles().for_write(name) {
+            return Ok(file);
+        }
+        let file = self.open_to_write(name)?;
+        Ok(self.handles().keep(name, file, true))
+    }
+
+    fn for_sync(&self, name: &FileName) -> io::Result<Arc<File>> {
+        if let Some(file) = self.handles().for_sync(name) {
+            return Ok(file);
+        }
+        self.open_to_write(name).map(Arc::new)
+    }
+
+    fn for_read(&self, name: &FileName) -> io::Result<Arc<File>> {
+        if let Some(file) = self.handles().for_read(name) {
+            return Ok(file);
+        }
+        File::open(self.path(name)).map(Arc::new)
+    }
+
+    fn open_to_write(&self, name: &FileName) -> io::Result<File> {
+        OpenOptions::new().read(true).write(true).open(self.path(name))
+    }
+
+    fn handles(&self) -> MutexGuard<'_, Handles> {
+        // Changed by single calls: valid even after a panic.
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Bytes that this process may still use on the disk of a directory, and the size of that disk.
+pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
+    let stat = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Ok((bytes(stat.f_bavail), bytes(stat.f_blocks)))
+}
+
+impl Disk for FileDisk {
+    fn execute(&mut self, operation: &DiskOperation) -> Result<DiskAnswer, DiskError> {
+        self.run(operation).map_err(|error| operation.error(kind(&error), error))
+    }
+}
+
+/// Yields the core after a read, and pauses if the read was long and another thread wanted the core. A start reads the whole log, piece by
+/// piece, while other nodes on this machine may be serving. Their threads need a core for a short time per request, and the next
+/// request would find it taken again. When that request arrives is not known: there is no condition to await.
+fn give_way(read_bytes: usize) {
+    let offered = clock::now();
+    std::thread::yield_now();
+    if read_bytes >= LONG_READ_BYTES && clock::now().since(offered) >= TAKEN {
+        std::thread::sleep(LEFT_FOR);
+    }
+}
+
+fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Bytes> {
+    let size = file.metadata()?.len();
+    let available = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX);
+    let mut buffer = BytesMut::zeroed(len.min(available));
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Ok(read) => filled += read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    buffer.truncate(filled);
+    Ok(buffer.freeze())
+}
+
+fn kind(error: &io::Error) -> DiskErrorKind {
+    match error.kind() {
+        io::ErrorKind::NotFound => DiskErrorKind::NotFound,
+        io::ErrorKind::AlreadyExists => DiskErrorKind::Exists,
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskErrorKind::Full,
+        _ => DiskErrorKind::Other,
+    }
+}

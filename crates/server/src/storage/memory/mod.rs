@@ -1,0 +1,283 @@
+//! The memory of the process, as admission, the log, `/readyz`, `/v1/cluster` and metrics see it.
+
+mod limits;
+mod reusable;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ringfort_listener::clock;
+use ringfort_node::{Fullness, FullnessMonitor, Memory, MemoryReport, MemoryShare, memory_remedy};
+use ringfort_request::ReadyCheck;
+
+use self::limits::{Bound, MemoryLimits, Source, deciding};
+use self::reusable::Reusable;
+use crate::options::{EngineKind, LimitOptions, ServerOptions};
+
+/// The lowest limit on the memory of this process, in bytes; `None` if the system shows none. `setting`: `limits.memory_bytes`.
+#[must_use]
+pub fn memory_limit(setting: u64) -> Option<u64> {
+    MemoryLimits::find(setting).measure().into_iter().map(|bound| bound.limit).min()
+}
+
+/// Without a setting, there is at most one worker for this much memory. Each needs memory for requests of the greatest size, and its share of
+/// the free memory must be enough for a large value.
+const WORKER_BYTES: u64 = 128 << 20;
+
+/// The options with the number of workers that fits into the memory, if none is set. To be called once, because limits may change while the
+/// process runs.
+fn fit_workers(options: &ServerOptions) -> ServerOptions {
+    let limit = memory_limit(options.limits.memory_bytes);
+    with_workers(options, limit.unwrap_or(u64::MAX))
+}
+
+fn with_workers(options: &ServerOptions, limit: u64) -> ServerOptions {
+    let mut fitted = options.clone();
+    if options.server.workers == 0 {
+        fitted.server.workers = size(limit / WORKER_BYTES).clamp(1, options.worker_count().into());
+    }
+    fitted
+}
+
+/// The part of the free memory that the log may take at start, as a fraction. The data needs the rest.
+const REOPEN_SHARE: u64 = 16;
+/// `storage.cache_bytes` is at most this fraction of what puts may use. The rest is for files, requests, and changes that wait for the disk.
+const CACHE_SHARE: u64 = 2;
+
+/// The state of the process's memory, from measurements of the workers.
+#[derive(Debug)]
+pub(crate) struct MemoryMonitor {
+    limits: MemoryLimits,
+    /// All data is in memory, not only buffers and caches.
+    holds_data: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// Bytes of the stores of each worker.
+    stored: Vec<u64>,
+    /// Whether puts are refused.
+    monitor: FullnessMonitor,
+    reusable: Reusable,
+    figures: MemoryFigures,
+}
+
+/// The last measurement: of the limit that leaves the least.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemoryFigures {
+    /// The limit, in bytes; 0 if the system shows none.
+    pub(crate) limit: u64,
+    /// What counts towards it.
+    pub(crate) used: u64,
+    /// What puts leave free.
+    pub(crate) reserve: u64,
+    /// Puts are refused.
+    pub(crate) is_full: bool,
+    /// Puts refused because the memory of a node was full, since the start.
+    pub(crate) refused: u64,
+    source: Option<Source>,
+}
+
+impl MemoryMonitor {
+    /// Also returns the options with workers, buffers and caches that fit into the memory.
+    pub(crate) fn start(options: &ServerOptions) -> (Self, ServerOptions) {
+        let options = fit_workers(options);
+        let monitor = Self::new(&options);
+        let fitted = monitor.fit(&options);
+        (monitor, fitted)
+    }
+
+    fn new(options: &ServerOptions) -> Self {
+        let workers = usize::from(options.worker_count());
+        let state = State {
+            stored: vec![0; workers],
+            monitor: FullnessMonitor::new(workers),
+            reusable: Reusable::default(),
+            figures: MemoryFigures::default(),
+        };
+        Self {
+            limits: MemoryLimits::find(options.limits.memory_bytes),
+            holds_data: options.storage.engine == EngineKind::Memory,
+            state: Mutex::new(state),
+        }
+    }
+
+    /// The options with buffers and caches that fit into the memory.
+    fn fit(&self, options: &ServerOptions) -> ServerOptions {
+        let mut fitted = options.clone();
+        let bounds = self.limits.measure().into_iter();
+        let Some(lowest) = bounds.min_by_key(|bound| bound.limit) else { return fitted };
+        fit(&mut fitted, self.memory(lowest, options.worker_count().into()));
+        let (limits, defaults) = (&options.limits, LimitOptions::default());
+        if limits.inflight_bytes != defaults.inflight_bytes {
+            note_lowered(
+                "limits.inflight_bytes",
+                limits.inflight_bytes,
+                fitted.limits.inflight_bytes,
+                lowest,
+            );
+        }
+        if !self.holds_data {
+            let (configured, now) = (options.storage.cache_bytes, fitted.storage.cache_bytes);
+            note_lowered("storage.cache_bytes", configured, now, lowest);
+        }
+        fitted
+    }
+
+    fn memory(&self, Bound { source, limit, used }: Bound, workers: u64) -> Memory {
+        let is_shared = source == Source::Machine;
+        Memory { limit, used, workers, holds_data: self.holds_data, is_shared }
+    }
+
+    /// How many bytes of the log a start may hold in memory, before the data is there.
+    pub(crate) fn reopen_bytes(&self) -> u64 {
+        let free = |bound: Bound| bound.limit.saturating_sub(bound.used) / REOPEN_SHARE;
+        self.limits.measure().into_iter().map(free).min().unwrap_or(u64::MAX)
+    }
+
+    /// Measures the memory. Returns what this worker, with so many bytes in its stores, may use of it.
+    pub(crate) fn measure(&self, worker: usize, stored: u64) -> MemoryShare {
+        let bounds = deciding(self.limits.measure());
+        let mut state = self.state();
+        // Deleted records of engines on disk leave no memory that others could reuse.
+        state.stored[worker] = if self.holds_data { stored } else { 0 };
+        let (stored, workers) = (state.stored.iter().sum(), state.stored.len() as u64);
+        let memory = |bound| self.memory(bound, workers);
+        let tightest = bounds.into_iter().min_by_key(|bound| memory(*bound).share().growth_max);
+        let Some(bound) = tightest else { return MemoryShare::default() };
+        let Bound { source, limit, used } = bound;
+        let memory = memory(bound);
+        let reserve = memory.reserve();
+        let source = Some(source);
+        state.figures = MemoryFigures { limit, used, reserve, source, ..state.figures };
+        let reusable = state.reusable.observe(used, stored, reserve);
+        Memory { used: used.saturating_sub(reusable), ..memory }.share()
+    }
+
+    /// Takes what a worker has refused for lack of memory.
+    pub(crate) fn handle_worker(
+        &self,
+        worker: usize,
+        MemoryReport { refused, is_full }: MemoryReport,
+    ) {
+        let mut state = self.state();
+        state.figures.refused += refused;
+        let change = state.monitor.handle_worker(clock::now(), worker, is_full);
+        state.figures.is_full = state.monitor.reported() != Fullness::HasSpace;
+        match change {
+            None => {}
+            Some(Fullness::HasSpace) => {
+                tracing::info!("there is free memory again: puts are accepted");
+            }
+            Some(Fullness::NoPuts | Fullness::Nothing) => {
+                tracing::warn!("the memory is full, {}", self.explain(&state.figures));
+            }
+        }
+    }
+
+    /// For metrics and the status of the cluster.
+    pub(crate) fn figures(&self) -> MemoryFigures {
+        self.state().figures
+    }
+
+    /// For `/readyz`. It takes no node out of service.
+    pub(crate) fn check(&self) -> ReadyCheck {
+        let figures = self.figures();
+        let detail = match figures.is_full {
+            true => self.explain(&figures),
+            false => "there is free memory for puts".to_owned(),
+        };
+        ReadyCheck { name: ReadyCheck::MEMORY, ok: !figures.is_full, detail }
+    }
+
+    fn explain(&self, figures: &MemoryFigures) -> String {
+        let sizes = [figures.limit, figures.used, figures.reserve];
+        let [limit, used, reserve] = sizes.map(|bytes| bytes >> 20);
+        let source = figures.source.map_or_else(String::new, |source| format!(" ({source})"));
+        let remedy = memory_remedy(self.holds_data);
+        format!(
+            "puts are refused, reads and deletes continue: {used} of {limit} MiB{source} are in use, and {reserve} MiB are kept free; \
+             {remedy}"
+        )
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Changed by single assignments: valid even after a panic.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Lowers sizes that are too large for the memory.
+fn fit(options: &mut ServerOptions, memory: Memory) {
+    // A request of the greatest size must be admitted.
+    let inflight_max = size(memory.inflight_max()).max(options.limits.max_request_bytes);
+    options.limits.inflight_bytes = options.limits.inflight_bytes.min(inflight_max);
+    let cache_max = size((memory.limit - memory.reserve()) / CACHE_SHARE);
+    options.storage.cache_bytes = options.storage.cache_bytes.min(cache_max);
+}
+
+fn size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+fn note_lowered(setting: &str, configured: usize, now: usize, bound: Bound) {
+    if now < configured {
+        let [configured, now] = [configured, now].map(|bytes| bytes >> 20);
+        let (limit, source) = (bound.limit >> 20, bound.source);
+        tracing::warn!(
+            "{setting} is lowered from {configured} to {now} MiB: the process may use {limit} MiB ({source})"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn buffers_and_caches_fit_into_the_memory() {
+        let fitted = |limit: u64, cache_mib: usize| {
+            let mut options = ServerOptions::default();
+            options.storage.cache_bytes = cache_mib << 20;
+            let limit = limit * MIB;
+            let memory = Memory { limit, used: 0, workers: 2, holds_data: false, is_shared: false };
+            fit(&mut options, memory);
+            [options.limits.inflight_bytes, options.storage.cache_bytes].map(|bytes| bytes >> 20)
+        };
+        assert_eq!(fitted(16 << 10, 4000), [256, 4000]);
+        assert_eq!(fitted(1 << 10, 100), [32, 100]);
+        assert_eq!(fitted(1 << 10, 600), [32, 448]);
+        assert_eq!(fitted(128, 0), [16, 0], "a request of 16 MiB is admitted");
+    }
+
+    #[test]
+    fn little_memory_has_few_workers() {
+        let cores = usize::from(ServerOptions::default().worker_count());
+        let workers = |set, limit| {
+            let mut options = ServerOptions::default();
+            options.server.workers = set;
+            with_workers(&options, limit).server.workers
+        };
+        assert_eq!([0, 255 * MIB].map(|limit| workers(0, limit)), [1, 1]);
+        assert_eq!(workers(0, 512 * MIB), cores.min(4));
+        assert_eq!(workers(0, u64::MAX), cores);
+        assert_eq!(workers(64, 512 * MIB), 64, "the setting counts");
+    }
+
+    #[test]
+    fn engines_on_disk_have_another_remedy() {
+        let said = |engine| {
+            let mut options = ServerOptions::default();
+            options.storage.engine = engine;
+            let monitor = MemoryMonitor::new(&options);
+            assert!(monitor.check().ok);
+            monitor.handle_worker(0, MemoryReport { refused: 3, is_full: true });
+            assert!(!monitor.check().ok && monitor.figures().refused == 3);
+            monitor.check().detail
+        };
+        assert!(said(EngineKind::Memory).contains("delete keys"));
+        assert!(said(EngineKind::Lsm).contains("storage.cache_bytes"));
+    }
+}

@@ -79,12 +79,19 @@ fn a_late_segment_is_reported_while_the_log_has_room() {
 
 /// A log with a high target length. Only these entries of group 2 keep the oldest segment in use.
 fn held_back_by(entries: Vec<Entry>) -> (Host, Client, u64) {
+    held_back_by_groups(vec![entries])
+}
+
+/// The same for the groups from 2 on.
+fn held_back_by_groups(groups: Vec<Vec<Entry>>) -> (Host, Client, u64) {
     let options = LogOptions { log_bytes_target: 16 << 20, ..small_options() };
     let mut host = Host::fresh(1, options);
     let mut client = Client::default();
     host.submit(client.create(1));
-    host.submit(client.create(2));
-    host.submit(client.append(2, entries));
+    for (group, entries) in (2..).zip(groups) {
+        host.submit(client.create(group));
+        host.submit(client.append(group, entries));
+    }
     let mut next = 1;
     for _ in 0..3 {
         fill_segment(&mut host, &mut client, 1, &mut next);
@@ -178,6 +185,50 @@ fn rewrites_leave_headroom_for_compaction_records() {
         (0, Some(&Headroom::Short))
     );
     host.submit(client.compact(2, 28, 1));
+    assert_eq!(some_minutes(&mut host).durable, [(0, client.id)]);
+}
+
+/// On a full disk, reads one old entry of each of these sizes, of the groups from 2 on, while just under `left` bytes are left. A batch is
+/// still being written, so submissions come before these entries in the next one.
+fn about_to_rewrite(sizes: &[usize], left: u64) -> (Host, Client, u64) {
+    let groups = sizes.iter().map(|bytes| vec![entry(1, 1, *bytes)]).collect();
+    let (mut host, mut client, mut next) = held_back_by_groups(groups);
+    let used = host.disk.used();
+    host.disk.set_capacity(Some(used));
+    while host.log.stats().headroom_bytes > left {
+        while host.step(None) {}
+        host.submit(client.append(1, vec![entry(next, 1, 900)]));
+        next += 1;
+    }
+    assert!(host.disk.front(Lane::Log).is_some(), "a batch is being written");
+    host.log.set_log_bytes_target(512 << 10);
+    host.hand_over();
+    assert!(host.step(Some(Lane::Background)), "the entries are read");
+    while host.step(Some(Lane::Background)) {}
+    (host, client, next)
+}
+
+/// The headroom sufficed when the rewriting began. Then a submission in the same batch takes most of it.
+#[test]
+fn a_rewrite_does_not_take_the_headroom_that_a_submission_has_left() {
+    let (mut host, mut client, next) = about_to_rewrite(&[10_000], 30_000);
+    host.submit(client.append(1, vec![entry(next, 1, 17_000)]));
+    assert!(some_minutes(&mut host).compaction_needed.contains(&GroupId(2)));
+    let stats = host.log.stats();
+    assert_eq!(stats.entries_rewritten, 0);
+    assert!(stats.headroom_bytes > 8 << 10, "{} bytes are left", stats.headroom_bytes);
+    host.submit(client.compact(2, 1, 1));
+    assert_eq!(some_minutes(&mut host).headroom.last(), Some(&Headroom::Ample));
+}
+
+/// The first entry is compacted after it was read. It no longer counts as live, so the rewriting goes on although it does not fit.
+#[test]
+fn submissions_do_not_wait_for_a_segment_that_only_a_rewrite_needs() {
+    let (mut host, mut client, next) = about_to_rewrite(&[28_000, 900], 50_000);
+    host.submit(client.compact(2, 1, 1));
+    host.submit(client.append(1, vec![entry(next, 1, 25_000)]));
+    some_minutes(&mut host);
+    host.submit(client.append(1, vec![entry(next + 1, 1, 900)]));
     assert_eq!(some_minutes(&mut host).durable, [(0, client.id)]);
 }
 

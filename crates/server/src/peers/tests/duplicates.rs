@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_types::BootId;
+use ringfort_types::{BootId, Incarnation};
 
 use super::support::*;
 use crate::peers::*;
@@ -11,7 +11,14 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// Node 2, which lets another start of a node in after this silence; and how long node 1 and its copy try.
 fn options(silence_max: Duration, duplicate_max: Duration) -> PeerOptions {
-    PeerOptions { silence_max, duplicate_max, ..PeerOptions::default() }
+    let (handshake_timeout, dial_timeout) = (DAY, DAY);
+    PeerOptions {
+        handshake_timeout,
+        dial_timeout,
+        silence_max,
+        duplicate_max,
+        ..PeerOptions::default()
+    }
 }
 
 /// Node 1, a second start of it, and node 2, which knows node 1 by its address.
@@ -61,6 +68,43 @@ fn a_copy_beside_the_node_is_refused_and_the_node_goes_on() {
         assert!(!copy.host.events.borrow().contains(&UP));
         assert!(!one.host.events.borrow().contains(&Event::Duplicate));
     });
+}
+
+/// A node learns of others only by frames and by changes of connections. Without any, its shards keep their leaders.
+#[test]
+fn a_copy_and_a_second_node_of_the_same_id_disturb_no_connection() {
+    const CHANNELS: [Channel; 3] = [Channel::Consensus, Channel::Requests, Channel::Snapshots];
+    // Too long to go along with consensus.
+    let send =
+        |node: &Node, to, channel, number| node.links.send(to, channel, frame(number, 1 << 16));
+    for incarnation in [own(1).incarnation, Incarnation(5)] {
+        run(async {
+            let (one, _, two) = with_a_copy(DAY, DAY);
+            let exchange = async |numbers: &[u64]| {
+                for (from, to) in [(&one, &two), (&two, &one)] {
+                    for channel in CHANNELS {
+                        send(from, to.own.number, channel, numbers[numbers.len() - 1]).unwrap();
+                        to.host.until(|host| host.numbers(channel).len() >= numbers.len()).await;
+                        assert_eq!(to.host.numbers(channel), numbers);
+                    }
+                }
+            };
+            exchange(&[1]).await;
+            let events = || [&one, &two].map(|node| node.host.events.borrow().clone());
+            let before = events();
+            for channel in CHANNELS {
+                let own = Own { incarnation, boot_id: BootId(6), ..own(1) };
+                let other = Node::start_with(own, None, options(DAY, DAY));
+                other.meet(&[(2, two.as_peer())]);
+                send(&other, TWO, channel, 9).unwrap();
+                let stats = || other.links.stats().links.into_iter().map(|(_, _, stats)| stats);
+                until(|| stats().any(|of| of.refusals + of.connects > 0)).await;
+                assert!(stats().all(|of| of.connects == 0), "it is let in on {channel:?}");
+            }
+            exchange(&[1, 2]).await;
+            assert_eq!(events(), before);
+        });
+    }
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn many_large_writes_at_once_are_taken() -> Result<()> {
     for writer in writers.collect::<Vec<_>>() {
         refused += writer.join().expect("no panic")?;
     }
-    // On a busy machine a leader may fall under it.
+    // On a busy machine a leader may fall under it. The simulator's `large_scenarios` allow no election.
     ensure!(refused <= WRITERS / 4, "{refused} writes found no leader");
     Ok(())
 }

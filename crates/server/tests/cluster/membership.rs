@@ -175,8 +175,8 @@ fn a_cluster_grows_and_shrinks_under_load() -> Result<()> {
     let history = recorder.history();
     let report = check(&history);
     ensure!(report.verdict() != Verdict::Violated, "seed {seed}: {report}");
-    // `ringfort-client`, which every second client is, hides that nodes come and go. It cannot repeat a write without an
-    // idempotency key that was under way while the leader changed.
+    // `ringfort-client`, which every second client is, hides that nodes come and go. On a busy machine a write may run out of
+    // time. The simulator's `change_scenarios` require that every one is acknowledged.
     let ended = |outcome: Outcome| {
         let found =
             history.iter().filter(|event| event.client % 2 == 1 && event.outcome == outcome);

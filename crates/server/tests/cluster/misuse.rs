@@ -140,6 +140,7 @@ fn says_slow(line: &str) -> bool {
     line.contains("its disk is slow") || line.contains("it waits for the processor")
 }
 
+/// The simulator's `steady_scenarios` and the transport's tests of duplicates make no such exception.
 fn was_slow(cluster: &Cluster) -> bool {
     (0..3).any(|node| cluster.node(node).log_text().lines().any(says_slow))
 }

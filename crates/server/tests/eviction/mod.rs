@@ -85,7 +85,7 @@ impl Writer {
     }
 
     /// Checks the keys after a crash, and returns their number. The crash may have interrupted a last eviction in some shards, so the
-    /// earliest ones can have gaps.
+    /// earliest ones can have gaps. The simulator's `eviction_scenarios` check the exact keys.
     fn expect_after_crash(&mut self, before: Range<u64>) -> Result<u64> {
         let left = self.numbers("cache/")?;
         ensure!(left.iter().all(|number| before.contains(number)), "evicted keys are back");

@@ -486,7 +486,9 @@ impl Run {
     /// Schedules the repetition of some completely answered writes.
     fn plan_repeat(&mut self, client: usize, pending: &PendingCall, outcomes: &[Outcome]) {
         let open = |outcome| matches!(outcome, &Outcome::Unknown | &Outcome::NotApplied);
-        if !pending.call.keyed || pending.was_answered || outcomes.iter().any(open) {
+        // Scripts make no repetitions, so their calls would stay open in the session.
+        let may_repeat = pending.call.keyed && !pending.call.until_answered;
+        if !may_repeat || pending.was_answered || outcomes.iter().any(open) {
             return;
         }
         let Client { random, to_repeat, .. } = &mut self.clients.list[client];

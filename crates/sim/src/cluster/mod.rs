@@ -47,6 +47,8 @@ mod addresses;
 mod broken_engine;
 mod buggify;
 mod calls;
+#[cfg(test)]
+mod change_scenarios;
 mod changes;
 mod clients;
 mod clock;
@@ -55,6 +57,8 @@ mod copies;
 mod disk_engines;
 mod disks;
 mod engine_files;
+#[cfg(test)]
+mod eviction_scenarios;
 mod faults;
 mod figures;
 mod formed;
@@ -63,6 +67,8 @@ mod full_memory;
 mod gossip_scenarios;
 mod heal;
 mod invariants;
+#[cfg(test)]
+mod large_scenarios;
 mod lease_attack;
 mod listings;
 mod machine;
@@ -84,8 +90,12 @@ mod scale;
 #[cfg(test)]
 mod scenarios;
 mod script;
+#[cfg(test)]
+mod script_calls;
 mod session;
 mod sizes;
+#[cfg(test)]
+mod steady_scenarios;
 mod threads;
 #[cfg(test)]
 mod wait_scenarios;

@@ -97,6 +97,8 @@ pub(super) struct Network {
     pub(super) healed: bool,
     /// A mutant: frames with requests or answers arrive twice.
     pub(super) doubles_requests: bool,
+    /// How long each byte occupies its connection, in nanoseconds. Only scripts set it.
+    pub(super) byte_time: u64,
 }
 
 impl Network {
@@ -113,6 +115,7 @@ impl Network {
             counts: NetworkCounts::default(),
             healed: false,
             doubles_requests: false,
+            byte_time: 0,
         }
     }
 
@@ -211,7 +214,8 @@ impl Network {
             self.counts.overtaken += 1;
             now + 10 * latency
         } else {
-            state.newest_arrival = state.newest_arrival.max(now + latency) + 1;
+            let takes = 1 + self.byte_time * bytes.len() as u64;
+            state.newest_arrival = state.newest_arrival.max(now + latency) + takes;
             state.newest_arrival
         };
         state.in_flight += 1;

@@ -111,6 +111,17 @@ impl Run {
         self.until(Self::replicas_agree);
     }
 
+    /// The term of each replica, by node and group.
+    #[cfg(test)]
+    pub(super) fn terms(&self) -> Vec<(usize, ringfort_types::GroupId, ringfort_types::Term)> {
+        let of = |node: usize| {
+            let process = self.machines[node].process.iter();
+            let replicas = process.flat_map(super::node::ClusterNode::members);
+            replicas.map(move |(group, _, status)| (node, group, status.term))
+        };
+        self.running().flat_map(of).collect()
+    }
+
     /// Writes so many values of 20 kB to each shard. The clients' own keys may leave a shard almost empty, and its copy would take no time.
     #[cfg(test)]
     pub(super) fn fill_shards(&mut self, values: usize) {

@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn an_arrow_of_the_table_is_fine() {
         for (name, dependencies) in [
-            ("log", "[dependencies]\nringfort-types = {}\nringfort-env = {}\ntokio = \"1\""),
+            ("log", "[dependencies]\nringfort-types = {}\nringfort-disk = {}\ntokio = \"1\""),
             ("log", "[dev-dependencies]\nringfort-sim = {}\nringfort-testkit = {}"),
             ("sim", "[dependencies]\nringfort-node = {}\nringfort-check = {}"),
             ("testkit", "[dependencies]\nringfort-check = {}\nringfort-client = {}"),
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn any_other_arrow_is_forbidden() {
         for (name, dependencies, arrow) in [
-            ("types", "[dependencies]\nringfort-env = {}", "types -> env"),
+            ("types", "[dependencies]\nringfort-disk = {}", "types -> env"),
             ("raft", "[dependencies]\nringfort-log = {}", "raft -> log"),
             ("log", "[dependencies]\nringfort-sim = {}", "log -> sim"),
             ("log", "[build-dependencies]\nringfort-node = {}", "log -> node (build"),

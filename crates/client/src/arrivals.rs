@@ -10,8 +10,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Body;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
+
+use crate::http2::WINDOW_BYTES;
 
 /// The first bytes of a response are not counted, which keeps the usual call fast.
 const UNCOUNTED_BYTES: usize = 16 << 10;
@@ -19,6 +21,8 @@ const UNCOUNTED_BYTES: usize = 16 << 10;
 const STALL_MAX: Duration = Duration::from_millis(200);
 /// The most that a connection reads before it is counted.
 pub(crate) const READ_BUFFER_BYTES: usize = 64 << 10;
+/// The most that all HTTP/2 streams together receive before it is counted. Further calls use HTTP/1.1, where it waits in the socket.
+const WINDOWS_BYTES_MAX: u32 = 32 << 20;
 
 /// Reserves bytes until its result is dropped. `None`: there is no room.
 type Reserve = dyn Fn(usize) -> Option<Box<dyn Send>> + Send + Sync;
@@ -28,11 +32,21 @@ pub(crate) struct Arrivals {
     reserve: AssertUnwindSafe<Box<Reserve>>,
     /// Held by the response that is beyond the budget.
     beyond: AssertUnwindSafe<Mutex<()>>,
+    windows: AssertUnwindSafe<Semaphore>,
 }
 
 impl Arrivals {
     pub(crate) fn new(reserve: Box<Reserve>) -> Self {
-        Self { reserve: AssertUnwindSafe(reserve), beyond: AssertUnwindSafe(Mutex::default()) }
+        Self {
+            reserve: AssertUnwindSafe(reserve),
+            beyond: AssertUnwindSafe(Mutex::default()),
+            windows: AssertUnwindSafe(Semaphore::new(WINDOWS_BYTES_MAX as usize)),
+        }
+    }
+
+    /// Reserves the window of one HTTP/2 stream. `None`: there is no room.
+    pub(crate) fn reserve_window(&self) -> Option<SemaphorePermit<'_>> {
+        self.windows.try_acquire_many(WINDOW_BYTES).ok()
     }
 
     /// Receives a body. It counts until this returns; the caller then decodes it without waiting.
@@ -80,7 +94,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use hyper::body::Frame;
-    use tokio::sync::{Semaphore, mpsc};
+    use tokio::sync::mpsc;
 
     use super::*;
 

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, HOST};
 use http_body_util::{BodyExt, Collected, Full, Limited};
+use hyper::body::Body;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 use tokio::time::Instant;
 
 use crate::call::{Answer, Bounds, Call};
 use crate::error::{ConnectError, Failure};
 use crate::handshake::Mismatch;
+use crate::http2::{Lease, Sent};
 use crate::pool::{Connection, Pool};
 use crate::wire;
 
@@ -74,6 +76,14 @@ impl<'a> Attempt<'a> {
 
     async fn exchange(&self, progress: &Progress) -> Result<Answer, Failure> {
         let mut server_time = self.server_time;
+        if let Some(lease) = self.pool.lease(self.call) {
+            let begun = Instant::now();
+            if let Some(answer) = Box::pin(self.exchange_over_http2(lease, progress)).await? {
+                return Ok(answer);
+            }
+            progress.is_sent.store(false, Relaxed);
+            server_time = server_time.saturating_sub(begun.elapsed());
+        }
         let (connection, response) = loop {
             let idle = self.pool.take_idle().await;
             let is_new = idle.is_none();
@@ -82,7 +92,8 @@ impl<'a> Attempt<'a> {
                 // The box keeps the future of every call small.
                 None => Box::pin(self.connect(&mut server_time)).await?,
             };
-            let sending = connection.sender.try_send_request(self.request(server_time)?);
+            let sending =
+                connection.sender.try_send_request(self.request(server_time)?.map(Full::new));
             progress.is_sent.store(true, Relaxed);
             let mut error = match sending.await {
                 Ok(response) => break (connection, response),
@@ -102,6 +113,36 @@ impl<'a> Attempt<'a> {
                 (true, false) => progress.is_sent.store(false, Relaxed),
             }
         };
+        let answer = self.receive(response, progress).await?;
+        self.pool.give_back(connection);
+        Ok(answer)
+    }
+
+    /// Returns `None` if the server has not processed the request.
+    async fn exchange_over_http2(
+        &self,
+        lease: Lease<'_>,
+        progress: &Progress,
+    ) -> Result<Option<Answer>, Failure> {
+        let request = self.request(self.server_time)?;
+        progress.is_sent.store(true, Relaxed);
+        let answer = match lease.send(request).await {
+            Sent::Answered(response) => self.receive(response, progress).await?,
+            Sent::Unprocessed => return Ok(None),
+            Sent::Lost(error) => return Err(Failure::Lost(error.into())),
+        };
+        lease.finish();
+        Ok(Some(answer))
+    }
+
+    async fn receive<B>(
+        &self,
+        response: http::Response<B>,
+        progress: &Progress,
+    ) -> Result<Answer, Failure>
+    where
+        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
+    {
         progress.has_head.store(true, Relaxed);
         let (head, body) = response.into_parts();
         let body = Limited::new(body, self.bounds.answer_bytes_max);
@@ -110,7 +151,6 @@ impl<'a> Attempt<'a> {
             None => body.collect().await.map(Collected::to_bytes),
         };
         let body = body.map_err(Failure::Lost)?;
-        self.pool.give_back(connection);
         let (status, headers, endpoint) = (head.status, head.headers, self.pool.endpoint().clone());
         Ok(Answer { status, headers, body, may_be_repeated: false, endpoint })
     }
@@ -128,9 +168,9 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn request(&self, server_time: Duration) -> Result<http::Request<Full<Bytes>>, Failure> {
+    fn request(&self, server_time: Duration) -> Result<http::Request<Bytes>, Failure> {
         let call = self.call;
-        let mut request = http::Request::new(Full::new(call.body.clone()));
+        let mut request = http::Request::new(call.body.clone());
         *request.method_mut() = call.method.clone();
         *request.uri_mut() = call.target.parse().map_err(|error| {
             Failure::Invalid(format!("the path of the request is malformed: {error}"))

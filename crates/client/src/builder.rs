@@ -7,6 +7,7 @@ use crate::client::{Client, Options, REFRESH_INTERVAL};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::gateway::Gateway;
+use crate::http2::Protocol;
 use crate::pages::Pages;
 use crate::pool::{AGE_DEFAULT, Shared};
 use crate::routing::{Mode, Settings};
@@ -28,6 +29,7 @@ pub struct Builder {
     sessions: bool,
     health_interval: Option<Duration>,
     connection_age: Duration,
+    protocol: Protocol,
 }
 
 impl Client {
@@ -51,6 +53,7 @@ impl Client {
             sessions: true,
             health_interval: None,
             connection_age: AGE_DEFAULT,
+            protocol: Protocol::default(),
         }
     }
 }
@@ -89,6 +92,11 @@ impl Builder {
     /// Each connection is replaced at a random time between half of this age and all of it, but not during a request. Default: 1 min.
     pub fn connection_age(self, connection_age: Duration) -> Self {
         Self { connection_age, ..self }
+    }
+
+    /// Which calls use HTTP/2 if the server speaks it. Default: batches and listings.
+    pub fn protocol(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
     }
 
     /// Creates the client. Its background task starts now, or with the first call if there is no runtime yet, and ends with the client.
@@ -143,6 +151,7 @@ impl Builder {
         }
         let mut shared = Shared::new(self.security, self.connection_age);
         shared.arrivals = arrivals;
+        shared.protocol = self.protocol;
         let mut client = Client::assemble(
             &self.endpoints,
             self.options,

@@ -16,7 +16,7 @@ use crate::pool::Pool;
 use crate::retry::{self, Retries};
 use crate::wire;
 
-/// Attempts with a body of this size get all of the remaining time.
+/// Attempts with a body of this size get all of the remaining time, and a connection of their own.
 const LARGE_BODY: usize = 64 << 10;
 /// How often each endpoint is tried.
 const ROUNDS: u32 = 2;
@@ -36,6 +36,8 @@ pub(crate) struct Call {
     pub(crate) is_slow: bool,
     /// Whether the last response is the result, also if it is a refusal.
     pub(crate) is_raw: bool,
+    /// Whether it is a batch or a listing.
+    pub(crate) has_many_keys: bool,
 }
 
 impl Call {
@@ -49,6 +51,7 @@ impl Call {
             bounded: false,
             is_slow: false,
             is_raw: false,
+            has_many_keys: false,
         }
     }
 
@@ -63,7 +66,11 @@ impl Call {
 
     /// Whether one attempt gets all of the time: the request cannot be repeated, or takes long to send or to execute.
     pub(crate) fn needs_all_time(&self) -> bool {
-        self.safety == RetrySafety::NotIdempotent || self.is_slow || self.body.len() >= LARGE_BODY
+        self.safety == RetrySafety::NotIdempotent || self.is_slow || self.is_large()
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.body.len() >= LARGE_BODY
     }
 }
 

@@ -50,7 +50,7 @@ impl Default for Options {
     }
 }
 
-/// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently, each on its own connection.
+/// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently.
 pub struct Client {
     pools: Vec<Arc<Pool>>,
     pub(crate) shared: Arc<Shared>,

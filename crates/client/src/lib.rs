@@ -8,6 +8,8 @@
 //! and prefers the one that answered last. If an attempt fails and a retry is safe, the next endpoint follows, for two rounds or until the
 //! deadline. An endpoint that does not respond gets an equal share of the remaining time. An idempotency key makes a write safe to retry.
 //!
+//! Clients of the builder also speak HTTP/2, and find out by themselves which servers do; see [`Protocol`].
+//!
 //! The crate `ringfort_route` decides what is retried and whether a write may have been applied. All calls of a client share one retry
 //! budget.
 //!
@@ -16,8 +18,8 @@
 //! - **Outcomes.** Every error contains the outcome of the write ([`Error::outcome`]). It is `not_applied` only if no attempt can have been
 //!   applied. After one ambiguous attempt, every later failure is `unknown`, except for responses that the write's identity ties to the
 //!   first attempt (412, 422).
-//! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails. The only exception is a
-//!   server that refuses the TLS handshake.
+//! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails. The exceptions are a
+//!   server that refuses the TLS handshake, and one that declares over HTTP/2 that it has not processed the request.
 //! - **Deadlines.** A call ends by its deadline. The server receives a slightly earlier one, so that its response arrives in time.
 //! - **The map.** No failure discards it. A map with an older epoch, or that of another cluster, never replaces it.
 //! - **Connections.** A connection is reused only after its response was read completely.
@@ -40,6 +42,7 @@ mod endpoint;
 mod error;
 mod gateway;
 mod handshake;
+mod http2;
 mod keys;
 mod pages;
 mod pool;
@@ -65,6 +68,7 @@ pub use condition::{NodeCondition, NodeProblem};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Error, Failure, Rejection};
 pub use gateway::{Envelope, Gateway};
+pub use http2::Protocol;
 pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,

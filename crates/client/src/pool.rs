@@ -1,4 +1,4 @@
-//! A pool of keep-alive connections to one endpoint.
+//! A pool of keep-alive connections to one endpoint. Those of HTTP/2 are in [`crate::http2`]; the others carry one request at a time.
 //!
 //! ```text
 //!   take ──► idle connection that is still open ──┐
@@ -21,8 +21,10 @@ use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 
 use crate::arrivals::{Arrivals, READ_BUFFER_BYTES};
+use crate::call::Call;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
+use crate::http2::{self, Lease, Protocol};
 use crate::security::{Credentials, Security};
 use crate::stream::Stream;
 use crate::tls::Tls;
@@ -38,6 +40,12 @@ pub(crate) const AGE_DEFAULT: Duration = Duration::from_secs(60);
 /// A connection that can carry one request at a time.
 pub(crate) struct Connection {
     pub(crate) sender: SendRequest<Full<Bytes>>,
+    lifetime: Lifetime,
+}
+
+/// When a connection is replaced.
+#[derive(Clone, Copy)]
+pub(crate) struct Lifetime {
     /// It takes no request after this time.
     expires: Instant,
     /// The generation of the TLS settings that it was made with.
@@ -50,6 +58,7 @@ pub(crate) struct Pool {
     authority: http::HeaderValue,
     shared: Arc<Shared>,
     idle: Mutex<Vec<Idle>>,
+    http2: Arc<http2::Connections>,
 }
 
 /// What all pools of a client share. Values are replaced as a whole, so a poisoned lock is usable.
@@ -59,6 +68,7 @@ pub(crate) struct Shared {
     generation: AtomicU64,
     credentials: RwLock<Option<Credentials>>,
     age_max: Duration,
+    pub(crate) protocol: Protocol,
     /// Only a gateway may have this.
     pub(crate) arrivals: Option<Arrivals>,
 }
@@ -66,7 +76,22 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(security: Security, age_max: Duration) -> Self {
         let (tls, credentials) = (RwLock::new(security.tls), RwLock::new(security.credentials));
-        Self { tls, generation: AtomicU64::new(0), credentials, age_max, arrivals: None }
+        let (generation, protocol) = (AtomicU64::new(0), Protocol::Http1);
+        Self { tls, generation, credentials, age_max, protocol, arrivals: None }
+    }
+
+    /// The lifetime of a new connection. This must be called before its TLS settings are read.
+    pub(crate) fn lifetime(&self) -> Lifetime {
+        // Connections that were made together do not end together. Without random bits, only this jitter is missing.
+        let fraction = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
+        let expires = Instant::now() + self.age_max.mul_f64(1.0 - fraction / 2.0);
+        Lifetime { expires, generation: self.generation.load(Ordering::Acquire) }
+    }
+
+    /// Whether a connection that was last used at `used` may take another request.
+    pub(crate) fn is_usable(&self, lifetime: Lifetime, used: Instant, now: Instant) -> bool {
+        now < lifetime.expires.min(used + IDLE_TIME_MAX)
+            && lifetime.generation == self.generation.load(Ordering::Acquire)
     }
 
     pub(crate) fn tls(&self) -> Option<Tls> {
@@ -104,6 +129,7 @@ impl Pool {
     ) -> Result<Self, http::header::InvalidHeaderValue> {
         Ok(Self {
             authority: http::HeaderValue::try_from(endpoint.authority())?,
+            http2: http2::Connections::new(endpoint.clone(), Arc::clone(&shared)),
             endpoint,
             shared,
             idle: Mutex::default(),
@@ -134,6 +160,11 @@ impl Pool {
         self.authority.clone()
     }
 
+    /// A place on an HTTP/2 connection, if the call should use one and it is free now.
+    pub(crate) fn lease(&self, call: &Call) -> Option<Lease<'_>> {
+        self.shared.protocol.prefers_http2(call).then(|| self.http2.lease())?
+    }
+
     /// Returns the most recently used idle connection that is still open. The server may close it before the next request arrives.
     pub(crate) async fn take_idle(&self) -> Option<Connection> {
         loop {
@@ -149,22 +180,23 @@ impl Pool {
     /// Closes the idle connections that will not be used again.
     pub(crate) fn close_expired(&self) {
         self.lock().retain(|idle| self.is_usable(idle));
+        self.http2.close_expired();
     }
 
     /// Closes all idle connections.
     pub(crate) fn close_idle(&self) {
         self.lock().clear();
+        self.http2.close_all();
     }
 
     fn is_usable(&self, Idle { connection, since }: &Idle) -> bool {
-        Instant::now() < connection.expires.min(*since + IDLE_TIME_MAX)
-            && connection.generation == self.shared.generation.load(Ordering::Acquire)
+        self.shared.is_usable(connection.lifetime, *since, Instant::now())
     }
 
     /// Opens a new connection. Its driver runs as a task and ends with the connection.
     pub(crate) async fn connect(&self) -> Result<Connection, ConnectError> {
         let failed = |error: io::Error| ConnectError::new(self.endpoint.clone(), error);
-        let generation = self.shared.generation.load(Ordering::Acquire);
+        let lifetime = self.shared.lifetime();
         let stream =
             Stream::connect(&self.endpoint, self.shared.tls().as_ref()).await.map_err(failed)?;
         let mut builder = http1::Builder::new();
@@ -175,10 +207,7 @@ impl Pool {
         let (sender, driver) = handshake.map_err(|error| failed(io::Error::other(error)))?;
         // The open request receives any error of the driver. Without a request, the error does not matter.
         tokio::spawn(async move { driver.await.unwrap_or_default() });
-        // Connections that were made together do not end together. Without random bits, only this jitter is missing.
-        let fraction = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
-        let expires = Instant::now() + self.shared.age_max.mul_f64(1.0 - fraction / 2.0);
-        Ok(Connection { sender, expires, generation })
+        Ok(Connection { sender, lifetime })
     }
 
     /// Returns a connection to the pool after its response was read completely.

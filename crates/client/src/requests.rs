@@ -65,6 +65,7 @@ impl Requester<'_> {
         let target = list_target(query, self.wants_base64());
         let mut call = self.call(Method::GET, target, RetrySafety::Read);
         call.is_slow = self.client.is_monitored();
+        call.has_many_keys = true;
         let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
         self.client.decode(&call, &answer, |answer| {
             let wire::PageAnswer { items, next_cursor } = wire::json(&answer.body)?;
@@ -134,6 +135,7 @@ impl Requester<'_> {
             batch_wire::encode(operations, atomic).map_err(|why| Error::invalid(why, writes))?;
         // At the end of a shortened attempt, the node would answer 200 with unfinished operations.
         call.is_slow = !atomic && self.client.is_monitored();
+        call.has_many_keys = true;
         add_identity(&mut call, identity)?;
         // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
         let key =

@@ -15,6 +15,9 @@ use crate::tls::Tls;
 
 /// The first bytes of a TLS alert: the type of the record, and the major version (RFC 8446, section 5.1).
 const ALERT: [u8; 2] = [21, 3];
+/// The names of the protocols in ALPN.
+const HTTP1: &[u8] = b"http/1.1";
+const HTTP2: &[u8] = b"h2";
 
 /// A connection, for programs that write HTTP themselves. Errors of TLS contain their cause and remedy. Writes must be flushed.
 pub struct Stream {
@@ -35,6 +38,30 @@ impl Stream {
     /// # Errors
     /// The endpoint cannot be reached, or the handshake fails.
     pub async fn connect(endpoint: &Endpoint, tls: Option<&Tls>) -> io::Result<Self> {
+        Self::connect_offering(endpoint, tls, &[HTTP1]).await
+    }
+
+    /// Connects, and offers both versions of HTTP in a TLS handshake.
+    pub(crate) async fn connect_offering_http2(
+        endpoint: &Endpoint,
+        tls: Option<&Tls>,
+    ) -> io::Result<Self> {
+        Self::connect_offering(endpoint, tls, &[HTTP2, HTTP1]).await
+    }
+
+    /// Whether the server has chosen HTTP/2. Without TLS, only an attempt can tell.
+    pub(crate) fn may_speak_http2(&self) -> bool {
+        match &self.transport {
+            Transport::Plain(_) => true,
+            Transport::Tls(stream) => stream.get_ref().1.alpn_protocol() == Some(HTTP2),
+        }
+    }
+
+    async fn connect_offering(
+        endpoint: &Endpoint,
+        tls: Option<&Tls>,
+        protocols: &[&[u8]],
+    ) -> io::Result<Self> {
         let stream = ringfort_dial::connect((endpoint.host(), endpoint.port())).await?;
         stream.set_nodelay(true)?;
         if !endpoint.is_tls() {
@@ -47,8 +74,9 @@ impl Stream {
         let tls = Tls::or_system(tls).map_err(io::Error::other)?;
         let (connector, party) = (tls.connector(), tls.party);
         let name = ServerName::try_from(endpoint.host().to_owned()).map_err(io::Error::other)?;
+        let protocols = protocols.iter().map(|name| name.to_vec()).collect();
         // Without the box, the state of a handshake would enlarge the future of every call.
-        let stream = Box::pin(connector.connect(name, stream)).await;
+        let stream = Box::pin(connector.with_alpn(protocols).connect(name, stream)).await;
         let stream = stream.map_err(|error| handshake::explain(error, party))?;
         Ok(Self { transport: Transport::Tls(Box::new(stream)), is_new: true, party })
     }

@@ -52,8 +52,7 @@ impl Tls {
 
     /// Uses a configuration of rustls, for certificates that are not in files or that change while the client lives.
     #[must_use]
-    pub fn from_config(mut config: ClientConfig) -> Self {
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    pub fn from_config(config: ClientConfig) -> Self {
         Self { config: AssertUnwindSafe(Arc::new(config)), party: Party::Client }
     }
 

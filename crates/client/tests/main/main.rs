@@ -7,6 +7,7 @@ mod changes;
 mod failover;
 mod fake;
 mod gateway;
+mod http2;
 mod keys;
 mod nodes;
 mod released;

@@ -82,6 +82,8 @@ impl Deref for Node {
 impl Script {
     fn respond(&mut self, seen: &Seen) -> Act {
         self.always.clone().unwrap_or_else(|| match seen.line().split(' ').nth(1).unwrap() {
+            // The preface of HTTP/2.
+            "*" => Act::Close,
             "/readyz" => ok("{}"),
             "/v1/cluster/map" => self.map.clone().unwrap_or(Act::Answer(404, "", "{}")),
             "/v1/sessions" => {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use ringfort_client::{Client, Credentials, Endpoint, Error, Options, PutOptions, Security, Tls};
+use ringfort_client::{
+    Client, Credentials, Endpoint, Error, Options, Protocol, PutOptions, Security, Tls,
+};
 use ringfort_types::{Key, Outcome};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -162,4 +164,18 @@ async fn new_tls_settings_also_replace_open_connections() {
         fails_at_once(crate::nodes::put(&client).await.map(drop), text);
         client.set_tls(ca.tls(ca.valid()).unwrap());
     }
+}
+
+#[tokio::test]
+async fn a_server_that_does_not_choose_http2_never_gets_its_preface() {
+    let authority = Authority::new();
+    let server = authority.server(authority.valid(), vec![WRITTEN; 1000]).await;
+    let security = Security::default().with_tls(authority.tls(authority.valid()).unwrap());
+    let builder = Client::builder(std::slice::from_ref(&server.endpoint)).security(security);
+    let builder = builder.protocol(Protocol::PreferHttp2).timeout(crate::nodes::TIMEOUT);
+    let client = builder.route(false).sessions(false).build().unwrap();
+    for _ in 0..50 {
+        crate::nodes::put(&client).await.unwrap();
+    }
+    assert!(server.seen().iter().all(|seen| seen.line().ends_with("HTTP/1.1")));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::SendRequest;
-use h2::{Ping, Reason, RecvStream};
+use h2::{Ping, PingPong, Reason, RecvStream};
 use http::header::{CONTENT_LENGTH, HOST};
 use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
@@ -31,7 +31,6 @@ pub(super) struct Connection {
     sender: SendRequest<Bytes>,
     scheme: Scheme,
     authority: Authority,
-    pub(super) streams_max: usize,
     /// The task that drives the connection has the other end.
     driver: oneshot::Sender<()>,
 }
@@ -47,7 +46,7 @@ pub(crate) enum Sent {
 }
 
 impl Connection {
-    /// Begins HTTP/2 on a new connection, without a time limit. Fails if the server speaks something else.
+    /// Begins HTTP/2 on a new connection, without a time limit. Fails if the server speaks something else, or does not keep it.
     pub(super) async fn begin(stream: Stream, endpoint: &Endpoint) -> io::Result<Self> {
         let authority = endpoint.authority().parse().map_err(io::Error::other)?;
         let (sender, mut connection) = h2::client::Builder::new()
@@ -58,27 +57,36 @@ impl Connection {
             .handshake(stream)
             .await
             .map_err(io::Error::other)?;
-        let mut pings = connection.ping_pong().expect("a new connection has its handle for pings");
-        // The server's settings precede its answer.
-        tokio::select! {
-            pong = pings.ping(Ping::opaque()) => pong.map_err(io::Error::other)?,
-            _ = &mut connection => return Err(io::ErrorKind::ConnectionAborted.into()),
-        };
+        let pings = connection.ping_pong().expect("a new connection has its handle for pings");
         let (driver, dropped) = oneshot::channel();
         tokio::spawn(async move {
-            let given_up = async {
-                dropped.await.unwrap_or_default();
-                tokio::time::sleep(CLOSE_TIME_MAX).await;
-            };
             // Open streams receive any error of the connection. Without them, it does not matter.
             tokio::select! {
-                _ = connection => {}
-                () = given_up => {}
+                _ = &mut connection => {}
+                _ = dropped => drop(tokio::time::timeout(CLOSE_TIME_MAX, connection).await),
             }
         });
-        let streams_max = sender.current_max_send_streams().min(STREAMS_MAX as usize);
         let scheme = if endpoint.is_tls() { Scheme::HTTPS } else { Scheme::HTTP };
-        Ok(Self { sender, scheme, authority, streams_max, driver })
+        let connection = Self { sender, scheme, authority, driver };
+        connection.try_out(pings).await?;
+        Ok(connection)
+    }
+
+    /// Fails unless the connection outlasts a request. A node that starts, or has too many connections, ends it with the first answer.
+    async fn try_out(&self, mut pings: PingPong) -> io::Result<()> {
+        let request = Request::get("/livez").body(Bytes::new()).map_err(io::Error::other)?;
+        let Sent::Answered(response) = self.send(request).await else {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        };
+        drop(response);
+        // Such a GOAWAY precedes the answer to this ping.
+        pings.ping(Ping::opaque()).await.map_err(io::Error::other)?;
+        self.sender.clone().ready().await.map(drop).map_err(io::Error::other)
+    }
+
+    /// The number of calls that the connection can carry at once.
+    pub(super) fn streams_max(&self) -> usize {
+        self.sender.current_max_send_streams().min(STREAMS_MAX as usize)
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! - No request is sent before the server has answered a ping, and no call waits for that. A server without HTTP/2 costs no call anything.
+//! - A connection takes calls only after a trial request, and no call waits for that. A server without HTTP/2 costs no call anything.
 //! - A request counts as unsent only if the server has declared that it did not process it (RFC 9113, section 8.7).
 //! - The window of a connection covers those of all its streams, so a response that is not read blocks no other.
 //! - A connection takes no further call after one has failed or was abandoned on it. So it never reaches a server's limit of reset streams.

@@ -46,6 +46,7 @@ struct Entry {
     connection: Arc<Connection>,
     lifetime: Lifetime,
     calls: usize,
+    calls_max: usize,
     /// When a call last ended, or began on the idle connection.
     progressed: Instant,
 }
@@ -111,11 +112,13 @@ impl Connections {
             && let Ok(Ok(connection)) =
                 timeout(OPEN_TIME_MAX, Connection::begin(stream, &self.endpoint)).await
         {
-            let (connection, mut state) = (Arc::new(connection), self.lock());
+            let (calls_max, connection) = (connection.streams_max(), Arc::new(connection));
+            let mut state = self.lock();
             state.entries.push(Entry {
                 connection,
                 lifetime,
                 calls: 0,
+                calls_max,
                 progressed: Instant::now(),
             });
             state.paused_until = None;
@@ -133,7 +136,7 @@ impl State {
     fn assign(&mut self, now: Instant) -> Option<Arc<Connection>> {
         let shares = self.entries.len() >= SHARED_FROM;
         let has_room = |entry: &&mut Entry| {
-            entry.calls < entry.connection.streams_max
+            entry.calls < entry.calls_max
                 && (entry.calls == 0 || shares && now < entry.progressed + STALL_MAX)
         };
         let entry = self.entries.iter_mut().filter(has_room).min_by_key(|entry| entry.calls)?;

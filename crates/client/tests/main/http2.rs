@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use ringfort_client::{Client, Endpoint, Error, Protocol};
+use ringfort_client::{Builder, Client, Endpoint, Error, Protocol};
 use ringfort_types::request::{Condition, Operation};
 use ringfort_types::{Key, Outcome};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -47,6 +47,8 @@ struct Script {
     replies: VecDeque<Reply>,
     /// The connection of each request over HTTP/2.
     seen: Vec<usize>,
+    /// The first answer ends its connection, as on a node with too many of them.
+    is_full: bool,
 }
 
 /// Speaks HTTP/2 itself, and passes HTTP/1.1 on to a fake node.
@@ -77,9 +79,13 @@ impl Server {
 
     /// A client that repeats no write which may have been applied.
     fn client(&self, protocol: Protocol) -> Client {
+        self.builder(protocol).build().unwrap()
+    }
+
+    fn builder(&self, protocol: Protocol) -> Builder {
         let builder = Client::builder(std::slice::from_ref(&self.endpoint)).protocol(protocol);
         let builder = builder.health_interval(10 * TIMEOUT).connection_age(10 * TIMEOUT);
-        builder.route(false).sessions(false).timeout(TIMEOUT).build().unwrap()
+        builder.route(false).sessions(false).timeout(TIMEOUT)
     }
 }
 
@@ -108,7 +114,11 @@ async fn serve(
         let out = match (kind, flags & END_STREAM_OR_ACK != 0) {
             (SETTINGS, false) => frame(SETTINGS, END_STREAM_OR_ACK, 0, &[]),
             (PING, false) => frame(PING, END_STREAM_OR_ACK, 0, &payload),
-            // A request without a body is a health check.
+            // A request without a body is a trial or a health check.
+            (HEADERS, true) if script.lock().unwrap().is_full => {
+                let payload = [i32::MAX.to_be_bytes(), NO_ERROR.to_be_bytes()].concat();
+                [answer(id, END_STREAM_OR_ACK), frame(GOAWAY, 0, 0, &payload)].concat()
+            }
             (HEADERS, true) => answer(id, END_STREAM_OR_ACK),
             (DATA, true) => {
                 let reply = {
@@ -238,6 +248,16 @@ async fn a_server_without_http2_is_asked_once_and_gets_each_write_once() {
 }
 
 #[tokio::test]
+async fn a_connection_that_the_server_does_not_keep_gets_no_call() {
+    let server = Server::start().await;
+    server.script().is_full = true;
+    let client = server.client(Protocol::PreferHttp2);
+    for _ in 0..50 {
+        assert_eq!(version(&client).await.unwrap(), 17);
+    }
+}
+
+#[tokio::test]
 async fn a_dead_connection_holds_up_only_its_own_call() {
     let server = Server::start().await;
     let client = Arc::new(server.client(Protocol::PreferHttp2));
@@ -275,4 +295,21 @@ async fn many_calls_are_spread_over_a_limited_number_of_connections() {
     script.seen.sort_unstable();
     script.seen.dedup();
     assert!((16..=32).contains(&script.seen.len()), "{:?}", script.seen);
+}
+
+#[tokio::test]
+async fn a_gateway_with_a_budget_has_a_limited_number_of_streams() {
+    let server = Server::start().await;
+    let gateway =
+        Arc::new(server.builder(Protocol::PreferHttp2).build_gateway_within(|_| Some(())).unwrap());
+    let (begun, mut at_once) = (tokio::time::Instant::now(), 0);
+    while at_once < 32 && begun.elapsed() < TIMEOUT {
+        let mut calls = JoinSet::new();
+        for _ in 0..50 {
+            let gateway = Arc::clone(&gateway);
+            calls.spawn(async move { version(gateway.client()).await.unwrap() });
+        }
+        at_once = calls.join_all().await.iter().filter(|version| **version == OVER_HTTP2).count();
+    }
+    assert_eq!(at_once, 32);
 }

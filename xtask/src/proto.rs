@@ -1,4 +1,4 @@
-//! `cargo xtask proto`: generates the Rust code of the protobuf schemas in `crates/proto/proto` (between nodes) and `proto` (gRPC).
+//! `cargo xtask proto`: generates the Rust code of the protobuf schemas in `crates/proto/proto` (between nodes) and `proto` (gRPC, gateways).
 //!
 //! The generated code is committed, so that builds need no schema compiler. A test checks that it matches the schemas.
 
@@ -14,6 +14,7 @@ const PEER_SCHEMAS: &str = "crates/proto/proto";
 const PEER_GENERATED: &str = "crates/proto/src/generated";
 const PUBLIC_SCHEMAS: &str = "proto";
 const PUBLIC_GENERATED: &str = "crates/door/src/grpc/generated";
+const CLIENT_GENERATED: &str = "crates/client/src/generated";
 const HEADER: &str = "// Written by `cargo xtask proto`: change the schema, not this file.\n\n";
 
 /// The content of files, by their path in the workspace.
@@ -40,7 +41,7 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode>
 }
 
 fn generate(root: &Path) -> anyhow::Result<Files> {
-    Ok([generate_peer(root)?, generate_public(root)?].concat())
+    Ok([generate_peer(root)?, generate_public(root)?, generate_gateway(root)?].concat())
 }
 
 fn generate_peer(root: &Path) -> anyhow::Result<Files> {
@@ -72,6 +73,14 @@ fn generate_public(root: &Path) -> anyhow::Result<Files> {
     }
     files.push((format!("{PUBLIC_GENERATED}/descriptors.binpb"), compiled.encode_to_vec()));
     Ok(files)
+}
+
+/// The messages between gateways and nodes. Each side gets a copy, so that the client library depends on no crate of the server.
+fn generate_gateway(root: &Path) -> anyhow::Result<Files> {
+    let schemas =
+        protox::compile(["ringfort/gateway/v1/gateway.proto"], [root.join(PUBLIC_SCHEMAS)])?.file;
+    let of_node = code_of(Config::new(), schemas.clone(), PUBLIC_GENERATED)?;
+    Ok([of_node, code_of(Config::new(), schemas, CLIENT_GENERATED)?].concat())
 }
 
 /// One Rust file in `directory` for each package.
@@ -113,7 +122,9 @@ mod tests {
                 "ringfort.cluster.v1.rs",
                 "ringfort.peer.v1.rs",
                 "ringfort.v1.rs",
-                "descriptors.binpb"
+                "descriptors.binpb",
+                "ringfort.gateway.v1.rs",
+                "ringfort.gateway.v1.rs"
             ]
         );
         for (name, code) in &files {

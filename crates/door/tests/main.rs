@@ -20,6 +20,7 @@ mod libraries;
 mod list;
 mod overload;
 mod property;
+mod protobuf;
 mod raw;
 mod refused;
 mod slow;

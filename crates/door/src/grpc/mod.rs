@@ -44,6 +44,7 @@ mod status;
 mod tally;
 mod view;
 
+pub(crate) use generated::gateway;
 pub use generated::v1;
 pub(crate) use health::Readiness;
 pub(crate) use metadata::is_call;

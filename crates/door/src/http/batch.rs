@@ -1,5 +1,6 @@
 //! `POST /v1/batch`: many operations in one request.
 
+use http::header::{ACCEPT, CONTENT_TYPE};
 use ringfort_request::{Batch, BatchResults, Done, OperationResult, Refusal};
 
 use super::call::Call;
@@ -9,7 +10,7 @@ use super::pieces::{self, Document, Step};
 use super::query::Query;
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
-use super::{batch_request, json_body, problem};
+use super::{batch_request, json_body, problem, protobuf};
 use crate::Keys;
 use crate::rules::admission::Limit;
 use crate::rules::batch::{admit_values, execute};
@@ -32,19 +33,26 @@ pub(crate) async fn serve<B: Keys>(
         bytes_max: limits.request_bytes_max,
         setting: "limits.max_request_bytes",
     };
-    let upload = json_body::read(backend, &head, body, limit, call.deadline(&head)).await?;
-    let (operations, atomic) = batch_request::parse(&upload.bytes, limits.value_bytes_max)?;
+    let upload;
+    let (operations, atomic) = if protobuf::is_named(&call.parts.headers, CONTENT_TYPE) {
+        head.refuse_coding()?;
+        upload = body.read(backend, limit, call.deadline(&head)).await?;
+        protobuf::parse_batch(&upload.bytes, limits.value_bytes_max)?
+    } else {
+        upload = json_body::read(backend, &head, body, limit, call.deadline(&head)).await?;
+        batch_request::parse(&upload.bytes, limits.value_bytes_max)?
+    };
     let context = call.hand_over(backend, &head).await?;
     let batch = Batch { operations, atomic, identity };
     let mut results = execute(backend, &call.access, &context, batch).await?;
     let reservation = admit_values(backend, &mut results);
-    Ok(Reply {
-        replayed: results.iter().any(is_replayed),
-        ..Reply::new(
-            Content::Json,
-            pieces::body(ResultsDocument::new(results, base64), reservation),
-        )
-    })
+    let replayed = results.iter().any(is_replayed);
+    let (content, body) = if protobuf::is_named(&call.parts.headers, ACCEPT) {
+        (Content::Protobuf, protobuf::results(results, reservation))
+    } else {
+        (Content::Json, pieces::body(ResultsDocument::new(results, base64), reservation))
+    };
+    Ok(Reply { replayed, ..Reply::new(content, body) })
 }
 
 fn is_replayed(result: &Result<OperationResult, Refusal>) -> bool {

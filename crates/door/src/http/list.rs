@@ -1,6 +1,7 @@
 //! `GET /v1/kv`: listings, page by page.
 
 use bytes::Bytes;
+use http::header::ACCEPT;
 use ringfort_request::{Code, Item, List, Refusal};
 use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
@@ -8,6 +9,7 @@ use super::call::Call;
 use super::head::Head;
 use super::json::{self, BytesWriter};
 use super::pieces::{self, Document, Step};
+use super::protobuf;
 use super::query::{self, Query};
 use super::reply::{Content, Reply};
 use super::upload::Arriving;
@@ -32,6 +34,11 @@ pub(crate) async fn serve<B: Keys>(
         listing::continues_after(&page)?.map(|last| cursor::write(&list, base64, last));
     let bytes = page.items.iter().map(|item| item.key.as_bytes().len() + item.value.len()).sum();
     let reservation = held::admit(backend, bytes)?;
+    let staleness_ms = call.aged(backend.now(), page.staleness_ms);
+    if protobuf::is_named(&call.parts.headers, ACCEPT) {
+        let body = protobuf::page(page.items, next_cursor, reservation);
+        return Ok(Reply { staleness_ms, ..Reply::new(Content::Protobuf, body) });
+    }
     let document = PageDocument {
         items: page.items.into_iter(),
         open_item: None,
@@ -41,10 +48,7 @@ pub(crate) async fn serve<B: Keys>(
         keys_only: list.keys_only,
         base64,
     };
-    Ok(Reply {
-        staleness_ms: call.aged(backend.now(), page.staleness_ms),
-        ..Reply::new(Content::Json, pieces::body(document, reservation))
-    })
+    Ok(Reply { staleness_ms, ..Reply::new(Content::Json, pieces::body(document, reservation)) })
 }
 
 fn parse(query: &Query) -> Result<(List, bool), Refusal> {

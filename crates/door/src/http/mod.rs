@@ -27,7 +27,7 @@
 //! - No part of a request target is dropped: over HTTP/1 a raw `#` is refused. (Over HTTP/2 it cannot be seen; see `heads`.)
 //! - A panic of a handler is an answer (500), not the end of its connection.
 //!
-//! Left out on purpose: ranges, compression, content negotiation (but for the two formats of metrics).
+//! Left out on purpose: ranges, compression, content negotiation (but for the two formats of metrics, and [`protobuf`] for gateways).
 //!
 //! Sources: RFC 9110 (semantics), RFC 9112 (HTTP/1.1), RFC 9113 (HTTP/2), RFC 9457 (problems).
 
@@ -60,6 +60,7 @@ mod options;
 mod percent;
 mod pieces;
 mod problem;
+mod protobuf;
 mod protocols;
 mod query;
 mod relay;

@@ -10,7 +10,7 @@ use ringfort_types::{Outcome, Version};
 
 use super::body::Body;
 use super::json::Digits;
-use super::problem;
+use super::{problem, protobuf};
 use crate::{MetricsFormat, OperationKind};
 
 /// `Ringfort-Code`.
@@ -24,6 +24,9 @@ pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("ringfort-ttl-ms")
 /// `Ringfort-Staleness-Ms`.
 pub(crate) const STALENESS_MS: HeaderName = HeaderName::from_static("ringfort-staleness-ms");
 
+/// `Accept-Post`.
+const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
+
 /// The credentials that a 401 asks for.
 const CHALLENGES: &str = r#"Basic realm="ringfort", charset="UTF-8", Bearer realm="ringfort""#;
 
@@ -36,6 +39,8 @@ pub(crate) enum Content {
     Octets,
     /// JSON.
     Json,
+    /// Protobuf for a gateway.
+    Protobuf,
     /// A refusal.
     Problem,
     /// Metrics.
@@ -48,6 +53,7 @@ impl Content {
             Self::None => None,
             Self::Octets => Some("application/octet-stream"),
             Self::Json => Some("application/json"),
+            Self::Protobuf => Some(protobuf::MEDIA_TYPE),
             Self::Problem => Some("application/problem+json"),
             Self::Metrics(MetricsFormat::Prometheus) => {
                 Some("text/plain; version=0.0.4; charset=utf-8")
@@ -79,6 +85,8 @@ pub(crate) struct Reply {
     pub(crate) is_secret: bool,
     /// A router passes it on. That tells a client to stay with the router, instead of dialling the nodes of the map.
     pub(crate) is_relayed: bool,
+    /// Tells a gateway that batches may be sent in protobuf.
+    pub(crate) announces_protobuf: bool,
     /// The methods of the route, for 405.
     pub(crate) allow: Option<&'static str>,
     /// Where progress can be watched, for 202.
@@ -102,6 +110,7 @@ impl Reply {
             replayed: false,
             is_secret: false,
             is_relayed: false,
+            announces_protobuf: false,
             allow: None,
             location: None,
             code: None,
@@ -142,7 +151,7 @@ impl Reply {
             // each time, and a 304 saves the transfer of the value.
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         }
-        if let Content::Metrics(_) = self.content {
+        if let Content::Metrics(_) | Content::Protobuf = self.content {
             headers.insert(VARY, HeaderValue::from_static("accept"));
         }
         if let Some(version) = self.etag {
@@ -168,6 +177,9 @@ impl Reply {
         }
         if self.replayed {
             headers.insert(REPLAYED, HeaderValue::from_static("true"));
+        }
+        if self.announces_protobuf {
+            headers.insert(ACCEPT_POST, HeaderValue::from_static(protobuf::MEDIA_TYPE));
         }
         if let Some(methods) = self.allow {
             headers.insert(ALLOW, HeaderValue::from_static(methods));

@@ -1,6 +1,7 @@
 //! Routes other than those of one key: what they have in common, and the documents a node gives about itself.
 
 use http::Method;
+use http::header::ACCEPT;
 use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
@@ -12,7 +13,9 @@ use super::query::Query;
 use super::reply::{Content, Reply};
 use super::route::Route;
 use super::upload::Arriving;
-use super::{HttpDoor, accept, auth, batch, change, cluster, list, relay, session, update};
+use super::{
+    HttpDoor, accept, auth, batch, change, cluster, list, protobuf, relay, session, update,
+};
 use crate::Backend;
 
 /// The API's own description.
@@ -68,7 +71,10 @@ impl<B: Backend> HttpDoor<B> {
         Ok(match route {
             Route::Index => Reply::json(INDEX.as_bytes().to_vec()),
             Route::Live => Reply::json(b"{\"live\":true}".to_vec()),
-            Route::Ready => readiness(&backend.readiness().await),
+            Route::Ready => Reply {
+                announces_protobuf: protobuf::is_named(&call.parts.headers, ACCEPT),
+                ..readiness(&backend.readiness().await)
+            },
             Route::Metrics => {
                 let format = accept::metrics_format(&call.parts.headers);
                 let text = backend.metrics(format).await;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::HeaderValue;
 use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Collected, Full, Limited};
 use hyper::body::Body;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
@@ -17,6 +17,7 @@ use crate::error::{ConnectError, Failure};
 use crate::handshake::Mismatch;
 use crate::http2::{Lease, Sent};
 use crate::pool::{Connection, Pool};
+use crate::protobuf::Unencoded;
 use crate::wire;
 
 /// The server's deadline is earlier than the client's by this time, or by a tenth of the remaining time if that is less. Its response
@@ -75,6 +76,31 @@ impl<'a> Attempt<'a> {
     }
 
     async fn exchange(&self, progress: &Progress) -> Result<Answer, Failure> {
+        match &self.call.batch {
+            None => self.send(progress).await,
+            Some(batch) => Box::pin(self.send_batch(batch, progress)).await,
+        }
+    }
+
+    /// Sends a batch in the format that the server takes.
+    async fn send_batch(&self, batch: &Unencoded, progress: &Progress) -> Result<Answer, Failure> {
+        let (begun, mut as_protobuf) = (Instant::now(), self.pool.takes_protobuf.load(Relaxed));
+        loop {
+            let call = batch.encode(self.call, as_protobuf).map_err(Failure::Invalid)?;
+            let server_time = self.server_time.saturating_sub(begun.elapsed());
+            let answer = Attempt { call: &call, server_time, ..*self }.send(progress).await?;
+            if !as_protobuf || answer.status != StatusCode::UNSUPPORTED_MEDIA_TYPE {
+                return Ok(answer);
+            }
+            // An older node has taken over the address. It has executed nothing.
+            as_protobuf = false;
+            self.pool.takes_protobuf.store(false, Relaxed);
+            progress.is_sent.store(false, Relaxed);
+            progress.has_head.store(false, Relaxed);
+        }
+    }
+
+    async fn send(&self, progress: &Progress) -> Result<Answer, Failure> {
         let mut server_time = self.server_time;
         if let Some(lease) = self.pool.lease(self.call) {
             let begun = Instant::now();

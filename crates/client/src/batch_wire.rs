@@ -1,4 +1,6 @@
-//! The JSON bodies of batches. A request has the shortest form, so that a router never passes on more than it has received.
+//! The JSON bodies of batches, and the meaning of their results.
+//!
+//! A request has the shortest form, so that a router never passes on more than it has received.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -10,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Answer;
 use crate::wire::{bytes_of, code_of_status, json, outcome};
+use crate::{generated, protobuf};
 
 pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
     let ops = operations.iter().map(OperationRequest::of).collect::<Result<_, _>>()?;
@@ -19,11 +22,16 @@ pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, St
 }
 
 pub(crate) fn decode(answer: &Answer, operations: &[Operation]) -> Result<BatchResults, String> {
-    let BatchAnswer { results } = json(&answer.body)?;
+    let results = if protobuf::is_chosen(answer) {
+        protobuf::results(&answer.body)?
+    } else {
+        let BatchAnswer { results } = json(&answer.body)?;
+        results.into_iter().map(ResultAnswer::into_message).collect::<Result<_, _>>()?
+    };
     if results.len() != operations.len() {
         return Err(format!("{} results for {} operations", results.len(), operations.len()));
     }
-    let convert = |(result, operation): (ResultAnswer, _)| {
+    let convert = |(result, operation): (generated::OperationResult, _)| {
         let replayed = result.replayed;
         let result = result.into_result(operation, answer.may_be_repeated)?;
         Ok(result.map(|done| OperationResult { done, replayed }))
@@ -97,7 +105,7 @@ impl OperationRequest {
 }
 
 /// Converts a condition to `if_version`, the only condition that batches support. 0: the key is absent.
-fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
+pub(crate) fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
     match condition {
         Condition::Always => Ok(None),
         Condition::Absent => Ok(Some(0)),
@@ -133,6 +141,36 @@ struct ResultAnswer {
 }
 
 impl ResultAnswer {
+    fn into_message(self) -> Result<generated::OperationResult, String> {
+        let Self {
+            status,
+            version,
+            deleted,
+            ttl_ms,
+            replayed,
+            code,
+            detail,
+            outcome,
+            current_version,
+            ..
+        } = self;
+        let value = bytes_of(self.value, self.value_b64.as_deref())?;
+        Ok(generated::OperationResult {
+            status: status.into(),
+            version,
+            deleted,
+            value,
+            ttl_ms,
+            replayed,
+            code,
+            detail,
+            outcome,
+            current_version,
+        })
+    }
+}
+
+impl generated::OperationResult {
     /// Converts the result of an operation. `may_be_repeated`: an earlier attempt of the batch may have been applied.
     fn into_result(
         self,
@@ -154,15 +192,17 @@ impl ResultAnswer {
             Operation::Delete { .. } => Done::Deleted(Some(needed()?)),
             Operation::Get { .. } => Done::Got(Some(Found {
                 version: needed()?,
-                value: bytes_of(self.value, self.value_b64.as_deref())?
-                    .ok_or("a result has no value")?,
+                value: self.value.ok_or("a result has no value")?,
                 ttl_ms: self.ttl_ms,
             })),
         }))
     }
 
     fn into_refusal(self, write: bool, may_be_repeated: bool) -> Refusal {
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status = u16::try_from(self.status)
+            .ok()
+            .and_then(|status| StatusCode::from_u16(status).ok())
+            .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let code =
             self.code.as_deref().and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
         let outcome = outcome(self.outcome.as_deref(), status);

@@ -13,6 +13,7 @@ use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error};
 use crate::pool::Pool;
+use crate::protobuf::Unencoded;
 use crate::retry::{self, Retries};
 use crate::wire;
 
@@ -29,6 +30,8 @@ pub(crate) struct Call {
     pub(crate) target: String,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) body: Bytes,
+    /// A gateway's batch, in place of the body.
+    pub(crate) batch: Option<Arc<Unencoded>>,
     pub(crate) safety: RetrySafety,
     /// Whether the route supports `Ringfort-Timeout-Ms`.
     pub(crate) bounded: bool,
@@ -47,6 +50,7 @@ impl Call {
             target,
             headers: Vec::new(),
             body: Bytes::new(),
+            batch: None,
             safety,
             bounded: false,
             is_slow: false,
@@ -70,7 +74,7 @@ impl Call {
     }
 
     pub(crate) fn is_large(&self) -> bool {
-        self.body.len() >= LARGE_BODY
+        self.batch.as_ref().map_or(self.body.len(), |batch| batch.bytes) >= LARGE_BODY
     }
 }
 

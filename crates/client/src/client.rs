@@ -355,6 +355,10 @@ impl Client {
         self.routing.as_ref().is_some_and(|routing| routing.is_monitored())
     }
 
+    pub(crate) fn is_gateway(&self) -> bool {
+        self.routing.as_ref().is_some_and(|routing| routing.settings.mode == Mode::Gateway)
+    }
+
     pub(crate) fn requester(&self) -> Requester<'_> {
         self.requester_for(Envelope::new(self.options.timeout))
     }

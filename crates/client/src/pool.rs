@@ -10,7 +10,7 @@
 //! that a restarted server behind a name or a load balancer gets its share again.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -59,6 +59,8 @@ pub(crate) struct Pool {
     shared: Arc<Shared>,
     idle: Mutex<Vec<Idle>>,
     http2: Arc<http2::Connections>,
+    /// Whether the server takes batches in protobuf. Only a gateway finds that out.
+    pub(crate) takes_protobuf: AtomicBool,
 }
 
 /// What all pools of a client share. Values are replaced as a whole, so a poisoned lock is usable.
@@ -133,6 +135,7 @@ impl Pool {
             endpoint,
             shared,
             idle: Mutex::default(),
+            takes_protobuf: AtomicBool::new(false),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The requests for keys and sessions, as [`Client`] and [`Gateway`](crate::Gateway) share them.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
@@ -16,6 +17,7 @@ use crate::client::{Client, is_success};
 use crate::error::Error;
 use crate::gateway::Envelope;
 use crate::keys::{ListPage, ListQuery};
+use crate::protobuf::{self, Unencoded};
 use crate::security::Credentials;
 use crate::{batch_wire, wire};
 
@@ -63,15 +65,12 @@ impl Requester<'_> {
             return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
         }
         let target = list_target(query, self.wants_base64());
-        let mut call = self.call(Method::GET, target, RetrySafety::Read);
+        let mut call = self.call_for_many(Method::GET, target, RetrySafety::Read);
         call.is_slow = self.client.is_monitored();
-        call.has_many_keys = true;
         let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
         self.client.decode(&call, &answer, |answer| {
-            let wire::PageAnswer { items, next_cursor } = wire::json(&answer.body)?;
-            let items =
-                items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
-            Ok((ListPage { items, next_cursor }, answer.number(&wire::STALENESS)))
+            let decode = if protobuf::is_chosen(answer) { protobuf::page } else { json_page };
+            Ok((decode(&answer.body)?, answer.number(&wire::STALENESS)))
         })
     }
 
@@ -128,14 +127,16 @@ impl Requester<'_> {
         let reads = !operations.iter().all(Operation::is_write);
         let target =
             if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
-        let mut call = self
-            .call(Method::POST, target.into(), safety)
-            .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
-        call.body =
-            batch_wire::encode(operations, atomic).map_err(|why| Error::invalid(why, writes))?;
+        let mut call = self.call_for_many(Method::POST, target.into(), safety);
+        let invalid = |why| Error::invalid(why, writes);
+        if self.client.is_gateway() {
+            call.batch = Some(Arc::new(Unencoded::new(operations, atomic).map_err(invalid)?));
+        } else {
+            call.headers.push((CONTENT_TYPE, HeaderValue::from_static(wire::JSON)));
+            call.body = batch_wire::encode(operations, atomic).map_err(invalid)?;
+        }
         // At the end of a shortened attempt, the node would answer 200 with unfinished operations.
         call.is_slow = !atomic && self.client.is_monitored();
-        call.has_many_keys = true;
         add_identity(&mut call, identity)?;
         // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
         let key =
@@ -146,7 +147,13 @@ impl Requester<'_> {
         Ok((results, answer.may_be_repeated))
     }
 
-    /// Whether values are asked for in base64. As text, each byte may take six.
+    /// The request of a batch or a listing.
+    fn call_for_many(&self, method: Method, target: String, safety: RetrySafety) -> Call {
+        let call = Call { has_many_keys: true, ..self.call(method, target, safety) };
+        if self.client.is_gateway() { protobuf::offer(call) } else { call }
+    }
+
+    /// Whether values in JSON are asked for in base64. As text, each byte may take six.
     fn wants_base64(&self) -> bool {
         self.client.shared.arrivals.is_some()
     }
@@ -168,6 +175,12 @@ impl Requester<'_> {
         }
         call
     }
+}
+
+fn json_page(body: &Bytes) -> Result<ListPage, String> {
+    let wire::PageAnswer { items, next_cursor } = wire::json(body)?;
+    let items = items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
+    Ok(ListPage { items, next_cursor })
 }
 
 fn done(method: &Method, answer: &Answer) -> Result<Done, String> {

@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderValue;
 use ringfort_client::{Client, Envelope};
-use ringfort_types::request::{Condition, Consistency, Identity, List, Operation, Trace, Write};
-use ringfort_types::{Code, Key, Outcome, SessionId};
+use ringfort_types::request::{
+    Batch, Condition, Consistency, Done, Identity, List, Operation, Trace, Write,
+};
+use ringfort_types::{Code, Key, Outcome, SessionId, Version};
 
 use crate::fake::{Act, unreachable_endpoint};
 use crate::nodes::{Node, TIMEOUT, UNAVAILABLE, map, ok, soon, until};
@@ -14,6 +16,19 @@ use crate::nodes::{Node, TIMEOUT, UNAVAILABLE, map, ok, soon, until};
 fn write(identity: Identity) -> Write {
     let (key, condition) = (Key::new("k").unwrap(), Condition::Always);
     Write { operation: Operation::Put { key, value: "v".into(), ttl: None, condition }, identity }
+}
+
+fn small_pages() -> List {
+    List {
+        prefix: Bytes::new(),
+        start: Bytes::new(),
+        end: None,
+        after: None,
+        limit: 100,
+        bytes_max: 5,
+        keys_only: false,
+        consistency: Consistency::Linearizable,
+    }
 }
 
 #[tokio::test]
@@ -99,19 +114,47 @@ async fn after_a_page_that_was_too_large_the_node_is_asked_for_less() {
     let page = ok(&format!(r#"{{"items":[{}]}}"#, items.join(",")));
     let node = Node::start(&[page, ok(r#"{"items":[]}"#)]).await;
     let gateway = node.builder().build_gateway().unwrap();
-    let mut list = List {
-        prefix: Bytes::new(),
-        start: Bytes::new(),
-        end: None,
-        after: None,
-        limit: 100,
-        bytes_max: 5,
-        keys_only: false,
-        consistency: Consistency::Linearizable,
-    };
+    let mut list = small_pages();
     let page = gateway.list(Envelope::new(TIMEOUT), &list).await.unwrap();
     assert_eq!((page.items.len(), page.more), (2, true));
     list.after = Some(page.items[1].key.clone());
     assert!(!gateway.list(Envelope::new(TIMEOUT), &list).await.unwrap().more);
     assert_eq!(node.requests("GET /v1/kv")[1].line(), "GET /v1/kv?start=b%00&limit=2 HTTP/1.1");
+}
+
+const PROTOBUF: &str = "application/vnd.ringfort.gateway.v1+protobuf";
+const IN_PROTOBUF: &str = "content-type: application/vnd.ringfort.gateway.v1+protobuf\r\n";
+
+#[tokio::test]
+async fn a_batch_is_sent_again_in_json_if_an_older_node_has_taken_over() {
+    let announcement = format!("accept-post: {PROTOBUF}\r\n").leak();
+    let node = Node::start(&[]).await;
+    node.script().ready = Some(Act::Answer(200, announcement, "{}"));
+    let gateway = node.builder().route(false).sessions(false).build_gateway().unwrap();
+    until(|| gateway.health().nodes[0].is_healthy).await;
+    let refused = Act::Answer(415, "", r#"{"code":"unsupported_media_type"}"#);
+    node.script().acts =
+        [refused, ok(r#"{"results":[{"status":200,"version":3}]}"#), Act::Close].into();
+    let Write { operation, identity } = write(Identity::None);
+    let batch = Batch { operations: vec![operation], atomic: false, identity };
+    let result = gateway.batch(Envelope::new(TIMEOUT), &batch).await.unwrap().remove(0);
+    assert_eq!(result.unwrap().done, Done::Put(Version(3)));
+    let seen = node.requests("POST");
+    let formats: Vec<_> = seen.iter().filter_map(|seen| seen.header("content-type")).collect();
+    assert_eq!(formats, [PROTOBUF, "application/json"]);
+    assert_eq!(seen[0].body, b"\x0a\x08\x0a\x01k\x1a\x03\x0a\x01v");
+
+    let lost = gateway.batch(Envelope::new(TIMEOUT), &batch).await.unwrap_err();
+    assert_eq!((lost.outcome, node.requests("POST").len()), (Some(Outcome::Unknown), 3));
+}
+
+#[tokio::test]
+async fn a_page_in_protobuf_is_accepted_only_with_its_end() {
+    let (whole, cut_off) = ("\x0a\x05\x0a\x01k\x18\x01\x12\x00", "\x0a\x05\x0a\x01k\x18\x01");
+    let node = Node::start(&[whole, cut_off].map(|body| Act::Answer(200, IN_PROTOBUF, body))).await;
+    let gateway = node.builder().build_gateway().unwrap();
+    let page = gateway.list(Envelope::new(TIMEOUT), &small_pages()).await.unwrap();
+    assert_eq!((page.items[0].key.as_bytes(), page.more), (&b"k"[..], false));
+    let refusal = gateway.list(Envelope::new(TIMEOUT), &small_pages()).await.unwrap_err();
+    assert!(refusal.detail.contains("the page has no end"), "{refusal}");
 }

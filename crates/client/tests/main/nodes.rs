@@ -20,6 +20,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Script {
     /// The response to everything.
     pub(crate) always: Option<Act>,
+    /// Default: 200.
+    pub(crate) ready: Option<Act>,
     /// Default: 404.
     pub(crate) map: Option<Act>,
     /// Default: the next id.
@@ -84,7 +86,7 @@ impl Script {
         self.always.clone().unwrap_or_else(|| match seen.line().split(' ').nth(1).unwrap() {
             // The preface of HTTP/2.
             "*" => Act::Close,
-            "/readyz" => ok("{}"),
+            "/readyz" => self.ready.clone().unwrap_or_else(|| ok("{}")),
             "/v1/cluster/map" => self.map.clone().unwrap_or(Act::Answer(404, "", "{}")),
             "/v1/sessions" => {
                 self.opened += 1;

@@ -195,6 +195,42 @@ fn a_batch_of_exactly_the_largest_size_is_accepted() -> Result<()> {
 }
 
 #[test]
+fn large_and_replayed_answers_have_the_same_bytes() -> Result<()> {
+    let twins = Twins::start()?;
+    let same = |method, target: &str, headers: &[(&str, &str)], body: &[u8]| -> Result<Response> {
+        let headers = &[headers, &[("Ringfort-Timeout-Ms", "60000")]].concat();
+        let request = Request { method, target, headers, body };
+        let (direct, routed) =
+            (twins.direct.client().send(&request)?, twins.router.client().send(&request)?);
+        ensure!(
+            direct.status == 200 && routed.body == direct.body,
+            "{method} {target}: {:.300}",
+            routed.text()
+        );
+        Ok(routed)
+    };
+    for (key, bytes) in [("a", 3 << 20), ("b", 1 << 20), ("c", 0), ("%ff", 5)] {
+        same("PUT", &format!("/v1/kv/{key}"), &[], &vec![b'v'; bytes])?;
+    }
+    // The page ends by its size.
+    let page = same("GET", "/v1/kv", &[], b"")?.json();
+    same("GET", &format!("/v1/kv?cursor={}", page["next_cursor"].as_str().unwrap()), &[], b"")?;
+    same("GET", "/v1/kv?keys_only=true&limit=4&encoding=base64", &[], b"")?;
+    // The values exceed `limits.max_request_bytes`.
+    let gets = json!({"ops": vec![json!({"op": "get", "key": "a"}); 6]});
+    same("POST", "/v1/batch", &[JSON], gets.to_string().as_bytes())?;
+    for (atomic, once) in [(true, "1"), (true, "1"), (false, "2"), (false, "2")] {
+        let ops = ["get", "delete", "delete", "get"].map(|op| json!({"op": op, "key": "c"}));
+        let put = json!({"op": "put", "key": "c", "value": ""});
+        let failing = json!({"op": "put", "key": "c", "value": "", "if_version": 999});
+        let ops = [&ops[..], &[put], &[failing][usize::from(atomic)..]].concat();
+        let batch = json!({"ops": ops, "atomic": atomic}).to_string();
+        same("POST", "/v1/batch", &[JSON, ("Idempotency-Key", once)], batch.as_bytes())?;
+    }
+    Ok(())
+}
+
+#[test]
 fn conflicting_lengths_mean_the_same_and_smuggle_nothing() -> Result<()> {
     let twins = Twins::start()?;
     let inner = "PUT /v1/kv/smuggled HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n";

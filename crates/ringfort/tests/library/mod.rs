@@ -1,5 +1,7 @@
 //! The client library with real nodes.
 
+mod nginx;
+
 use std::error::Error;
 use std::time::{Duration, Instant};
 

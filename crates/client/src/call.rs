@@ -13,10 +13,11 @@ use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error};
 use crate::pool::Pool;
+use crate::protobuf::Unencoded;
 use crate::retry::{self, Retries};
 use crate::wire;
 
-/// Attempts with a body of this size get all of the remaining time.
+/// Attempts with a body of this size get all of the remaining time, and a connection of their own.
 const LARGE_BODY: usize = 64 << 10;
 /// How often each endpoint is tried.
 const ROUNDS: u32 = 2;
@@ -29,6 +30,8 @@ pub(crate) struct Call {
     pub(crate) target: String,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) body: Bytes,
+    /// A gateway's batch, in place of the body.
+    pub(crate) batch: Option<Arc<Unencoded>>,
     pub(crate) safety: RetrySafety,
     /// Whether the route supports `Ringfort-Timeout-Ms`.
     pub(crate) bounded: bool,
@@ -36,6 +39,8 @@ pub(crate) struct Call {
     pub(crate) is_slow: bool,
     /// Whether the last response is the result, also if it is a refusal.
     pub(crate) is_raw: bool,
+    /// Whether it is a batch or a listing.
+    pub(crate) has_many_keys: bool,
 }
 
 impl Call {
@@ -45,10 +50,12 @@ impl Call {
             target,
             headers: Vec::new(),
             body: Bytes::new(),
+            batch: None,
             safety,
             bounded: false,
             is_slow: false,
             is_raw: false,
+            has_many_keys: false,
         }
     }
 
@@ -63,7 +70,11 @@ impl Call {
 
     /// Whether one attempt gets all of the time: the request cannot be repeated, or takes long to send or to execute.
     pub(crate) fn needs_all_time(&self) -> bool {
-        self.safety == RetrySafety::NotIdempotent || self.is_slow || self.body.len() >= LARGE_BODY
+        self.safety == RetrySafety::NotIdempotent || self.is_slow || self.is_large()
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.batch.as_ref().map_or(self.body.len(), |batch| batch.bytes) >= LARGE_BODY
     }
 }
 

@@ -50,7 +50,7 @@ impl Default for Options {
     }
 }
 
-/// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently, each on its own connection.
+/// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently.
 pub struct Client {
     pools: Vec<Arc<Pool>>,
     pub(crate) shared: Arc<Shared>,
@@ -353,6 +353,10 @@ impl Client {
     /// Whether health checks find a node that hangs, so that slow calls need not keep time for another node.
     pub(crate) fn is_monitored(&self) -> bool {
         self.routing.as_ref().is_some_and(|routing| routing.is_monitored())
+    }
+
+    pub(crate) fn is_gateway(&self) -> bool {
+        self.routing.as_ref().is_some_and(|routing| routing.settings.mode == Mode::Gateway)
     }
 
     pub(crate) fn requester(&self) -> Requester<'_> {

@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn any_other_arrow_is_forbidden() {
         for (name, dependencies, arrow) in [
-            ("types", "[dependencies]\nringfort-disk = {}", "types -> env"),
+            ("types", "[dependencies]\nringfort-disk = {}", "types -> disk"),
             ("raft", "[dependencies]\nringfort-log = {}", "raft -> log"),
             ("log", "[dependencies]\nringfort-sim = {}", "log -> sim"),
             ("log", "[build-dependencies]\nringfort-node = {}", "log -> node (build"),

@@ -28,13 +28,14 @@
 //! - No part of a request target is dropped: over HTTP/1 a raw `#` is refused. (Over HTTP/2 it cannot be seen; see `heads`.)
 //! - A panic of a handler is an answer (500), not the end of its connection.
 //!
-//! Left out on purpose: ranges, compression, content negotiation (but for the two formats of metrics).
+//! Left out on purpose: ranges, compression, content negotiation (but for the two formats of metrics, and [`protobuf`] for gateways).
 //!
 //! Sources: RFC 9110 (semantics), RFC 9112 (HTTP/1.1), RFC 9113 (HTTP/2), RFC 9457 (problems).
 
 mod api;
 pub(crate) mod connection;
 mod options;
+mod protobuf;
 pub(crate) mod request;
 pub(crate) mod response;
 mod routes;

@@ -20,6 +20,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Script {
     /// The response to everything.
     pub(crate) always: Option<Act>,
+    /// Default: 200.
+    pub(crate) ready: Option<Act>,
     /// Default: 404.
     pub(crate) map: Option<Act>,
     /// Default: the next id.
@@ -82,7 +84,9 @@ impl Deref for Node {
 impl Script {
     fn respond(&mut self, seen: &Seen) -> Act {
         self.always.clone().unwrap_or_else(|| match seen.line().split(' ').nth(1).unwrap() {
-            "/readyz" => ok("{}"),
+            // The preface of HTTP/2.
+            "*" => Act::Close,
+            "/readyz" => self.ready.clone().unwrap_or_else(|| ok("{}")),
             "/v1/cluster/map" => self.map.clone().unwrap_or(Act::Answer(404, "", "{}")),
             "/v1/sessions" => {
                 self.opened += 1;

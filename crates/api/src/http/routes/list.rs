@@ -1,10 +1,12 @@
 //! `GET /v1/kv`: listings, page by page.
 
 use bytes::Bytes;
+use http::header::ACCEPT;
 use ringfort_request::{Code, Item, List, Refusal};
 use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
 use crate::Keys;
+use crate::http::protobuf;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
 use crate::http::request::query::{self, Query};
@@ -32,6 +34,11 @@ pub(crate) async fn serve<B: Keys>(
         listing::continues_after(&page)?.map(|last| cursor::write(&list, base64, last));
     let bytes = page.items.iter().map(|item| item.key.as_bytes().len() + item.value.len()).sum();
     let reservation = held::admit(backend, bytes)?;
+    let staleness_ms = call.aged(backend.now(), page.staleness_ms);
+    if protobuf::is_named(&call.parts.headers, ACCEPT) {
+        let body = protobuf::page(page.items, next_cursor, reservation);
+        return Ok(Reply { staleness_ms, ..Reply::new(Content::Protobuf, body) });
+    }
     let document = PageDocument {
         items: page.items.into_iter(),
         open_item: None,
@@ -41,10 +48,7 @@ pub(crate) async fn serve<B: Keys>(
         keys_only: list.keys_only,
         base64,
     };
-    Ok(Reply {
-        staleness_ms: call.aged(backend.now(), page.staleness_ms),
-        ..Reply::new(Content::Json, pieces::body(document, reservation))
-    })
+    Ok(Reply { staleness_ms, ..Reply::new(Content::Json, pieces::body(document, reservation)) })
 }
 
 fn parse(query: &Query) -> Result<(List, bool), Refusal> {

@@ -1,6 +1,7 @@
 //! Routes other than those of one key: what they have in common, and the documents a node gives about itself.
 
 use http::Method;
+use http::header::ACCEPT;
 use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
@@ -9,6 +10,7 @@ use super::{auth, batch, change, cluster, list, relay, session, update};
 use crate::Backend;
 use crate::http::HttpApi;
 use crate::http::options::BuildInfo;
+use crate::http::protobuf;
 use crate::http::request::accept;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
@@ -70,7 +72,10 @@ impl<B: Backend> HttpApi<B> {
         Ok(match route {
             Route::Index => Reply::json(INDEX.as_bytes().to_vec()),
             Route::Live => Reply::json(b"{\"live\":true}".to_vec()),
-            Route::Ready => readiness(&backend.readiness().await),
+            Route::Ready => Reply {
+                announces_protobuf: protobuf::is_named(&call.parts.headers, ACCEPT),
+                ..readiness(&backend.readiness().await)
+            },
             Route::Metrics => {
                 let format = accept::metrics_format(&call.parts.headers);
                 let text = backend.metrics(format).await;

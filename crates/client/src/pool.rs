@@ -58,7 +58,7 @@ pub(crate) struct Pool {
     authority: http::HeaderValue,
     shared: Arc<Shared>,
     idle: Mutex<Vec<Idle>>,
-    http2: Arc<http2::Connections>,
+    pub(crate) http2: Arc<http2::Connections>,
     /// Whether the server takes batches in protobuf. Only a gateway finds that out.
     pub(crate) takes_protobuf: AtomicBool,
 }

@@ -17,8 +17,10 @@ use tokio::sync::oneshot;
 use crate::endpoint::Endpoint;
 use crate::stream::Stream;
 
-/// The bytes of a response that may arrive before they are read.
+/// The bytes of a response that may arrive before they are read, if the client has a budget for responses.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
+/// The same without a budget. It exceeds the window of TCP, so a response from far away is no slower than over HTTP/1.1.
+pub(super) const WIDE_WINDOW_BYTES: u32 = 16 << 20;
 /// The maximum number of streams of a connection. Nodes allow 256.
 const STREAMS_MAX: u32 = 64;
 /// The maximum size of the headers of a response.
@@ -47,12 +49,16 @@ pub(crate) enum Sent {
 
 impl Connection {
     /// Begins HTTP/2 on a new connection, without a time limit. Fails if the server speaks something else, or does not keep it.
-    pub(super) async fn begin(stream: Stream, endpoint: &Endpoint) -> io::Result<Self> {
+    pub(super) async fn begin(
+        stream: Stream,
+        endpoint: &Endpoint,
+        window_bytes: u32,
+    ) -> io::Result<Self> {
         let authority = endpoint.authority().parse().map_err(io::Error::other)?;
         let (sender, mut connection) = h2::client::Builder::new()
             .enable_push(false)
-            .initial_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(STREAMS_MAX * WINDOW_BYTES)
+            .initial_window_size(window_bytes)
+            .initial_connection_window_size(STREAMS_MAX * window_bytes)
             .max_header_list_size(HEAD_BYTES_MAX)
             .handshake(stream)
             .await

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout};
 
-use super::connection::{Connection, Sent};
+use super::connection::{Connection, Sent, WIDE_WINDOW_BYTES, WINDOW_BYTES};
 use crate::endpoint::Endpoint;
 use crate::pool::{Lifetime, Shared};
 use crate::stream::Stream;
@@ -108,9 +108,10 @@ impl Connections {
             self.lock().paused_until = Some(Instant::now() + UNREACHABLE_PAUSE);
             return;
         };
+        let window = if self.shared.arrivals.is_some() { WINDOW_BYTES } else { WIDE_WINDOW_BYTES };
         if stream.may_speak_http2()
             && let Ok(Ok(connection)) =
-                timeout(OPEN_TIME_MAX, Connection::begin(stream, &self.endpoint)).await
+                timeout(OPEN_TIME_MAX, Connection::begin(stream, &self.endpoint, window)).await
         {
             let (calls_max, connection) = (connection.streams_max(), Arc::new(connection));
             let mut state = self.lock();

@@ -125,7 +125,8 @@ async fn check(routing: &Routing, node: &Node) -> Check {
         match result {
             Ok(answer) if answer.status == StatusCode::OK => return Check::Ready,
             Ok(_) => return Check::NotReady,
-            Err(Failure::Lost(_)) => {}
+            // What broke this connection has probably broken those too, and no check uses them.
+            Err(Failure::Lost(_)) => node.pool.http2.close_all(),
             Err(_) => break,
         }
     }

@@ -22,6 +22,7 @@ const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const END_STREAM_OR_ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
+const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
 const NO_ERROR: u32 = 0;
 const INTERNAL_ERROR: u32 = 2;
 const REFUSED_STREAM: u32 = 7;
@@ -49,6 +50,12 @@ struct Script {
     seen: Vec<usize>,
     /// The first answer ends its connection, as on a node with too many of them.
     is_full: bool,
+    /// The window of a stream that the client has announced last.
+    window: Option<u32>,
+    /// Breaks the open connections of HTTP/1.1 at their next request.
+    break_http1: Arc<tokio::sync::Notify>,
+    /// The connections that have ended.
+    ended: Vec<usize>,
 }
 
 /// Speaks HTTP/2 itself, and passes HTTP/1.1 on to a fake node.
@@ -67,7 +74,12 @@ impl Server {
         tokio::spawn(async move {
             for number in 0.. {
                 let (stream, _) = listener.accept().await.unwrap();
-                tokio::spawn(serve(stream, number, port, Arc::clone(&shared)));
+                let script = Arc::clone(&shared);
+                tokio::spawn(async move {
+                    // A client may end a connection in any way.
+                    drop(serve(stream, number, port, Arc::clone(&script)).await);
+                    script.lock().unwrap().ended.push(number);
+                });
             }
         });
         Self { endpoint, http1, script }
@@ -102,7 +114,11 @@ async fn serve(
         let mut node = TcpStream::connect(("127.0.0.1", port)).await?;
         node.set_nodelay(true)?;
         node.write_all(&preface).await?;
-        return tokio::io::copy_bidirectional(&mut stream, &mut node).await.map(drop);
+        let broken = Arc::clone(&script.lock().unwrap().break_http1);
+        return tokio::select! {
+            copied = tokio::io::copy_bidirectional(&mut stream, &mut node) => copied.map(drop),
+            () = broken.notified() => stream.read_u8().await.map(drop),
+        };
     }
     stream.write_all(&frame(SETTINGS, 0, 0, &[])).await?;
     loop {
@@ -112,7 +128,12 @@ async fn serve(
         let mut payload = vec![0; head as usize >> 8];
         stream.read_exact(&mut payload).await?;
         let out = match (kind, flags & END_STREAM_OR_ACK != 0) {
-            (SETTINGS, false) => frame(SETTINGS, END_STREAM_OR_ACK, 0, &[]),
+            (SETTINGS, false) => {
+                let window = payload.chunks(6).find_map(|of| of.strip_prefix(&INITIAL_WINDOW_SIZE));
+                script.lock().unwrap().window =
+                    window.map(|of| u32::from_be_bytes(of.try_into().unwrap()));
+                frame(SETTINGS, END_STREAM_OR_ACK, 0, &[])
+            }
             (PING, false) => frame(PING, END_STREAM_OR_ACK, 0, &payload),
             // A request without a body is a trial or a health check.
             (HEADERS, true) if script.lock().unwrap().is_full => {
@@ -312,4 +333,36 @@ async fn a_gateway_with_a_budget_has_a_limited_number_of_streams() {
         at_once = calls.join_all().await.iter().filter(|version| **version == OVER_HTTP2).count();
     }
     assert_eq!(at_once, 32);
+    assert_eq!(server.script().window, Some(1 << 20));
+}
+
+#[tokio::test]
+async fn without_a_budget_the_window_is_wider_than_that_of_tcp() {
+    let server = Server::start().await;
+    reach_http2(&server.client(Protocol::PreferHttp2)).await;
+    assert_eq!(server.script().window, Some(16 << 20));
+}
+
+#[tokio::test]
+async fn a_health_check_that_loses_its_connection_gives_up_those_of_http2() {
+    let server = Server::start().await;
+    let builder =
+        server.builder(Protocol::Auto).health_interval(std::time::Duration::from_millis(100));
+    let client = builder.build().unwrap();
+    soon(async {
+        while server.script().seen.is_empty() {
+            // The node behind HTTP/1.1 knows no batches.
+            drop(
+                client.batch(&[Operation::Get { key: Key::new("k").unwrap() }], false, None).await,
+            );
+        }
+    })
+    .await;
+    let used = server.script().seen[0];
+    until(|| {
+        let script = server.script();
+        script.break_http1.notify_waiters();
+        script.ended.contains(&used)
+    })
+    .await;
 }

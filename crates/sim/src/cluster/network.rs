@@ -67,6 +67,17 @@ struct Link {
     newest_arrival: u64,
     in_flight: usize,
     held: VecDeque<(Bytes, Carries)>,
+    first_attempt: FirstAttempt,
+}
+
+/// A process's first attempt to connect for consensus. A server makes it for its first frame, and always learns if it fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum FirstAttempt {
+    #[default]
+    NotNeeded,
+    /// A frame was refused for lack of the connection.
+    Needed,
+    Over,
 }
 
 /// Counts of frames by what happened to them.
@@ -175,6 +186,11 @@ impl Network {
                 state.held.push_back((bytes, carries));
                 return Some([None, None]);
             }
+            if Self::channel(link) == Channel::Consensus
+                && state.first_attempt == FirstAttempt::NotNeeded
+            {
+                state.first_attempt = FirstAttempt::Needed;
+            }
             self.counts.unsent += 1;
             return None;
         }
@@ -273,6 +289,7 @@ impl Network {
             return None;
         }
         self.links[link.0].connected = true;
+        self.links[link.0].first_attempt = FirstAttempt::Over;
         Some(self.release(now, link, mix))
     }
 
@@ -282,10 +299,21 @@ impl Network {
         held.into_iter().flat_map(sent).flatten().collect()
     }
 
-    /// Drops the frames that wait for a connection, because their process has ended or the attempt has failed. Returns
-    /// whether there were any.
-    pub(super) fn forget(&mut self, link: LinkId) -> bool {
-        !std::mem::take(&mut self.links[link.0].held).is_empty()
+    /// Drops the frames that wait for a connection, because their process has ended.
+    pub(super) fn forget(&mut self, link: LinkId) {
+        let state = &mut self.links[link.0];
+        state.held.clear();
+        state.first_attempt = FirstAttempt::NotNeeded;
+    }
+
+    /// Drops the frames that wait for a connection, because the attempt has failed. Returns whether their process learns of that.
+    pub(super) fn fail_attempt(&mut self, link: LinkId) -> bool {
+        let state = &mut self.links[link.0];
+        let is_first = state.first_attempt == FirstAttempt::Needed;
+        if is_first {
+            state.first_attempt = FirstAttempt::Over;
+        }
+        !std::mem::take(&mut state.held).is_empty() || is_first
     }
 
     /// Whether the consensus connection from one node to another is up.
@@ -374,6 +402,23 @@ mod tests {
             }
         }
         longest as f64 / mix.election() as f64
+    }
+
+    /// Otherwise a new member would never introduce itself to a node that does not know it.
+    #[test]
+    fn each_process_learns_that_its_first_connection_fails() {
+        for holds in [false, true] {
+            let mix = Mix { holds, ..Mix::choose(&mut Random::new(1)) };
+            let mut network = Network::new(2, 2, Random::new(1));
+            let link = network.link(0, 1, Channel::Consensus).unwrap();
+            network.cut(link, 0);
+            for _process in 0..2 {
+                network.forget(link);
+                assert!(!network.fail_attempt(link), "nothing was sent");
+                network.send(0, link, Bytes::new(), Carries::Raft, &mix);
+                assert!(network.fail_attempt(link) && !network.fail_attempt(link));
+            }
+        }
     }
 
     #[test]

@@ -534,7 +534,7 @@ impl Run {
     fn give_up(&mut self, link: LinkId) {
         let (from, to) = self.network.ends(link);
         // A paused process attempts nothing.
-        if self.machines[from].paused || !self.network.forget(link) {
+        if self.machines[from].paused || !self.network.fail_attempt(link) {
             return;
         }
         match Network::channel(link) {

@@ -13,7 +13,7 @@ use crate::space::Holdings;
 pub struct Reach {
     /// Shards with a leader.
     pub led: usize,
-    /// Shards without a known leader although a majority of their nodes is up.
+    /// Shards without a known leader although a majority of their nodes is up and takes entries.
     pub missed: usize,
     /// Shards without a majority.
     pub lost: usize,
@@ -93,16 +93,20 @@ impl<W> Worker<W> {
             let configuration = open.replica.configuration();
             let voters =
                 configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
-            let (up, down): (Vec<_>, Vec<_>) =
-                voters.partition(|voter| voter.node() == self.config.node || is_up(voter.node()));
             // A leader serves once a majority has an entry of its term, which a full log does not take.
-            let holds_up_leader = self.has_full_log() && up.len() <= down.len() + 2 && {
+            let (able, unable): (Vec<_>, Vec<_>) =
+                voters.map(ReplicaId::node).partition(|node| match *node {
+                    own if own == self.config.node => !self.has_full_log(),
+                    other => is_up(other) && !self.disk.rooms.has_full_log(other),
+                });
+            let has_majority = able.len() > unable.len();
+            let holds_up_leader = self.has_full_log() && !has_majority && {
                 let applied = self.replicas.engine.applied(*group);
                 applied.is_ok_and(|applied| applied.term < open.replica.leader().term)
             };
             match is_led(&open.replica) && !holds_up_leader {
                 true => reach.led += 1,
-                false if up.len() > down.len() => reach.missed += 1,
+                false if has_majority => reach.missed += 1,
                 false => reach.lost += 1,
             }
         }

@@ -40,7 +40,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
         lead.hint.leader = lead.hint.leader.filter(|leader| is_up(leader.node()));
         shards.push(shard_view(host, &map, placement, lead, &held));
     }
-    let mut warnings = warnings_of_nodes(host, &map, &others);
+    let mut warnings = warnings_of_nodes(host, &map, &others, &full);
     let closed = shards.iter().filter(|shard| shard.state == "closed").count();
     if closed > 0 {
         warnings.push(format!(
@@ -222,6 +222,7 @@ fn warnings_of_nodes(
     host: &Host,
     map: &ClusterMap,
     others: &BTreeMap<NodeNumber, Other>,
+    full: &BTreeSet<NodeNumber>,
 ) -> Vec<String> {
     let own = host.shared.warnings();
     let (mut warnings, mut lagging) = (Vec::new(), BTreeSet::new());
@@ -238,8 +239,9 @@ fn warnings_of_nodes(
             }
         }
     }
-    // All leaders name a lagging node, also while it is down.
+    // All leaders name a lagging node, also while it is down or full. Then it waits for no snapshot, and the cause is shown instead.
     let up = map.members().filter(|member| others.get(&member.number).is_none_or(Other::is_up));
+    let up = up.filter(|member| !full.contains(&member.number));
     let lagging = up.map(|member| member.info.name.id.as_str()).filter(|id| lagging.contains(id));
     warnings.extend(lagging.map(|id| Lagging::new(id).to_string()));
     warnings

@@ -187,6 +187,25 @@ fn if_all_disks_are_full_leaders_stay_while_their_logs_take_deletes() {
     delete(&mut trio, other).unwrap();
 }
 
+/// A shard that only this node misses would take it out of service.
+#[test]
+fn a_shard_that_needs_a_full_log_has_lost_its_majority_for_both_nodes() {
+    let (mut trio, stopped, [intact, full]) = begin(80);
+    trio.node(full).worker().handle_headroom(Headroom::Exhausted);
+    trio.run(Duration::from_millis(60));
+    trio.tamper = Some(Box::new(move |from, to, frame| {
+        // The simulated log has space, so the entries are kept from it.
+        let is_append = |message: &Consensus| matches!(message.body, Some(Body::Append(_)));
+        frame.consensus.retain(|message| !is_append(message));
+        from.0 != stopped && to.0 != stopped
+    }));
+    trio.run(Duration::from_secs(10));
+    for node in [intact, full] {
+        let reach = trio.node(node).worker().reach(|other| other.0 != stopped);
+        assert!(reach.lost > 0 && reach.missed == 0, "node {node}: {reach:?}");
+    }
+}
+
 #[test]
 fn a_node_that_evicts_keeps_its_leaderships_until_no_key_is_left() {
     let (mut trio, leader, _) = begin(78);

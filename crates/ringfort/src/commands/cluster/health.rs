@@ -146,9 +146,13 @@ fn full_disks(cluster: &Cluster) -> Option<String> {
     let names: Vec<_> = full.map(|full| full.node).collect();
     let disks = if names.len() == 1 { "disk is" } else { "disks are" };
     let nodes = named(cluster, &names)?;
-    Some(format!(
-        "puts are refused if they need {nodes}, whose {disks} full: free space there, enlarge the disk, or delete keys"
-    ))
+    let remedy = match cluster.nodes.iter().any(|node| node.state == "down") {
+        true => {
+            "free space there, or start the nodes that are down; until then deletes and reads may fail too"
+        }
+        false => "free space there, enlarge the disk, or delete keys",
+    };
+    Some(format!("puts are refused if they need {nodes}, whose {disks} full: {remedy}"))
 }
 
 /// Nodes whose memory is full, and what helps.

@@ -299,6 +299,17 @@ fn status_with_a_full_disk() {
 }
 
 #[test]
+fn status_with_a_full_disk_and_a_node_down_advises_no_deletes() {
+    let mut full = lose(cluster(3), &["n2"]);
+    full.warnings.push(FullDisk { node: "n1" }.to_string());
+    let reasons = document_of(&full, &ready())["health"]["reasons"].to_string();
+    assert!(
+        reasons.contains("start the nodes that are down") && !reasons.contains("delete keys"),
+        "{reasons}"
+    );
+}
+
+#[test]
 fn status_with_full_memory() {
     let mut full = cluster(3);
     full.warnings.push(FullMemory { node: "n1" }.to_string());

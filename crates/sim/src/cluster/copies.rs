@@ -2,7 +2,9 @@
 //! majority of them has everything that is committed, and a replica is deleted only after its group has removed it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use ringfort_cluster::control::ClusterMap;
 use ringfort_raft::Configuration;
 use ringfort_types::{GroupId, Index, ReplicaId};
 
@@ -17,6 +19,8 @@ pub(super) struct Copies {
     groups: BTreeMap<GroupId, GroupCopies>,
     /// Replicas that were deleted since the last check.
     deleted: Vec<(GroupId, ReplicaId)>,
+    /// The newest map of a process that has ended. The catalog's leader may have acted on it before any check saw it.
+    map_of_ended: Option<Arc<ClusterMap>>,
 }
 
 #[derive(Debug, Default)]
@@ -29,7 +33,7 @@ struct GroupCopies {
     configuration: Configuration,
     /// The fewest nodes that should have held the group since that configuration was committed.
     desired: usize,
-    /// Since when the group has had too few voters. The node with the newest map may just have stopped.
+    /// Since when the group has had too few voters.
     short_since: Option<u64>,
 }
 
@@ -54,6 +58,13 @@ impl Copies {
             if let (Some(held), Some(durable)) = (held, process.durable(*group)) {
                 copies.durable.insert(held, durable);
             }
+        }
+    }
+
+    /// Notes the map of a process that ends.
+    pub(super) fn note_end(&mut self, map: &Arc<ClusterMap>) {
+        if self.map_of_ended.as_ref().is_none_or(|known| known.epoch() < map.epoch()) {
+            self.map_of_ended = Some(Arc::clone(map));
         }
     }
 
@@ -88,7 +99,8 @@ impl Run {
                 return broken("only_removed_replicas_are_deleted", what);
             }
         }
-        let Some(map) = self.newest.map() else { return Ok(()) };
+        let maps = self.newest.map().into_iter().chain(&self.copies.map_of_ended);
+        let Some(map) = maps.max_by_key(|map| map.epoch()).cloned() else { return Ok(()) };
         let is_damaged = self.machines.iter().any(|machine| machine.damaged);
         for (group, placed) in map.groups() {
             let Some(committed) = self.members.committed(group) else { continue };

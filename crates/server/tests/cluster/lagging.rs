@@ -31,9 +31,10 @@ fn a_node_that_waits_for_snapshots_is_named_until_it_has_them() -> Result<()> {
     cluster.await_agreement()?;
     cluster.kill(2)?;
     let mut client = cluster.node(0).client();
+    // Overwrites make the log longer than the data, so every shard is flushed.
     for number in 0..150 {
         wait_until("a put", PATIENCE, || {
-            Ok((client.put(&format!("k{number}"), &vec![b'.'; 100_000])?.status == 200)
+            Ok((client.put(&format!("k{}", number % 75), &vec![b'.'; 100_000])?.status == 200)
                 .then_some(()))
         })?;
     }
@@ -47,9 +48,9 @@ fn a_node_that_waits_for_snapshots_is_named_until_it_has_them() -> Result<()> {
     cluster.start_all()?;
     let mut client = cluster.node(2).client();
     wait_until("the node to have all keys", PATIENCE, || {
-        Ok(client.get("/metrics")?.text().contains("\nringfort_keys 150\n").then_some(()))
+        Ok(client.get("/metrics")?.text().contains("\nringfort_keys 75\n").then_some(()))
     })?;
     await_lagging(&cluster, &[])?;
-    ensure!(client.get("/v1/kv/k149")?.status == 200);
+    ensure!(client.get("/v1/kv/k74")?.status == 200);
     Ok(())
 }

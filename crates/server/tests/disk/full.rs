@@ -189,22 +189,18 @@ fn a_start_without_a_free_byte_names_a_remedy_that_works() -> Result<()> {
     let mut server = with_small_segments(ServerOptions::new()).data_dir(&data_dir).start()?;
     ensure!(server.client().put(&key(0), &value(0))?.status == 200);
     let mut ballast = fs::File::create(disk.path().join("ballast"))?;
-    // The first starts may find a spare segment, or space in an old one.
-    let mut starts = 0;
-    let error = loop {
-        server.kill()?;
-        while ballast.write_all(&[1; 4096]).is_ok() {}
-        if let Err(error) = server.restart() {
-            break format!("{error:#}");
-        }
-        starts += 1;
-        ensure!(starts < 20, "the node starts without space");
-    };
+    server.kill()?;
+    while ballast.write_all(&[1; 4096]).is_ok() {}
+    // No spare segment has this size, and the few that a start can delete are less than a sixteenth of it.
+    let started = server.restart_with(|options| {
+        options.set("storage.segment_bytes", "128MiB").set("storage.log_bytes", "1GiB")
+    });
+    let error = format!("{:#}", started.err().context("the node starts without space")?);
     ensure!(
         error.contains("free a little more than a sixteenth of storage.segment_bytes"),
         "{error}"
     );
-    ballast.set_len(ballast.metadata()?.len() - (96 << 10))?;
+    ballast.set_len(ballast.metadata()?.len() - (9 << 20))?;
     server.restart()?;
     expect_value(&mut server.client(), 0)
 }

@@ -19,8 +19,8 @@ pub(super) struct Copies {
     groups: BTreeMap<GroupId, GroupCopies>,
     /// Replicas that were deleted since the last check.
     deleted: Vec<(GroupId, ReplicaId)>,
-    /// The newest map of a process that has ended. The catalog's leader may have acted on it before any check saw it.
-    map_of_ended: Option<Arc<ClusterMap>>,
+    /// The newest map that any process has had after a turn. The catalog's leader acts on maps that last less than a check's interval.
+    map: Option<Arc<ClusterMap>>,
 }
 
 #[derive(Debug, Default)]
@@ -33,12 +33,38 @@ struct GroupCopies {
     configuration: Configuration,
     /// The fewest nodes that should have held the group since that configuration was committed.
     desired: usize,
+    /// The fewest by the maps since the last check. A configuration may have been committed at any time in between.
+    desired_lately: Option<usize>,
     /// Since when the group has had too few voters.
     short_since: Option<u64>,
 }
 
 /// A group with too few voters for longer than this has lost them by a change.
 const SHORT_MAX: u64 = 200 * MILLI;
+
+impl GroupCopies {
+    /// Notes how many nodes a new map desires.
+    fn note_desired(&mut self, nodes: usize) {
+        self.desired_lately = Some(self.desired_lately.map_or(nodes, |fewest| fewest.min(nodes)));
+    }
+
+    /// Whether a change has cost the group voters that it still lacks. `desired` is the present number.
+    fn is_short(&mut self, now: u64, committed: &Configuration, desired: usize) -> bool {
+        let lately = self.desired_lately.replace(desired).unwrap_or(desired);
+        self.desired = self.desired.min(lately);
+        if !committed.is_joint() && *committed != self.configuration {
+            let (before, after) = (self.configuration.voters().len(), committed.voters().len());
+            if after < before.min(self.desired) {
+                self.short_since = Some(now);
+            }
+            (self.configuration, self.desired) = (committed.clone(), lately);
+        }
+        if !committed.is_joint() && committed.voters().len() >= desired {
+            self.short_since = None;
+        }
+        self.short_since.is_some_and(|since| now - since > SHORT_MAX)
+    }
+}
 
 impl Copies {
     /// Notes the replicas of a process.
@@ -61,10 +87,16 @@ impl Copies {
         }
     }
 
-    /// Notes the map of a process that ends.
-    pub(super) fn note_end(&mut self, map: &Arc<ClusterMap>) {
-        if self.map_of_ended.as_ref().is_none_or(|known| known.epoch() < map.epoch()) {
-            self.map_of_ended = Some(Arc::clone(map));
+    /// Notes the map of a process after a turn.
+    pub(super) fn note_map(&mut self, map: &Arc<ClusterMap>) {
+        if self.map.as_ref().is_some_and(|known| known.epoch() >= map.epoch()) {
+            return;
+        }
+        self.map = Some(Arc::clone(map));
+        for (group, placed) in map.groups() {
+            if let Some(copies) = self.groups.get_mut(&group) {
+                copies.note_desired(placed.desired().nodes().len());
+            }
         }
     }
 
@@ -99,27 +131,12 @@ impl Run {
                 return broken("only_removed_replicas_are_deleted", what);
             }
         }
-        let maps = self.newest.map().into_iter().chain(&self.copies.map_of_ended);
-        let Some(map) = maps.max_by_key(|map| map.epoch()).cloned() else { return Ok(()) };
+        let Some(map) = self.copies.map.clone() else { return Ok(()) };
         let is_damaged = self.machines.iter().any(|machine| machine.damaged);
         for (group, placed) in map.groups() {
             let Some(committed) = self.members.committed(group) else { continue };
             let Some(copies) = self.copies.groups.get_mut(&group) else { continue };
-            let desired = placed.desired().nodes().len();
-            copies.desired = copies.desired.min(desired);
-            if !committed.is_joint() && *committed != copies.configuration {
-                let (before, after) =
-                    (copies.configuration.voters().len(), committed.voters().len());
-                if after < before.min(copies.desired) {
-                    copies.short_since = Some(self.now);
-                }
-                copies.configuration = committed.clone();
-                copies.desired = desired;
-            }
-            if !committed.is_joint() && committed.voters().len() >= desired {
-                copies.short_since = None;
-            }
-            if copies.short_since.is_some_and(|since| self.now - since > SHORT_MAX) {
+            if copies.is_short(self.now, committed, placed.desired().nodes().len()) {
                 let what = format!("group {group} has only {committed}");
                 return broken("changes_keep_copies", what);
             }
@@ -135,5 +152,30 @@ impl Run {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks a group of four voters, notes these desired numbers, and says whether it may have three voters while five are desired.
+    fn may_shrink(desired_in_between: &[usize]) -> bool {
+        let of = |voters: u64| {
+            let ids = (1..=voters).map(ReplicaId).collect();
+            Configuration::new(ids, Vec::new(), Vec::new(), ReplicaId(4)).unwrap()
+        };
+        let mut copies = GroupCopies::default();
+        assert!(!copies.is_short(0, &of(4), 5));
+        desired_in_between.iter().for_each(|nodes| copies.note_desired(*nodes));
+        assert!(!copies.is_short(100 * MILLI, &of(3), 5), "a learner may be about to vote");
+        !copies.is_short(200 * MILLI + SHORT_MAX, &of(3), 5)
+    }
+
+    #[test]
+    fn a_map_that_no_check_sees_justifies_a_removal() {
+        assert!(may_shrink(&[3, 5]));
+        assert!(!may_shrink(&[4, 5]));
+        assert!(!may_shrink(&[]));
     }
 }

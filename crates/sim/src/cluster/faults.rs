@@ -182,7 +182,6 @@ impl Run {
             (false, true) => {
                 self.members.note(&process);
                 self.copies.note(node, &process);
-                self.copies.note_end(process.map());
             }
             (false, false) => self.copies.note_removed(&process),
         }

@@ -281,6 +281,7 @@ impl Run {
         let result = process.turn(thread, intake, machine.clock.at(self.now), &mut out);
         machine.usage.processor += began.map_or(0, |began| processor_time() - began);
         machine.formed |= process.has_groups();
+        self.copies.note_map(process.map());
         if std::mem::take(&mut process.has_written) {
             self.clones.handle_write(node);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -69,6 +69,7 @@ fn await_replacement(cluster: &Cluster, before: &BTreeSet<(u64, u64)>) -> Result
         }
         Ok(Some(()))
     })
+    .with_context(|| cluster.node(HURT).log_text())
 }
 
 #[test]
@@ -110,6 +111,11 @@ fn snapshots(cluster: &Cluster, bytes_min: u64) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// The group in the name of a snapshot.
+fn group_of(snapshot: &Path) -> Option<&str> {
+    snapshot.file_name()?.to_str()?.split('-').nth(1)
+}
+
 #[test]
 fn a_node_that_changes_its_engine_gets_only_damaged_shards_from_others() -> Result<()> {
     const KEYS: u32 = 60;
@@ -125,17 +131,25 @@ fn a_node_that_changes_its_engine_gets_only_damaged_shards_from_others() -> Resu
         Ok(())
     };
     (0..KEYS).try_for_each(&mut put)?;
-    wait_until("snapshots of all shards", PATIENCE, || {
+    // A file counts once the log has recorded it, and a kill may come before that. The end of its predecessor proves the record.
+    let mut seen = BTreeSet::new();
+    let superseded = wait_until("snapshots of all shards, and a second one", PATIENCE, || {
         (0..8).try_for_each(&mut put)?;
-        Ok((snapshots(&cluster, VALUE_BYTES)?.len() >= 4).then_some(()))
+        seen.extend(snapshots(&cluster, VALUE_BYTES)?);
+        let shards: BTreeSet<_> = seen.iter().map(|file| group_of(file)).collect();
+        Ok(seen.iter().find(|file| shards.len() == 4 && !file.exists()).cloned())
     })?;
     let before = replicas(&cluster, 0)?;
     cluster.kill(HURT)?;
-    let damaged = snapshots(&cluster, VALUE_BYTES)?.pop().context("there is no snapshot")?;
-    let mut content = fs::read(&damaged)?;
-    let middle = content.len() / 2;
-    content[middle] ^= 1;
-    fs::write(&damaged, content)?;
+    let mut damaged = snapshots(&cluster, VALUE_BYTES)?;
+    damaged.retain(|file| group_of(file) == group_of(&superseded));
+    ensure!(!damaged.is_empty(), "{} has no successor", superseded.display());
+    for file in damaged {
+        let mut content = fs::read(&file)?;
+        let middle = content.len() / 2;
+        content[middle] ^= 1;
+        fs::write(&file, content)?;
+    }
     cluster.node_mut(HURT).set_options(|options| options.set("storage.engine", "lsm"));
     cluster.spawn(HURT)?;
     await_replacement(&cluster, &before)?;

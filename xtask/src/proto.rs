@@ -53,6 +53,7 @@ fn generate_peer(root: &Path) -> anyhow::Result<Files> {
         ".ringfort.peer.v1.Request.what.list",
         ".ringfort.peer.v1.Response.what.refusal",
         ".ringfort.peer.v1.BatchResult.result.refusal",
+        ".ringfort.peer.v1.StreamOpen.list",
     ] {
         // Boxed, so that the other variants are not as large.
         config.boxed(large_and_rare);

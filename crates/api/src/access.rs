@@ -45,6 +45,16 @@ impl<'a> Access<'a> {
         Self { connection, authorization, admitted: RefCell::default() }
     }
 
+    /// The same for an answer that outlasts the handler of its request. The caller has to be [confirmed](Self::confirm).
+    pub(crate) fn resume(
+        connection: &'a Connection,
+        authorization: Option<&'a [u8]>,
+        caller: Rc<Caller>,
+        permission: Permission,
+    ) -> Self {
+        Self { connection, authorization, admitted: RefCell::new(Some((caller, permission))) }
+    }
+
     /// Finds the caller, and checks what its route requires.
     pub(crate) async fn admit<B: Serving>(
         &self,
@@ -96,11 +106,11 @@ impl<'a> Access<'a> {
     }
 
     /// Has a node execute the request of a router, and once more if the node's accounts were newer.
-    async fn forward<B: Serving, T>(
+    pub(crate) async fn forward<B: Serving, T>(
         &self,
         backend: &B,
         context: &Context,
-        call: impl AsyncFn(&Context) -> Result<T, Refusal>,
+        mut call: impl AsyncFnMut(&Context) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let mut renewed = None;
         loop {
@@ -245,23 +255,6 @@ impl<'a> Access<'a> {
         Ok(page)
     }
 
-    /// Reads a page of a stream whose previous page was read for `earlier`. Fails if the caller has lost the right to any key that may
-    /// still come, also while the page was read: otherwise the stream would look complete without those keys.
-    pub(crate) async fn continue_list<B: Keys>(
-        &self,
-        backend: &B,
-        context: &Context,
-        list: &List,
-        earlier: &Caller,
-    ) -> Result<Page, Refusal> {
-        let reader = self.caller()?;
-        still_reads(&reader, earlier, list)?;
-        let page = self.list(backend, context, list.clone()).await?;
-        self.confirm(backend, context.deadline).await?;
-        still_reads(&*self.caller()?, &reader, list)?;
-        Ok(page)
-    }
-
     /// Begins a change in the audit log.
     pub(crate) fn audit(&self, action: String) -> Attempt {
         Attempt::begin(self.actor(), action)
@@ -300,26 +293,15 @@ impl<'a> Access<'a> {
 }
 
 /// A router and a node that still disagree about a role will agree in a moment.
-fn retryable(refusal: Refusal) -> Refusal {
+pub(crate) fn retryable(refusal: Refusal) -> Refusal {
     match refusal.code {
         Code::Conflict => Refusal { code: Code::Unavailable, ..refusal },
         _ => refusal,
     }
 }
 
-/// Checks that a caller may read all of the rest of a listing that it could read earlier.
-fn still_reads(caller: &Caller, earlier: &Caller, list: &List) -> Result<(), Refusal> {
-    if earlier.rights.allows(Verb::Read, &list.prefix) {
-        return caller.check(Verb::Read, &list.prefix);
-    }
-    let readable = earlier.rights.readable_within(&list.prefix);
-    readable
-        .filter(|prefix| may_have_keys(list, prefix))
-        .try_for_each(|prefix| caller.check(Verb::Read, prefix))
-}
-
 /// Whether keys with a prefix can be within the bounds of a listing.
-fn may_have_keys(list: &List, prefix: &[u8]) -> bool {
+pub(crate) fn may_have_keys(list: &List, prefix: &[u8]) -> bool {
     let reaches = |bound: &[u8]| bound <= prefix || bound.starts_with(prefix);
     reaches(&list.start)
         && list.after.as_ref().is_none_or(|after| reaches(after.as_bytes()))

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, SessionId, ShardId};
 
 use crate::report::ClusterReport;
-use crate::upstream::Upstream;
+use crate::upstream::{LocalFuture, Upstream};
 
 /// A change of the cluster that [`ClusterChange`] lacks. Repeating it has no further effect.
 #[derive(Clone, Debug, PartialEq)]
@@ -122,6 +122,34 @@ pub trait Keys: Serving {
 
     /// Lists keys in order.
     fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;
+
+    /// Prepares a stream of keys. By default, each item is a page of [`Keys::list`].
+    fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
+        Box::new(Pages { backend: self, scan })
+    }
+}
+
+/// A stream at a backend. It opens with the first call of `next`, and is cancelled when it is dropped.
+pub trait Stream {
+    /// Gives credit for the previous item, and returns the next one. After an error, the next call opens the stream again behind the last
+    /// item. It must not be called after an item without `more`.
+    fn next<'a>(&'a mut self, context: &'a Context) -> LocalFuture<'a, Result<Page, Refusal>>;
+}
+
+/// A stream that reads nothing ahead.
+struct Pages<'a, B: ?Sized> {
+    backend: &'a B,
+    scan: Scan,
+}
+
+impl<B: Keys + ?Sized> Stream for Pages<'_, B> {
+    fn next<'a>(&'a mut self, context: &'a Context) -> LocalFuture<'a, Result<Page, Refusal>> {
+        Box::pin(async move {
+            let mut page = self.backend.list(context, self.scan.next_page()).await?;
+            self.scan.advance(&mut page);
+            Ok(page)
+        })
+    }
 }
 
 /// The requests of operators: the state of the cluster, its changes, and users and roles.

@@ -5,6 +5,7 @@ mod access;
 mod backend;
 mod grpc;
 mod http;
+mod reader;
 mod report;
 mod rules;
 mod upstream;
@@ -12,7 +13,7 @@ mod upstream;
 pub use access::Permission;
 pub use backend::{
     Administration, Backend, ClusterUpdate, Keys, MetricsFormat, Observation, OperationKind,
-    Serving,
+    Serving, Stream,
 };
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::{

@@ -24,3 +24,4 @@ mod protobuf;
 mod raw;
 mod refused;
 mod slow;
+mod stream;

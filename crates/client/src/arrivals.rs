@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Collected};
 use hyper::body::Body;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -83,6 +83,17 @@ impl Arrivals {
             }
             received.extend_from_slice(&data);
         }
+    }
+}
+
+/// Receives a body, within the limit if there is one.
+pub(crate) async fn receive<B>(arrivals: Option<&Arrivals>, body: B) -> Result<Bytes, B::Error>
+where
+    B: Body<Data = Bytes> + Unpin,
+{
+    match arrivals {
+        Some(arrivals) => arrivals.receive(body).await,
+        None => body.collect().await.map(Collected::to_bytes),
     }
 }
 

@@ -7,18 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderValue, StatusCode};
-use http_body_util::{BodyExt, Collected, Full, Limited};
-use hyper::body::Body;
+use http_body_util::{Full, Limited};
+use hyper::body::{Body, Incoming};
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 use tokio::time::Instant;
 
 use crate::call::{Answer, Bounds, Call};
 use crate::error::{ConnectError, Failure};
+use crate::events::{self, Events};
 use crate::handshake::Mismatch;
 use crate::http2::{Lease, Sent};
 use crate::pool::{Connection, Pool};
 use crate::protobuf::Unencoded;
-use crate::wire;
+use crate::{arrivals, wire};
 
 /// The server's deadline is earlier than the client's by this time, or by a tenth of the remaining time if that is less. Its response
 /// with the outcome can thus arrive in time.
@@ -139,6 +140,9 @@ impl<'a> Attempt<'a> {
                 (true, false) => progress.is_sent.store(false, Relaxed),
             }
         };
+        if self.call.takes_stream && events::is_stream(response.headers()) {
+            return Box::pin(self.begin_stream(response, connection, progress)).await;
+        }
         let answer = self.receive(response, progress).await?;
         self.pool.give_back(connection);
         Ok(answer)
@@ -172,13 +176,32 @@ impl<'a> Attempt<'a> {
         progress.has_head.store(true, Relaxed);
         let (head, body) = response.into_parts();
         let body = Limited::new(body, self.bounds.answer_bytes_max);
-        let body = match self.pool.arrivals() {
-            Some(arrivals) => arrivals.receive(body).await,
-            None => body.collect().await.map(Collected::to_bytes),
-        };
-        let body = body.map_err(Failure::Lost)?;
+        let body = arrivals::receive(self.pool.arrivals(), body).await.map_err(Failure::Lost)?;
+        Ok(self.answer(head, body))
+    }
+
+    /// Receives the first message of a stream. If more follow, they keep the connection.
+    async fn begin_stream(
+        &self,
+        response: http::Response<Incoming>,
+        connection: Connection,
+        progress: &Progress,
+    ) -> Result<Answer, Failure> {
+        progress.has_head.store(true, Relaxed);
+        let (head, body) = response.into_parts();
+        let mut events = Box::new(Events::new(body, connection));
+        let first = events.next(self.pool.arrivals(), self.bounds.answer_bytes_max).await;
+        let answer = self.answer(head, first.map_err(Failure::Lost)?);
+        if events.has_ended() {
+            self.pool.give_back(events.connection);
+            return Ok(answer);
+        }
+        Ok(Answer { rest: Some(events), ..answer })
+    }
+
+    fn answer(&self, head: http::response::Parts, body: Bytes) -> Answer {
         let (status, headers, endpoint) = (head.status, head.headers, self.pool.endpoint().clone());
-        Ok(Answer { status, headers, body, may_be_repeated: false, endpoint })
+        Answer { status, headers, body, rest: None, may_be_repeated: false, endpoint }
     }
 
     /// Connects, and subtracts the time for that from the server's.

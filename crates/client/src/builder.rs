@@ -1,12 +1,16 @@
 //! Builds clients for long-lived programs.
 
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
+
+use tokio::sync::Semaphore;
 
 use crate::arrivals::Arrivals;
 use crate::client::{Client, Options, REFRESH_INTERVAL};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::gateway::Gateway;
+use crate::gateway_scan;
 use crate::http2::Protocol;
 use crate::pages::Pages;
 use crate::pool::{AGE_DEFAULT, Shared};
@@ -130,7 +134,8 @@ impl Builder {
 
     fn gateway(self, arrivals: Option<Arrivals>) -> Result<Gateway, Error> {
         let client = self.build_as(Mode::Gateway, GATEWAY_INTERVAL, arrivals)?;
-        Ok(Gateway { client, pages: Pages::default() })
+        let streams = AssertUnwindSafe(Semaphore::new(gateway_scan::STREAMS_MAX));
+        Ok(Gateway { client, pages: Pages::default(), streams })
     }
 
     fn build_as(

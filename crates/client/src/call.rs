@@ -12,6 +12,7 @@ use crate::attempt::Attempt;
 use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error};
+use crate::events::Events;
 use crate::pool::Pool;
 use crate::protobuf::Unencoded;
 use crate::retry::{self, Retries};
@@ -41,6 +42,8 @@ pub(crate) struct Call {
     pub(crate) is_raw: bool,
     /// Whether it is a batch or a listing.
     pub(crate) has_many_keys: bool,
+    /// Whether the answer may be a stream.
+    pub(crate) takes_stream: bool,
 }
 
 impl Call {
@@ -56,6 +59,7 @@ impl Call {
             is_slow: false,
             is_raw: false,
             has_many_keys: false,
+            takes_stream: false,
         }
     }
 
@@ -78,12 +82,14 @@ impl Call {
     }
 }
 
-/// A complete response.
-#[derive(Clone, Debug)]
+/// A complete response, or the beginning of a stream.
+#[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
+    /// Of a stream, the body is the first message without its length, and this has the others.
+    pub(crate) rest: Option<Box<Events>>,
     /// An earlier attempt of the same call may have been applied.
     pub(crate) may_be_repeated: bool,
     /// The endpoint that responded.

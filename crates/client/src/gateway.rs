@@ -1,5 +1,6 @@
 //! Calls for programs that pass on the requests of others, such as the router.
 
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use ringfort_types::request::{
     SettingsUpdate, Trace, Write,
 };
 use ringfort_types::{Key, Refusal, SessionId, ShardId};
+use tokio::sync::Semaphore;
 
 use crate::call::Call;
 use crate::changes;
@@ -79,6 +81,8 @@ impl<'a> Envelope<'a> {
 pub struct Gateway {
     pub(crate) client: Client,
     pub(crate) pages: Pages,
+    /// A place for each stream. A panic releases it.
+    pub(crate) streams: AssertUnwindSafe<Semaphore>,
 }
 
 impl Gateway {

@@ -40,7 +40,9 @@ mod cluster;
 mod condition;
 mod endpoint;
 mod error;
+mod events;
 mod gateway;
+mod gateway_scan;
 mod generated;
 mod handshake;
 mod http2;
@@ -70,6 +72,7 @@ pub use condition::{NodeCondition, NodeProblem};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Error, Failure, Rejection};
 pub use gateway::{Envelope, Gateway};
+pub use gateway_scan::GatewayScan;
 pub use http2::Protocol;
 pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,

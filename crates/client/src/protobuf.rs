@@ -85,13 +85,18 @@ pub(crate) fn page(body: &Bytes) -> Result<ListPage, String> {
     let page = generated::Page::decode(body.clone()).map_err(|error| error.to_string())?;
     // A proxy that speaks HTTP/1.0 with the node cannot tell whether a body is complete.
     let next_cursor = page.next_cursor.ok_or("the page has no end")?;
-    let items = page.items.into_iter().map(|generated::Item { key, value, version, ttl_ms }| {
+    let next_cursor = Some(next_cursor).filter(|cursor| !cursor.is_empty());
+    Ok(ListPage { items: items(page.items)?, next_cursor })
+}
+
+/// Converts the items of a page or a stream.
+pub(crate) fn items(items: Vec<generated::Item>) -> Result<Vec<Item>, String> {
+    let item = |generated::Item { key, value, version, ttl_ms }| {
         // Keys outlive their page, as the position of a listing. A slice would keep the whole body in memory.
         let key = Key::new(Bytes::copy_from_slice(&key)).map_err(|error| error.to_string())?;
         Ok(Item { key, version: Version(version), value, ttl_ms })
-    });
-    let next_cursor = Some(next_cursor).filter(|cursor| !cursor.is_empty());
-    Ok(ListPage { items: items.collect::<Result<_, String>>()?, next_cursor })
+    };
+    items.into_iter().map(item).collect()
 }
 
 fn operation_of(operation: &Operation) -> Result<generated::Operation, String> {

@@ -59,19 +59,23 @@ impl Requester<'_> {
 
     /// Returns a page, and the bound of its age if it is stale.
     pub(crate) async fn list(&self, query: &ListQuery) -> Result<(ListPage, Option<u64>), Error> {
-        // No key is less than the empty one. The server would interpret an empty end as no end.
-        if query.end.as_ref().is_some_and(Bytes::is_empty) {
+        let Some(call) = self.list_call(query) else {
             let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
             return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
+        };
+        let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
+        self.client.decode(&call, &answer, page_of)
+    }
+
+    /// The request for a page. `None`: its range is empty.
+    pub(crate) fn list_call(&self, query: &ListQuery) -> Option<Call> {
+        // No key is less than the empty one. The server would interpret an empty end as no end.
+        if query.end.as_ref().is_some_and(Bytes::is_empty) {
+            return None;
         }
         let target = list_target(query, self.wants_base64());
-        let mut call = self.call_for_many(Method::GET, target, RetrySafety::Read);
-        call.is_slow = self.client.is_monitored();
-        let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
-        self.client.decode(&call, &answer, |answer| {
-            let decode = if protobuf::is_chosen(answer) { protobuf::page } else { json_page };
-            Ok((decode(&answer.body)?, answer.number(&wire::STALENESS)))
-        })
+        let call = self.call_for_many(Method::GET, target, RetrySafety::Read);
+        Some(Call { is_slow: self.client.is_monitored(), ..call })
     }
 
     pub(crate) async fn open_session(&self) -> Result<SessionId, Error> {
@@ -175,6 +179,12 @@ impl Requester<'_> {
         }
         call
     }
+}
+
+/// Decodes a page, and the bound of its age if it is stale.
+pub(crate) fn page_of(answer: &Answer) -> Result<(ListPage, Option<u64>), String> {
+    let decode = if protobuf::is_chosen(answer) { protobuf::page } else { json_page };
+    Ok((decode(&answer.body)?, answer.number(&wire::STALENESS)))
 }
 
 fn json_page(body: &Bytes) -> Result<ListPage, String> {

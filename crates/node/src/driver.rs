@@ -18,13 +18,14 @@ use ringfort_cluster::{Meter, SlowNodes, Vitals};
 use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_engine::{Job, JobDone};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
+use ringfort_proto::StreamId;
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_request::{Context, RequestResult};
+use ringfort_request::{Context, Refusal, RequestResult, Scan, StreamEvent};
 use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use crate::coordinator::{
-    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage, Wait,
-    WaitId, WaitResult, Waiter,
+    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage,
+    StreamInput, StreamStats, Wait, WaitId, WaitResult, Waiter,
 };
 use crate::measurement::{AdmissionReport, Measurement};
 use crate::member::{Member, MemberEffect};
@@ -77,6 +78,8 @@ pub enum Input {
     FromWorker(WorkerMessage),
     /// The response to a part of a request that this worker has split.
     PartResult(PartId, RequestResult),
+    /// Credit for a stream that was opened with [`Driver::open_stream`], or its cancellation.
+    Stream(StreamId, StreamInput),
     /// Something for the node's member of the catalog.
     Member(MemberInput),
     /// The disk and the memory were measured. The host sends this about every 500 ms, and gets an [`Output::Admission`].
@@ -159,6 +162,8 @@ pub enum Output<W> {
         /// How long it spent in each stage.
         stages: Stages,
     },
+    /// Pass this to the reader of a stream. Nothing follows the last item or an end.
+    Stream(StreamId, Box<StreamEvent>),
     /// Pass this to a worker of this node, which may be this one, as [`Input::FromWorker`].
     ToWorker(usize, WorkerMessage),
     /// Pass this to [`Driver::handle_part`] of another worker of this node.
@@ -196,6 +201,7 @@ impl<W> From<Effect<W>> for Output<W> {
             Effect::ToWorker(worker, message) => {
                 Self::ToWorker(worker, WorkerMessage::Coordinator(message))
             }
+            Effect::Stream(id, event) => Self::Stream(id, event),
             Effect::Measure => Self::MeasureForEviction,
             Effect::Evicting(shortage) => Self::Evicting(shortage),
             Effect::WaitEnded(id, result) => Self::WaitEnded(id, result),
@@ -279,6 +285,27 @@ impl<W: Waiter> Driver<W> {
         self.coordinator.request(now, &mut self.worker, context, request, waiter)
     }
 
+    /// Opens a stream on any driver. It sends [`Output::Stream`] while it has credit from [`Input::Stream`]: each item within the time
+    /// that the context gives a request.
+    ///
+    /// # Errors
+    /// Too many streams are open.
+    pub fn open_stream(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        scan: Scan,
+    ) -> Result<StreamId, Refusal> {
+        self.meter.handle_request();
+        self.coordinator.open_stream(now, context, scan)
+    }
+
+    /// The state of the worker's streams, and their counters.
+    #[must_use]
+    pub fn stream_stats(&self) -> StreamStats {
+        self.coordinator.stream_stats()
+    }
+
     /// Handles the [`Output::Part`] of another worker. The result comes as [`Output::Response`].
     pub fn handle_part(&mut self, now: Monotonic, part: Part<W>) {
         self.now = self.now.max(now);
@@ -313,9 +340,14 @@ impl<W: Waiter> Driver<W> {
                     let malformed = member.handle_frame(now, from, &mut frame);
                     worker.note_malformed(malformed);
                 }
+                let streams = std::mem::take(&mut frame.streams);
+                worker.note_malformed(self.coordinator.handle_stream_messages(now, from, streams));
                 worker.handle_frame(now, from, *frame);
             }
             Input::Unsent { to, channel, frame, why } => {
+                if !frame.streams.is_empty() {
+                    self.coordinator.handle_loss(now, to);
+                }
                 worker.handle_unsent(now, to, channel, *frame, why);
             }
             Input::Connection(node, change) => self.handle_connection(now, node, change),
@@ -334,7 +366,8 @@ impl<W: Waiter> Driver<W> {
             }
             Input::Job(done) => worker.handle_job(done)?,
             Input::FromWorker(message) => self.handle_worker_message(now, message),
-            Input::PartResult(id, result) => self.coordinator.handle_part_result(id, result),
+            Input::PartResult(id, result) => self.coordinator.handle_part_result(now, id, result),
+            Input::Stream(id, input) => self.coordinator.handle_stream_input(now, id, input),
             Input::Member(input) => {
                 if let Some(member) = &mut self.member {
                     input.pass_to(now, member);
@@ -355,6 +388,7 @@ impl<W: Waiter> Driver<W> {
                     self.meter.handle_full_log();
                 }
                 self.meter.handle_tick(self.now);
+                self.coordinator.handle_tick(now);
                 self.tick_member(now);
             }
             Input::Stop => worker.handle_stop(now),
@@ -381,6 +415,9 @@ impl<W: Waiter> Driver<W> {
             (Connection::Up, Some(member)) => member.handle_connected(node),
             (Connection::ConsensusDown, Some(member)) => member.handle_disconnected(now, node),
             _ => {}
+        }
+        if matches!(change, Connection::RequestsDown | Connection::RequestsUnreached) {
+            self.coordinator.handle_loss(now, node);
         }
         let worker = &mut self.worker;
         match change {

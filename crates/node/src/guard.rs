@@ -27,6 +27,10 @@ pub enum NodeGuard {
     PutsNeedMemory,
     /// Eviction chooses among the keys of all workers.
     EvictionSpansWorkers,
+    /// The reader of a stream notices that an item is missing.
+    StreamsHaveNoGaps,
+    /// A stream sends items only while its reader gives credit.
+    StreamsNeedCredit,
 }
 
 /// Which guards are in place.

@@ -162,8 +162,8 @@ pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
 pub use coordinator::{
-    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, Wait, WaitId, WaitResult,
-    Waited, Waiter,
+    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats, Wait,
+    WaitId, WaitResult, Waited, Waiter,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
@@ -182,6 +182,7 @@ pub use open::{
 };
 pub use outbox::Untaken;
 pub use readiness::Routes;
+pub use ringfort_proto::StreamId;
 pub use ringfort_retry::NO_LEADER;
 pub use room::room_of;
 pub use space::{Holdings, Space, log_takes, log_target};

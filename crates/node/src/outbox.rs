@@ -123,6 +123,11 @@ impl Outbox {
         open.answer_bytes += bytes;
     }
 
+    /// Adds a message of a stream with this many bytes of keys and values. The stream's credit bounds them.
+    pub(crate) fn stream(&mut self, to: NodeNumber, bytes: usize, message: peer::StreamMessage) {
+        self.put(to, Channel::Requests, bytes, |frame| frame.streams.push(message));
+    }
+
     /// Whether an answer with this many bytes fits into the limit of its node. A single answer always does. Only reads are refused by this
     /// limit: the result of an executed write has to be sent.
     pub(crate) fn fits(&self, to: NodeNumber, bytes: usize) -> bool {

@@ -25,6 +25,7 @@ impl Frame {
             command_answers,
             removed_replicas,
             evictions,
+            streams,
             mark: _,
         } = self;
         consensus.is_empty()
@@ -42,12 +43,14 @@ impl Frame {
             && command_answers.is_empty()
             && removed_replicas.is_empty()
             && evictions.is_empty()
+            && streams.is_empty()
     }
 
     /// Passes each worker its part of the frame, in the original order. Workers without a part are skipped.
     ///
     /// - Raft messages, requests and evictions go to the worker that owns their shard, and those of the catalog to worker 0.
     /// - Responses go to the worker that sent the request.
+    /// - The messages of a stream go to the worker that its id names, modulo the number of workers.
     /// - Heartbeats and disk space go to every worker.
     /// - Everything else goes to worker 0.
     ///
@@ -80,6 +83,7 @@ impl Frame {
             command_answers,
             removed_replicas,
             evictions,
+            streams,
             mark: _,
         } = self;
         let mut parts = vec![Self::default(); workers.into()];
@@ -96,6 +100,10 @@ impl Frame {
             // If the id names a worker that does not exist, the worker that receives the response drops it.
             let worker = RequestId(response.id).worker() % workers;
             parts[usize::from(worker)].responses.push(response);
+        }
+        for message in streams {
+            let worker = RequestId(message.stream).worker() % workers;
+            parts[usize::from(worker)].streams.push(message);
         }
         for led in led_groups {
             parts[usize::from(owner(GroupId(led.group), workers))].led_groups.push(led);

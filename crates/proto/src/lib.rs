@@ -36,6 +36,7 @@ mod refusal;
 mod request;
 mod request_id;
 mod response;
+mod stream;
 mod weight;
 
 pub use error::{DecodeError, Reason};
@@ -48,3 +49,4 @@ pub use id::{id_of_wire, id_to_wire, number_of_wire};
 pub use request::ForwardedRequest;
 pub use request_id::RequestId;
 pub use response::{ForwardResult, ForwardedResponse};
+pub use stream::{OpenStream, ProducerId, StreamId, StreamMessage};

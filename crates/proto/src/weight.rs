@@ -23,6 +23,7 @@ const _: () = {
     assert!(size_of::<peer::Response>() <= size_of::<peer::Request>());
     assert!(size_of::<peer::Snapshot>() <= size_of::<peer::Request>());
     assert!(size_of::<peer::List>() <= size_of::<peer::Request>());
+    assert!(size_of::<peer::StreamMessage>() <= size_of::<peer::Request>());
     assert!(size_of::<peer::Refusal>() <= size_of::<peer::Request>());
 };
 
@@ -51,6 +52,9 @@ enum Holder {
     Gossip,
     Delta,
     Heartbeat,
+    Stream,
+    StreamOpen,
+    StreamItem,
     /// A message without items.
     Item,
 }
@@ -68,14 +72,17 @@ fn field(holder: Holder, tag: u32) -> Option<(Holder, usize)> {
         (Holder::Frame, 8) => (Holder::Item, size_of::<cluster::GroupReport>()),
         (Holder::Frame, 9) => (Holder::Item, size_of::<cluster::MembershipChange>()),
         (Holder::Frame, 10) | (Holder::Heartbeat, 3) => (Holder::Item, size_of::<peer::LedGroup>()),
+        (Holder::Frame, 21) => (Holder::Stream, size_of::<peer::StreamMessage>()),
+        (Holder::Stream, 3) => (Holder::StreamOpen, 0),
+        (Holder::Stream, 6) => (Holder::StreamItem, 0),
         (Holder::Consensus, 9) => (Holder::Append, 0),
         (Holder::Consensus, 14) => (Holder::Item, size_of::<peer::Snapshot>()),
         (Holder::Append, 3) => (Holder::Item, size_of::<peer::Entry>()),
         (Holder::Request, 12 | 14) => (Holder::Operations, 0),
-        (Holder::Request, 13) => (Holder::Item, size_of::<peer::List>()),
+        (Holder::Request, 13) | (Holder::StreamOpen, 5) => (Holder::Item, size_of::<peer::List>()),
         (Holder::Operations, 1) => (Holder::Item, size_of::<peer::Operation>()),
         (Holder::Response, 4) => (Holder::BatchResults, 0),
-        (Holder::Response, 5) => (Holder::Page, 0),
+        (Holder::Response, 5) | (Holder::StreamItem, 2) => (Holder::Page, 0),
         (Holder::Response, 6) | (Holder::BatchResult, 2) => {
             (Holder::Item, size_of::<peer::Refusal>())
         }

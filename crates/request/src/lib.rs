@@ -14,13 +14,15 @@ mod refusal;
 mod released;
 mod request;
 mod response;
+mod stream;
 
 pub use code::Code;
 pub use operation::{Condition, Done, Operation, OperationResult};
 pub use refusal::Refusal;
 pub use request::{Batch, Context, Get, List, Request, Write};
-pub use response::{BatchResults, Page, RequestResult, Response};
+pub use response::{BatchResults, Page, RequestResult, Response, aged};
 pub use ringfort_types::request::{
     ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got, Identity, Item,
     Limits, Principal, ReadyCheck, SettingsUpdate, Trace,
 };
+pub use stream::{Credit, Scan, StreamEvent};

@@ -34,6 +34,14 @@ impl From<List> for released::List {
     }
 }
 
+impl From<released::List> for List {
+    fn from(list: released::List) -> Self {
+        let released::List { prefix, start, end, after, limit, bytes_max, keys_only, consistency } =
+            list;
+        Self { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
+    }
+}
+
 impl From<Operation> for released::Operation {
     fn from(operation: Operation) -> Self {
         match operation {
@@ -73,6 +81,12 @@ impl From<released::OperationResult> for OperationResult {
 
 impl From<released::Page> for Page {
     fn from(released::Page { items, more, staleness_ms }: released::Page) -> Self {
+        Self { items, more, staleness_ms }
+    }
+}
+
+impl From<Page> for released::Page {
+    fn from(Page { items, more, staleness_ms }: Page) -> Self {
         Self { items, more, staleness_ms }
     }
 }

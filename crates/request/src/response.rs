@@ -1,5 +1,7 @@
 //! Responses, from the replica that serves a request to the client's connection.
 
+use std::time::Duration;
+
 use crate::{Code, Done, Got, Item, OperationResult, Refusal};
 
 /// The response to a request that was served. Otherwise the result is a [`Refusal`].
@@ -30,6 +32,13 @@ pub struct Page {
     pub more: bool,
     /// For a stale listing: an upper bound of the age of every item, in milliseconds.
     pub staleness_ms: Option<u64>,
+}
+
+/// The bound of a stale answer's age, after the answer was under way or has waited for some time.
+#[must_use]
+pub fn aged(staleness_ms: Option<u64>, time: Duration) -> Option<u64> {
+    let time_ms = u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+    staleness_ms.map(|staleness_ms| staleness_ms.saturating_add(time_ms))
 }
 
 impl Response {

@@ -8,18 +8,18 @@ use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
 use ringfort_api::{
     Administration, CLUSTER_FOR_ROUTERS, ClusterReport, Keys, LocalFuture, MetricsFormat,
-    Observation, Serving, Upstream,
+    Observation, Serving, Stream, Upstream,
 };
 use ringfort_auth::{
     Authenticator, Caller, Change, FORWARDED_ANONYMOUS, Receipt, Token, forwarded_scope,
 };
-use ringfort_client::{Envelope, Gateway};
+use ringfort_client::{Envelope, Gateway, GatewayScan};
 use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId};
 
@@ -97,8 +97,28 @@ impl Keys for RouterBackend {
             .map(Into::into)
     }
 
+    fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
+        let scan = self.gateway().scan(scan.list.into(), scan.keys_max);
+        Box::new(RouterStream { backend: self, scan })
+    }
+
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
         self.forward(context, async |nodes, envelope| nodes.open_session(envelope).await).await
+    }
+}
+
+/// A stream from a node. Each item is admitted like a request.
+struct RouterStream<'a> {
+    backend: &'a RouterBackend,
+    scan: GatewayScan<'a>,
+}
+
+impl Stream for RouterStream<'_> {
+    fn next<'a>(&'a mut self, context: &'a Context) -> LocalFuture<'a, Result<Page, Refusal>> {
+        Box::pin(async move {
+            let next = async |_: &Gateway, envelope: Envelope<'_>| self.scan.next(envelope).await;
+            self.backend.forward(context, next).await.map(Into::into)
+        })
     }
 }
 

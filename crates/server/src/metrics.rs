@@ -13,6 +13,7 @@ mod node;
 mod peers;
 mod raft;
 mod stages;
+mod streams;
 mod tasks;
 
 pub(crate) use self::gossip::GossipMetrics;

@@ -28,6 +28,8 @@ impl FeatureLevel {
     pub const EVICTION: Self = Self::GOSSIP;
     /// The catalog records recoveries from a lost majority.
     pub const RECOVERY: Self = Self::GOSSIP;
+    /// Nodes produce streams for each other.
+    pub const STREAMS: Self = Self(5);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(5);
 }

@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use prost::Message;
-use ringfort_request::{Code, Context, Refusal};
+use ringfort_request::{Code, Context, Refusal, aged};
 use ringfort_types::Monotonic;
-use tokio::sync::oneshot;
 
 use super::fields::duration;
-use super::inbox::{Inbox, decode};
-use super::outbox::{Outbox, encode};
+use super::inbox::{Inbox, PREFIX_BYTES, decode};
 use crate::Serving;
 use crate::access::Access;
 use crate::http::connection::link::Link;
 use crate::http::request::head::Head;
-use crate::rules::deadline::{TIMEOUT_MAX, aged};
+use crate::http::response::exchange::Outbox;
+use crate::rules::deadline::TIMEOUT_MAX;
 use crate::rules::held;
 use crate::rules::outcome::Progress;
 
@@ -84,7 +83,7 @@ impl<B: Serving> Call<'_, B> {
 
     /// The staleness of what this step has read.
     pub(super) fn staleness(&self, staleness_ms: Option<u64>) -> Option<prost_types::Duration> {
-        aged(self.backend.now().since(self.timing.began), staleness_ms).map(duration)
+        aged(staleness_ms, self.backend.now().since(self.timing.began)).map(duration)
     }
 
     /// Sends the answer to a read. Fails if it is large and there is no memory for it.
@@ -105,24 +104,25 @@ impl<B: Serving> Call<'_, B> {
     /// Sends a message of a stream, and waits until the client's windows have let all of it through.
     pub(super) async fn send(&self, message: impl Message) -> Result<(), Refusal> {
         let reservation = held::admit(self.backend, message.encoded_len())?;
-        // The channel closes when HTTP/2 drops the bytes.
-        let (mut sent, on_its_way) = oneshot::channel::<()>();
-        self.outbox.put(held::with_reservation(encode(&message)?, Some((reservation, on_its_way))));
+        let bytes = encode(&message)?;
         drop(message);
-        sent.closed().await;
+        self.outbox.send(bytes, reservation).await;
         Ok(())
     }
+}
+
+/// Encodes a message with its prefix.
+fn encode(message: &impl Message) -> Result<Bytes, Refusal> {
+    let too_large = || Refusal::new(Code::Internal, "the answer does not fit into a message");
+    let length = u32::try_from(message.encoded_len()).map_err(|_| too_large())?;
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length as usize);
+    bytes.put_u8(0);
+    bytes.put_u32(length);
+    message.encode(&mut bytes).map_err(|_| too_large())?;
+    Ok(bytes.into())
 }
 
 /// Ends a call whose deadline has passed.
 pub(super) fn too_late() -> Refusal {
     Refusal::new(Code::Timeout, "the deadline of the call has passed")
-}
-
-/// Ends a stream whose connection closes.
-pub(super) fn closing() -> Refusal {
-    Refusal::new(
-        Code::Unavailable,
-        "the server is closing this connection: continue on a new one, or on another node",
-    )
 }

@@ -8,8 +8,9 @@ use tokio::sync::Mutex;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use super::call::{Call, closing};
+use super::call::Call;
 use super::method;
+use crate::http::connection::link::closing;
 use crate::{HttpOptions, Serving};
 
 /// How often a watch looks at the readiness.

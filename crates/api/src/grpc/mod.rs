@@ -36,7 +36,6 @@ mod inbox;
 mod kv;
 mod metadata;
 mod method;
-mod outbox;
 mod reflection;
 mod scan;
 mod serve;

@@ -9,11 +9,12 @@ use tonic_reflection::pb::v1::{
     ServerReflectionRequest, ServerReflectionResponse, ServiceResponse,
 };
 
-use super::call::{Call, closing};
+use super::call::Call;
 use super::fields::invalid;
 use super::inbox::decode;
 use super::{descriptors, method};
 use crate::Serving;
+use crate::http::connection::link::closing;
 use crate::rules::deadline::TIMEOUT_MAX;
 
 /// Answers questions one by one, until the client ends its stream.

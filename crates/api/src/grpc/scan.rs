@@ -1,32 +1,25 @@
-//! `Scan`: a listing as a stream, one page in each message. The next page is read when the previous one has left.
+//! `Scan`: one item of a stream in each message. The stream gets its credit back when the message has left.
 
-use ringfort_request::{Item, List, Refusal};
+use ringfort_request::{Item, List, Refusal, Scan};
 
-use super::call::{Call, closing};
+use super::call::Call;
 use super::{fields, v1};
 use crate::Keys;
-use crate::rules::listing::{bound, continues_after};
-
-const PAGE_ITEMS_MAX: usize = 1000;
-/// A page ends at this size: far below the 4 MiB that clients accept by default, and all that a slow client keeps in memory.
-const PAGE_BYTES_MAX: usize = 256 << 10;
+use crate::http::connection::link::closing;
+use crate::reader::{ITEM_BYTES_MAX, ITEM_KEYS_MAX, Reader};
+use crate::rules::listing::bound;
 
 pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let request: v1::ScanRequest = call.request().await?;
-    let mut wanted =
-        usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-    let mut list = parse(request)?;
+    let keys_max = if request.limit == 0 { u64::MAX } else { request.limit };
+    let scan = Scan { list: parse(request)?, keys_max };
+    let mut reader = Reader::new(call.backend, call.access, scan)?;
     loop {
-        list.limit = wanted.min(PAGE_ITEMS_MAX);
-        let earlier = call.access.caller()?;
-        let context = call.hand_over().await?;
-        let page = call.access.continue_list(call.backend, &context, &list, &earlier).await?;
-        wanted = wanted.saturating_sub(page.items.len());
-        list.after = continues_after(&page)?.cloned();
+        let page = reader.next(&call.hand_over().await?).await?;
         let staleness = call.staleness(page.staleness_ms);
         let items = page.items.into_iter().map(item_of).collect();
         let response = v1::ScanResponse { items, staleness };
-        if list.after.is_none() || wanted == 0 {
+        if !page.more {
             return call.answer_read(&response);
         }
         call.send(response).await?;
@@ -44,8 +37,8 @@ fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
         start: bound(request.start, "start")?,
         end: Some(bound(request.end, "end")?).filter(|end| !end.is_empty()),
         after: after.map(fields::key).transpose()?,
-        limit: PAGE_ITEMS_MAX,
-        bytes_max: PAGE_BYTES_MAX,
+        limit: ITEM_KEYS_MAX,
+        bytes_max: ITEM_BYTES_MAX,
         keys_only: request.keys_only,
         consistency: fields::consistency(request.consistency)?,
     })

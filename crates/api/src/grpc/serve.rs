@@ -16,7 +16,6 @@ use super::call::{Call, Timing, too_late};
 use super::compression::Compression;
 use super::inbox::Inbox;
 use super::method::{self, Method, MethodInfo};
-use super::outbox::{Exchange, Outbox};
 use super::tally::Tally;
 use super::{batch, cluster, health, kv, metadata, reflection, scan, status};
 use crate::access::Access;
@@ -25,6 +24,7 @@ use crate::http::request::head::Head;
 use crate::http::request::host;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::{Body, Outgoing};
+use crate::http::response::exchange::{Exchange, Outbox};
 use crate::http::{REQUEST_ID, STREAMS_MAX, caught};
 use crate::rules::admission;
 use crate::rules::outcome::Progress;
@@ -84,7 +84,7 @@ struct Arrival<B: Backend> {
 
 impl<B: Backend> Arrival<B> {
     /// Runs the call to its end. Returns the trailers.
-    async fn run(self, mut body: Arriving) -> http::HeaderMap {
+    async fn run(self, mut body: Arriving) -> Option<http::HeaderMap> {
         let _open = self.link.open_request();
         let authorization = self.parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let access = Access::new(&self.link.client, authorization);
@@ -96,7 +96,7 @@ impl<B: Backend> Arrival<B> {
             tokio::task::spawn_local(body.drop_rest());
         }
         self.link.active_at.set(self.api.backend.now());
-        status::trailers(refusal.as_ref(), compression.status())
+        Some(status::trailers(refusal.as_ref(), compression.status()))
     }
 
     async fn answer(

@@ -146,7 +146,8 @@ pub(crate) async fn serve<B: Backend>(
     let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
     let access =
         Access::new(&link.client, parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
-    let call = Call { parts: &parts, cut_at_hash, arrived, progress: &progress, access };
+    let call =
+        Call { parts: &parts, link: &link, cut_at_hash, arrived, progress: &progress, access };
     let cors = Cors::of(&parts, &api.options.allowed_origins);
     let request_id = api.request_ids.next();
     let reply = match caught(pin!(api.answer(&call, &cors, &mut body))).await {

@@ -17,6 +17,7 @@ use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
 use crate::rules::{batch, held};
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
+pub(crate) const STREAM_MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+stream";
 
 /// A piece of an answer ends with the first entry that reaches this size.
 const PIECE_BYTES: usize = 128 << 10;
@@ -65,13 +66,14 @@ pub(crate) fn page<A: Send + 'static>(
     next_cursor: Option<String>,
     reservation: Option<A>,
 ) -> Body {
-    let part = |Item { key, version, value, ttl_ms }| {
-        let item = gateway::Item { key: key.to_bytes(), value, version: version.0, ttl_ms };
-        gateway::Page { items: vec![item], next_cursor: None }
-    };
+    let part = |item| gateway::Page { items: vec![item_of(item)], next_cursor: None };
     let end =
         gateway::Page { items: Vec::new(), next_cursor: Some(next_cursor.unwrap_or_default()) };
     body(items.into_iter().map(part).chain(once(end)), reservation)
+}
+
+pub(crate) fn item_of(Item { key, version, value, ttl_ms }: Item) -> gateway::Item {
+    gateway::Item { key: key.to_bytes(), value, version: version.0, ttl_ms }
 }
 
 fn operation_of(

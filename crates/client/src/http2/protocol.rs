@@ -20,8 +20,10 @@ pub enum Protocol {
 
 impl Protocol {
     pub(crate) fn prefers_http2(self, call: &Call) -> bool {
-        // A large body would fill the server's window, which all streams of a connection share.
         match self {
+            // What its reader leaves unread would wait in this process, and a node would close the connection of other calls.
+            _ if call.takes_stream => false,
+            // A large body would fill the server's window, which all streams of a connection share.
             Self::Auto => call.has_many_keys && !call.is_large(),
             Self::Http1 => false,
             Self::PreferHttp2 => !call.is_large(),

@@ -12,6 +12,7 @@ use super::node::{Check, Node};
 use super::refresh::Schedule;
 use crate::attempt::CHECK_INTERVAL;
 use crate::client::Options;
+use crate::endpoint::Endpoint;
 use crate::error::Failure;
 use crate::pool::Pool;
 
@@ -112,6 +113,12 @@ impl Routing {
             node.check_now.notify_one();
         }
         !is_up && self.lock().map.is_any_up()
+    }
+
+    /// The same for a stream that waits. A node that has left the map counts as down.
+    pub(crate) fn hangs(&self, endpoint: &Endpoint) -> bool {
+        let node = self.lock().map.nodes().find(|node| node.pool.endpoint() == endpoint).cloned();
+        node.is_none_or(|node| self.handle_waiting(&node))
     }
 
     /// Handles a failed attempt.

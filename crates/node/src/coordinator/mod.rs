@@ -3,6 +3,7 @@
 //! | operation | runs on | state |
 //! | --- | --- | --- |
 //! | a batch or a listing | the worker that took the request | [`parts`] |
+//! | a stream | the same; its producers also on other nodes | [`streams`] |
 //! | the session check of a write | the same | [`sessions`] |
 //! | a pass of eviction | the first worker | [`eviction`] |
 //! | a wait for the catalog or for other nodes | the first worker | [`waits`] |
@@ -14,17 +15,21 @@
 //! ends as a whole, so no operation survives it, and none has to be resumed. Messages to the own worker do not leave the driver.
 //!
 //! # Left out
-//! Other nodes: a worker forwards its part to the leaders of its shards. A request for one shard passes through without an allocation.
+//! Other nodes, except for streams: a worker forwards its part to the leaders of its shards. A request for one shard passes through without an allocation.
 
 mod eviction;
 mod layout;
 mod parts;
 mod sessions;
+mod streaming;
+mod streams;
 mod waits;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use ringfort_request::{Code, Context, Refusal, Request, RequestResult};
+use bytes::Bytes;
+use ringfort_proto::StreamId;
+use ringfort_request::{Code, Context, Refusal, Request, RequestResult, Response, StreamEvent};
 use ringfort_types::{ClusterId, Monotonic};
 
 pub use eviction::Shortage;
@@ -33,6 +38,8 @@ pub use layout::{KeyRequest, Layout};
 pub use parts::{Part, PartId, Waiter};
 use parts::{Split, SplitRequests};
 use sessions::{Held, SessionLevel, Sessions};
+use streams::{Leaders, PageRead, Streams};
+pub use streams::{StreamInput, StreamStats};
 use waits::Waits;
 pub use waits::{Wait, WaitId, WaitResult, Waited};
 
@@ -62,6 +69,13 @@ enum Message {
     },
     Found(Candidates),
     Orders(Orders),
+    /// A worker asks which nodes should produce a stream.
+    Locate {
+        stream: StreamId,
+        prefix: Bytes,
+        is_stale: bool,
+    },
+    Located(StreamId, Leaders),
 }
 
 /// What the host has to do for a coordinator. [`Output`](crate::Output) explains each.
@@ -73,6 +87,7 @@ pub(crate) enum Effect<W> {
     Measure,
     Evicting(Box<Shortage>),
     WaitEnded(WaitId, WaitResult),
+    Stream(StreamId, Box<StreamEvent>),
 }
 
 /// The coordinator of one worker.
@@ -81,6 +96,9 @@ pub(crate) struct Coordinator<W> {
     number: usize,
     layout: Layout,
     split: SplitRequests<W>,
+    streams: Streams,
+    /// The split requests that read pages for streams, by their numbers.
+    page_reads: BTreeMap<u64, PageRead>,
     sessions: Sessions<W>,
     /// Present on the first worker of a node that evicts.
     passes: Option<Passes>,
@@ -100,6 +118,8 @@ impl<W: Waiter> Coordinator<W> {
             number,
             layout: Layout { shards: config.shards, workers: config.workers.into() },
             split: SplitRequests::new(number),
+            streams: Streams::new(config),
+            page_reads: BTreeMap::new(),
             sessions: Sessions::new(cluster, config.requests_max, config.unapplied_bytes_max),
             passes: None,
             waits: Waits::new(config.node, started),
@@ -136,9 +156,12 @@ impl<W: Waiter> Coordinator<W> {
     }
 
     /// Handles the result of a part of a request that this coordinator has split.
-    pub(crate) fn handle_part_result(&mut self, id: PartId, result: RequestResult) {
-        let whole = self.split.handle_result(id, result);
-        self.effects.extend(whole.map(|(waiter, result)| Effect::Response(waiter, result)));
+    pub(crate) fn handle_part_result(&mut self, now: Monotonic, id: PartId, result: RequestResult) {
+        let Some((waiter, result)) = self.split.handle_result(id, result) else { return };
+        match self.page_reads.remove(&id.request()) {
+            Some(read) => self.streams.handle_page(now, read, result.and_then(Response::into_page)),
+            None => self.effects.push_back(Effect::Response(waiter, result)),
+        }
     }
 
     /// Begins a wait. It ends with [`Effect::WaitEnded`].
@@ -186,7 +209,7 @@ impl<W: Waiter> Coordinator<W> {
 
     /// Whether a turn has work to do.
     pub(crate) fn has_work(&self) -> bool {
-        self.is_due || !self.effects.is_empty()
+        self.is_due || !self.effects.is_empty() || self.streams.has_work()
     }
 
     /// When a turn is needed although no input arrives.
@@ -204,6 +227,10 @@ impl<W: Waiter> Coordinator<W> {
         }
         self.continue_pass(|passes| passes.poll(now));
         self.handle_own(now, worker, member);
+        while let Some(action) = self.streams.poll_action() {
+            self.act_for_stream(now, worker, action);
+            self.handle_own(now, worker, member);
+        }
     }
 
     /// Tests the waits. Runs after the member's turn, and before its frames leave.
@@ -286,6 +313,13 @@ impl<W: Waiter> Coordinator<W> {
                     self.continue_pass(|passes| passes.handle_candidates(now, found));
                 }
                 Message::Orders(orders) => follow(worker, orders),
+                Message::Locate { stream, prefix, is_stale } => {
+                    let leaders = streaming::locate(worker, &prefix, is_stale);
+                    self.send(stream.worker().into(), Message::Located(stream, leaders));
+                }
+                Message::Located(stream, leaders) => {
+                    self.streams.handle_leaders(now, stream, leaders);
+                }
             }
         }
     }

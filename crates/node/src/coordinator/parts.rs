@@ -12,6 +12,7 @@ use ringfort_request::{
     Batch, Context, List, Operation, OperationResult, Page, Refusal, Request, RequestResult,
     Response,
 };
+use ringfort_types::ShardId;
 
 use super::layout::Layout;
 use crate::listing::merge_pages;
@@ -23,6 +24,10 @@ pub trait Waiter {
     /// [`Input::PartResult`](crate::Input::PartResult).
     #[must_use]
     fn part(&mut self, id: PartId) -> Self;
+
+    /// Returns a handle for a request of the driver itself. Only its parts get responses.
+    #[must_use]
+    fn internal() -> Self;
 }
 
 /// Identifies a part of a request within a node.
@@ -38,6 +43,11 @@ impl PartId {
     #[must_use]
     pub fn worker(self) -> usize {
         self.worker
+    }
+
+    /// The number of the request at that worker.
+    pub(super) fn request(self) -> u64 {
+        self.request
     }
 }
 
@@ -83,14 +93,18 @@ impl Split {
 
     /// Splits a listing among the workers that may have its keys. There is at least one.
     pub(super) fn of_list(layout: Layout, list: &List) -> Self {
-        let workers = u32::try_from(layout.workers).unwrap_or(u32::MAX);
-        let part = |worker: u32| {
-            let shards = shards_of_worker(worker, workers, layout.shards, &list.prefix);
-            (!shards.is_empty())
-                .then(|| (worker as usize, Request::List { list: list.clone(), shards }))
-        };
+        Self::of_shards(layout, list, shards_of_worker(0, 1, layout.shards, &list.prefix))
+    }
+
+    /// Splits a listing of some shards among their workers. There is at least one shard.
+    pub(super) fn of_shards(layout: Layout, list: &List, shards: Vec<ShardId>) -> Self {
+        let mut by_worker: BTreeMap<usize, Vec<ShardId>> = BTreeMap::new();
+        for shard in shards {
+            by_worker.entry(layout.worker_of(shard)).or_default().push(shard);
+        }
+        let part = |(worker, shards)| (worker, Request::List { list: list.clone(), shards });
         let merge = Merge::List { limit: list.limit, bytes_max: list.bytes_max };
-        Self { parts: (0..workers).filter_map(part).collect(), merge }
+        Self { parts: by_worker.into_iter().map(part).collect(), merge }
     }
 }
 
@@ -113,6 +127,11 @@ struct Open<W> {
 impl<W> SplitRequests<W> {
     pub(super) fn new(worker: usize) -> Self {
         Self { worker, last: 0, open: BTreeMap::new() }
+    }
+
+    /// The number of the request that was begun last.
+    pub(super) fn last(&self) -> u64 {
+        self.last
     }
 
     /// Begins a request. Returns its parts, each with its worker.
@@ -212,6 +231,10 @@ mod tests {
     impl Waiter for Option<PartId> {
         fn part(&mut self, id: PartId) -> Self {
             Some(id)
+        }
+
+        fn internal() -> Self {
+            None
         }
     }
 

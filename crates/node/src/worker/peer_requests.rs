@@ -110,7 +110,7 @@ impl<W> Worker<W> {
     }
 
     /// Refuses a forwarded request whose permissions were not checked: its node did not know that authentication is on.
-    fn refuse_anonymous(&self, context: &Context) -> Option<Refusal> {
+    pub(crate) fn refuse_anonymous(&self, context: &Context) -> Option<Refusal> {
         let detail = "authentication was turned on or off, and not every node knows it yet";
         let is_needed = self.placement.map().is_some_and(ClusterMap::needs_identity);
         (is_needed && context.principal.0.is_none())

@@ -128,6 +128,9 @@ pub struct Frame {
     >,
     #[prost(message, repeated, tag = "20")]
     pub evictions: ::prost::alloc::vec::Vec<Eviction>,
+    /// Feature level 5.
+    #[prost(message, repeated, tag = "21")]
+    pub streams: ::prost::alloc::vec::Vec<StreamMessage>,
     /// The count of the sender's newest mark. 0: none. The transport sets and reads it.
     #[prost(uint64, tag = "50")]
     pub mark: u64,
@@ -687,6 +690,76 @@ pub struct NotLeader {
     /// The shard of the request, or one of the shards of a listing.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
+}
+/// A message between the reader of a stream and one of its producers.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamMessage {
+    /// Assigned by the reader: worker << 48 | counter.
+    #[prost(uint64, tag = "1")]
+    pub stream: u64,
+    /// Counts the producers that the reader has opened for the stream.
+    #[prost(uint32, tag = "2")]
+    pub producer: u32,
+    #[prost(oneof = "stream_message::What", tags = "3, 4, 5, 6, 7")]
+    pub what: ::core::option::Option<stream_message::What>,
+}
+/// Nested message and enum types in `StreamMessage`.
+pub mod stream_message {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum What {
+        /// From the reader.
+        #[prost(message, tag = "3")]
+        Open(super::StreamOpen),
+        /// From the reader: the sum of all credit that it has granted.
+        #[prost(uint64, tag = "4")]
+        Credit(u64),
+        /// From the reader.
+        #[prost(message, tag = "5")]
+        Cancel(super::StreamCancel),
+        #[prost(message, tag = "6")]
+        Item(super::StreamItem),
+        #[prost(message, tag = "7")]
+        End(super::StreamEnd),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamOpen {
+    /// As in a request.
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub trace: ::prost::bytes::Bytes,
+    /// The time for each item.
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+    #[prost(uint64, tag = "4")]
+    pub credit: u64,
+    /// `after` is the position. `limit` and `bytes_max` bound each item.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub list: ::core::option::Option<::prost::alloc::boxed::Box<List>>,
+    /// The stream is complete after this many keys. At least 1.
+    #[prost(uint64, tag = "6")]
+    pub keys_max: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamCancel {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamItem {
+    /// The position before this item. Empty: the beginning.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub after: ::prost::bytes::Bytes,
+    /// Without `more`: the last item.
+    #[prost(message, optional, tag = "2")]
+    pub page: ::core::option::Option<Page>,
+}
+/// The stream has ended before its last item.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamEnd {
+    /// The position behind the items that were sent. Empty: the beginning, or unknown.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub position: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub refusal: ::core::option::Option<Refusal>,
 }
 /// What a node announces about itself periodically.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -15,14 +15,15 @@ use ringfort_proto::peer::{
     Gossip, Hello, LedGroup,
 };
 use ringfort_proto::{
-    ForwardResult, ForwardedRequest, ForwardedResponse, PROTOCOL, RequestId, decode_frame,
+    ForwardResult, ForwardedRequest, ForwardedResponse, OpenStream, PROTOCOL, ProducerId,
+    RequestId, StreamMessage, decode_frame,
 };
 use ringfort_raft::{
     Body, Configuration, Message, Position, ReadId, ReportedLoss, Round, SnapshotId, SnapshotMeta,
 };
 use ringfort_request::{
     Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
-    OperationResult, Page, Principal, Refusal, Request, Response, Trace, Write,
+    OperationResult, Page, Principal, Refusal, Request, Response, Scan, Trace, Write,
 };
 use ringfort_types::{
     Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
@@ -358,6 +359,52 @@ fn the_encoding_of_feature_level_2_never_changes() {
     let [question, answer] = joining();
     let text = hex(&question.encode_to_vec()) + &hex(&answer.encode_to_vec());
     assert_eq!(text, JOIN);
+}
+
+fn stream_messages() -> Vec<StreamMessage> {
+    let key = || Key::new("k").unwrap();
+    let list = List {
+        prefix: "p".into(),
+        start: "s".into(),
+        end: Some("t".into()),
+        after: Some(key()),
+        limit: 1000,
+        bytes_max: 4096,
+        keys_only: true,
+        consistency: Consistency::Stale,
+    };
+    let open = OpenStream {
+        principal: Principal(Some("ada".into())),
+        trace: Trace("trace".into()),
+        timeout: Duration::from_secs(5),
+        credit: 8192,
+        scan: Scan { list, keys_max: 7 },
+        shards: vec![ShardId(1), ShardId(300)],
+    };
+    let item = Item { key: key(), version: Version(9), value: "v".into(), ttl_ms: Some(100) };
+    let page = Page { items: vec![item], more: true, staleness_ms: Some(3) };
+    vec![
+        StreamMessage::Open(Box::new(open)),
+        StreamMessage::Credit(16384),
+        StreamMessage::Cancel,
+        StreamMessage::Item { after: Key::new("j").ok(), page },
+        StreamMessage::End { position: Some(key()), refusal: Refusal::new(Code::Timeout, "late") },
+    ]
+}
+
+#[test]
+fn the_encoding_of_streams_never_changes() {
+    const STREAMS: &str = include_str!("../fixtures/frame-v1-streams.hex");
+    let id = ProducerId { stream: RequestId::new(3, 5), number: 2 };
+    let messages: Vec<_> = stream_messages().into_iter().map(|message| (id, message)).collect();
+    let streams = messages.iter().cloned().map(Into::into).collect();
+    assert_eq!(hex(&Frame { streams, ..Frame::default() }.encode_to_vec()), STREAMS);
+    let mut parts = Vec::new();
+    decode_frame(unhex(STREAMS)).unwrap().divide(2, |worker, part| parts.push((worker, part)));
+    let [(1, frame)] = &parts[..] else { panic!("{parts:?}") };
+    let decoded: Vec<(ProducerId, StreamMessage)> =
+        frame.streams.iter().map(|wire| wire.clone().try_into().unwrap()).collect();
+    assert_eq!(format!("{decoded:?}"), format!("{messages:?}"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The client library with real nodes.
 
 mod nginx;
+mod streams;
 
 use std::error::Error;
 use std::time::{Duration, Instant};

@@ -13,11 +13,12 @@ use ringfort_testkit::{Process, Router, Server, ServerOptions, free_ports, wait_
 use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{Key, Version};
 
-use super::TIMEOUT;
+use super::{TIMEOUT, streams};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 const PROTOBUF: &str = "application/vnd.ringfort.gateway.v1+protobuf";
+const STREAM: &str = "application/vnd.ringfort.gateway.v1+stream";
 const JSON: &str = "application/json";
 
 /// A node whose only known address is that of nginx.
@@ -156,6 +157,27 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
         let statuses: BTreeSet<_> =
             calls.iter().filter_map(|call| call.split(' ').nth(3)).collect();
         assert_eq!(statuses, ["200"].into(), "{listen} {location}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_scan_passes_nginx_as_one_stream_or_else_page_by_page() -> Result {
+    for (location, format, requests) in [
+        ("", STREAM, 1),
+        ("proxy_http_version 1.1;", STREAM, 1),
+        // The node then behaves like one of an earlier version.
+        ("proxy_set_header Accept */*; proxy_set_header Ringfort-Stream-Keys '';", JSON, 3),
+    ] {
+        let Some(proxied) = Proxied::start("", location)? else { return Ok(()) };
+        let builder = Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT);
+        let gateway = builder.sessions(false).build_gateway()?;
+        streams::write(gateway.client(), 0..2500, Some(10)).await?;
+        let keys = streams::rest(&mut streams::scan(&gateway, u64::MAX)).await?;
+        assert!(keys.into_iter().eq(0..2500));
+        let logged = || Ok(Some(proxied.calls("GET /v1/kv")).filter(|all| all.len() >= requests));
+        let calls = wait_until("the log of nginx", TIMEOUT, logged)?;
+        assert_eq!(calls, vec![format!("GET /v1/kv HTTP/1.1 200 - {format}"); requests]);
     }
     Ok(())
 }

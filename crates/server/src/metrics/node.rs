@@ -10,7 +10,7 @@ use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
 use ringfort_node::host::{LogStats, Status};
-use ringfort_node::{ForwardStats, ShardSummary, WorkerStats};
+use ringfort_node::{ForwardStats, ShardSummary, StreamStats, WorkerStats};
 
 use super::engine::EngineMetrics;
 use super::gossip::GossipMetrics;
@@ -18,7 +18,7 @@ use super::log::LogFigures;
 use super::peers::PeerMetrics;
 use super::raft::RaftTotals;
 use super::stages::StageMetrics;
-use super::{disk, forwards, log, memory, tasks};
+use super::{disk, forwards, log, memory, streams, tasks};
 use crate::storage::disk_space::DiskFigures;
 use crate::storage::memory::MemoryFigures;
 
@@ -31,12 +31,12 @@ pub(crate) struct NodeMetrics {
     pub(crate) inflight_bytes: u64,
     pub(crate) pending: u64,
     pub(crate) keys_evicted: u64,
+    pub(crate) streams: Vec<StreamStats>,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
     pub(crate) shards: Vec<ShardSummary>,
     pub(crate) catalog: Option<Status>,
-    pub(crate) log: LogStats,
-    pub(crate) log_figures: LogFigures,
+    pub(crate) log: (LogStats, LogFigures),
     pub(crate) disk: DiskFigures,
     pub(crate) engine: EngineMetrics,
     pub(crate) memory: MemoryFigures,
@@ -52,11 +52,12 @@ impl Collector for NodeMetrics {
         self.encode_requests(&mut encoder)?;
         self.encode_workers(&mut encoder)?;
         forwards::encode(&self.forwards, &mut encoder)?;
+        streams::encode(&self.streams, &mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.engine.encode(&mut encoder)?;
         let departed = self.workers.iter().map(|worker| worker.departed);
         RaftTotals::of(&self.shards, self.catalog.as_ref(), departed).encode(&mut encoder)?;
-        log::encode(&self.log, &self.log_figures, &mut encoder)?;
+        log::encode(&self.log.0, &self.log.1, &mut encoder)?;
         disk::encode(&self.disk, &mut encoder)?;
         memory::encode(&self.memory, &mut encoder)?;
         self.peers.encode(&mut encoder)?;

@@ -84,7 +84,11 @@ impl PeerLinks {
         mut frame: Frame,
     ) -> Result<(), Unsent> {
         frame.mark = self.shared.options.ledger.announced();
-        if channel == Channel::Requests && self.takes_along(node, &frame) {
+        // The items of a stream must not overtake each other.
+        if channel == Channel::Requests
+            && frame.streams.is_empty()
+            && self.takes_along(node, &frame)
+        {
             return Ok(());
         }
         match self.link((node, channel)) {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use ringfort_api::{
-    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Serving,
+    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Serving, Stream,
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
@@ -11,12 +11,14 @@ use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, RequestResult, Response, SettingsUpdate, Write,
+    OperationResult, Page, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate,
+    Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, Outcome, SessionId, ShardId};
 
 use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, upgrade, view};
 use crate::worker::host::Host;
+use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
 use crate::worker::{readiness, scrape};
 
@@ -93,6 +95,10 @@ impl Keys for NodeBackend {
         let page =
             self.execute_many(context, KeyRequest::List(list)).await.and_then(Response::into_page);
         page.map_err(|refusal| explained_listing(&self.host, refusal))
+    }
+
+    fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
+        Box::new(NodeStream::new(&self.host, scan))
     }
 }
 

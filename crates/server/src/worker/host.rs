@@ -36,6 +36,7 @@ use crate::storage::memory::MemoryMonitor;
 use crate::worker::inbox::Inbox;
 use crate::worker::inflight::{Executing, Waiter};
 use crate::worker::peer_connections::PeerConnections;
+use crate::worker::streams::Queues;
 use crate::worker::unsynced::Unsynced;
 
 /// The state of a worker's core, for reading.
@@ -154,6 +155,7 @@ pub(crate) struct Host {
     pub(crate) inflight: InFlight,
     /// Commands and waits that have not ended, on the first worker.
     pub(crate) changes: WaitingChanges,
+    pub(crate) streams: Queues,
     /// Whether the node is stopping.
     pub(crate) is_stopping: Cell<bool>,
 }
@@ -176,6 +178,7 @@ impl Host {
             unsynced: RefCell::default(),
             inflight: InFlight::new(shared.inflight_bytes),
             changes: WaitingChanges::default(),
+            streams: Queues::default(),
             is_stopping: Cell::default(),
         }
     }

@@ -22,6 +22,8 @@ enum Receiver {
     Client(oneshot::Sender<Delivered>),
     /// The worker that has split a request.
     Part(PartId),
+    /// The driver itself.
+    Driver,
 }
 
 /// A response, with the reservations for its values until the connection's task has it.
@@ -31,6 +33,10 @@ impl ringfort_node::Waiter for Waiter {
     fn part(&mut self, id: PartId) -> Self {
         let reservations = Some(Arc::clone(self.reservations.get_or_insert_default()));
         Self { receiver: Receiver::Part(id), reservations }
+    }
+
+    fn internal() -> Self {
+        Self { receiver: Receiver::Driver, reservations: None }
     }
 }
 
@@ -50,6 +56,7 @@ impl Waiter {
     ) -> Option<(PartId, RequestResult)> {
         let id = match self.receiver {
             Receiver::Part(id) => id,
+            Receiver::Driver => return None,
             Receiver::Client(sender) => {
                 // The client may have gone. A write is executed all the same.
                 drop(sender.send((response, self.reservations)));

@@ -3,7 +3,7 @@
 use ringfort_api::MetricsFormat;
 use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_node::host::EngineStats;
-use ringfort_node::{ForwardStats, WorkerStats};
+use ringfort_node::{ForwardStats, StreamStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::cluster::view;
@@ -24,6 +24,7 @@ struct WorkerMetrics {
     stats: WorkerStats,
     engine: EngineStats,
     forwards: ForwardStats,
+    streams: StreamStats,
     peers: PeerStats,
 }
 
@@ -42,6 +43,7 @@ impl WorkerMetrics {
             stats,
             engine,
             forwards,
+            streams: host.with_driver(|driver| driver.stream_stats()),
             peers: host.peers.stats(),
         }
     }
@@ -63,6 +65,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.workers.push(worker.stats);
         all.engine.workers.push(worker.engine);
         all.forwards.push(worker.forwards);
+        all.streams.push(worker.streams);
     }
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
     let own = |host: &Host| {
@@ -77,7 +80,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     all.shards = view::summaries(host).await.unwrap_or_default();
     let catalog = |host: &Host| host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
     all.catalog = host.on_host(0, catalog).await.unwrap_or_default();
-    (all.log, all.log_figures) = host.shared.log_stats.read();
+    all.log = host.shared.log_stats.read();
     all.disk = host.shared.disk_space.figures();
     all.engine.name = host.shared.info.engine.name();
     all.engine.tables = host.shared.info.tables.as_ref().map(|tables| tables.stats());

@@ -224,6 +224,7 @@ impl Turns {
                     None => {}
                 }
             }
+            Output::Stream(id, event) => host.streams.deliver(&host.inflight, id, *event),
             Output::Part(worker, part) => host.shared.workers[worker].push(WorkerInput::Part(part)),
             Output::Admission(report) => measurements::report(host, &driver.view(), &report),
             Output::MeasureForEviction => {

@@ -36,7 +36,7 @@ pub(super) fn choose(
         known.clear();
     }
     let (operations, batch) = match random.below(100) {
-        0 => return list(Listing::choose(random, era), false),
+        0 => return list(Listing::choose(random, era, (number % 2 == 1).then_some(now)), false),
         1..82 => (vec![choose_one(random, known, mix, era, number, 0)], None),
         82..91 => {
             let count = 1 + random.below(5);

@@ -163,14 +163,15 @@ impl Clients {
         Some((pending.call.list.clone()?, pending.invoked))
     }
 
-    /// Prepares the request for the next page, at any node. Returns the number of the previous request.
+    /// Prepares the request for the next page: at any node, and for a stream usually at the same. Returns the number of the previous request.
     pub(super) fn next_page(&mut self, client: usize, after: Option<String>, nodes: usize) -> u64 {
         let Client { random, pending, .. } = &mut self.list[client];
         let Some(pending) = pending else { return 0 };
-        if let Some(listing) = &mut pending.call.list {
-            listing.after = after;
+        let Some(listing) = &mut pending.call.list else { return 0 };
+        listing.after = after;
+        if listing.stream.is_none() || pending.call.node.is_none() && random.one_in(8) {
+            pending.node = random.index(nodes);
         }
-        pending.node = random.index(nodes);
         pending.tries = 0;
         pending.must_answer = false;
         pending.request
@@ -308,7 +309,10 @@ impl Run {
         pending.invoked = self.now;
         pending.tries += 1;
         pending.must_answer = self.healed && self.machines[pending.node].process.is_some();
+        let is_stream = pending.call.list.as_ref().is_some_and(|list| list.stream.is_some());
         let timeout = match client < self.mix.clients {
+            // All items of a stream have the same time.
+            true if is_stream => self.mix.timeout,
             true => random.between(self.mix.timeout / 10, self.mix.timeout),
             false => random.between(20 * MILLI, 100 * MILLI),
         };
@@ -321,6 +325,7 @@ impl Run {
             request,
             timeout: std::time::Duration::from_nanos(timeout),
             body,
+            stream: is_stream.then_some(pending.number),
         };
         let at = self.now + about(random, self.mix.latency);
         if !unreachable.contains(&pending.node) {

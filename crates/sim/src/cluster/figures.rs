@@ -31,6 +31,8 @@ pub const REQUIRED: &[Count] = &[
     Count::GivenUpNodes,
     Count::CopiesRefused,
     Count::KeysEvicted,
+    Count::StreamTakeovers,
+    Count::StreamRests,
 ];
 
 /// Effects of lowered limits and of unusual host behaviour (see `buggify`). The full campaign has to contain each of

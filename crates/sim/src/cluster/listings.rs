@@ -1,4 +1,5 @@
 //! Listings, page by page: all keys of one era, or all keys, over all shards. Each page may come from another node.
+//! Half of them are streams, whose items may be read ahead: the request of an item counts from the beginning of the stream.
 //!
 //! A page is recorded as reads. Each item was current at some time during the request. Each key of that range that the
 //! page lacks was absent at some time during it, because a key that existed throughout has to appear. So the checker
@@ -12,7 +13,7 @@ use ringfort_request::{Code, Page};
 use super::Run;
 use super::calls;
 use super::clients::Wake;
-use super::mix::{MILLI, Mix, about};
+use super::mix::{MILLI, Mix, SECOND, about};
 use super::node::Reply;
 use super::queue::Event;
 use super::report::{Count, Violation};
@@ -27,13 +28,16 @@ pub(super) struct Listing {
     pub(super) after: Option<String>,
     pub(super) limit: usize,
     pub(super) bytes_max: usize,
+    /// For a stream: when it was first requested.
+    pub(super) stream: Option<u64>,
 }
 
 impl Listing {
-    pub(super) fn choose(random: &mut Random, era: u64) -> Self {
+    pub(super) fn choose(random: &mut Random, era: u64, stream: Option<u64>) -> Self {
         let era = era.saturating_sub(u64::from(random.one_in(4)));
         let limit = [1 + random.index(6), 100][random.index(2)];
-        Self { era: Some(era), after: None, limit, bytes_max: [200, 4 << 20][random.index(2)] }
+        let bytes_max = [200, 4 << 20][random.index(2)];
+        Self { era: Some(era), after: None, limit, bytes_max, stream }
     }
 
     pub(super) fn prefix(&self) -> String {
@@ -90,11 +94,12 @@ impl Run {
         };
         let items = items(&listing, page)?;
         self.totals.add(Count::Pages, 1);
-        self.record_page(client, &listing, invoked, &items, page.more);
+        self.record_page(client, &listing, listing.stream.unwrap_or(invoked), &items, page.more);
         if page.more {
             let after = items.into_iter().next_back().map(|(key, _, _)| key);
             let request = self.clients.next_page(client, after, self.machines.len());
-            let at = self.now + about(&mut self.random, MILLI);
+            let is_slow = listing.stream.is_some() && !self.healed && self.random.one_in(16);
+            let at = self.now + about(&mut self.random, if is_slow { 2 * SECOND } else { MILLI });
             self.queue.push(at, Event::Client { client, wake: Wake::Again(request) });
             return Ok(());
         }
@@ -157,7 +162,7 @@ mod tests {
     #[test]
     fn pages_in_disorder_are_refused() {
         let after = Some("s1.1".to_owned());
-        let listing = Listing { era: Some(1), after, limit: 2, bytes_max: 100 };
+        let listing = Listing { era: Some(1), after, limit: 2, bytes_max: 100, stream: None };
         assert!(items(&listing, &page(&["s1.10", "s1.2"], true)).is_ok());
         assert!(items(&listing, &page(&[], false)).is_ok());
         for (keys, more) in [

@@ -96,6 +96,8 @@ mod session;
 mod sizes;
 #[cfg(test)]
 mod steady_scenarios;
+#[cfg(test)]
+mod stream_scenarios;
 mod threads;
 #[cfg(test)]
 mod wait_scenarios;

@@ -113,6 +113,8 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("moves ignore the room of nodes", Mutant::WithoutNode(NodeGuard::MovesNeedRoom)),
         ("puts ignore full memory", Mutant::WithoutNode(NodeGuard::PutsNeedMemory)),
         ("eviction sees one worker", Mutant::WithoutNode(NodeGuard::EvictionSpansWorkers)),
+        ("a stream skips a lost item", Mutant::WithoutNode(NodeGuard::StreamsHaveNoGaps)),
+        ("a stream ignores its credit", Mutant::WithoutNode(NodeGuard::StreamsNeedCredit)),
     ]
 }
 

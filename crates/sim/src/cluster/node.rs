@@ -10,6 +10,7 @@
 pub(super) mod catalog_file;
 mod inputs;
 mod intake;
+mod streams;
 mod turns;
 
 use std::cell::Cell;
@@ -39,6 +40,7 @@ use super::disk_engines::EngineMaker;
 use super::engine_files::Deletions;
 use super::formed::Formed;
 use super::mutants::{self, Mutant};
+use super::report::Violation;
 use crate::{SimDisk, Stopped};
 pub(super) use intake::{Intake, Source};
 
@@ -98,6 +100,8 @@ pub(super) struct ClientRequest {
     pub(super) request: u64,
     pub(super) timeout: Duration,
     pub(super) body: KeyRequest,
+    /// For a listing that is read as a stream: the number of its call.
+    pub(super) stream: Option<u64>,
 }
 
 /// An answer with one result for each operation, or one refusal for a whole atomic batch.
@@ -117,11 +121,17 @@ pub(super) enum Waiter {
     Client(usize, u64),
     /// The worker that has split a request.
     Part(PartId),
+    /// The driver itself.
+    Driver,
 }
 
 impl ringfort_node::Waiter for Waiter {
     fn part(&mut self, id: PartId) -> Self {
         Self::Part(id)
+    }
+
+    fn internal() -> Self {
+        Self::Driver
     }
 }
 
@@ -144,6 +154,7 @@ enum WorkerInput {
     /// Passed on to the driver as it is.
     Driver(Input),
     Request(Waiter, Context, KeyRequest),
+    NextItem(streams::NextItem),
     Part(Box<Part<Waiter>>),
     /// A numbered command of an operator or a joining node, and its deadline.
     Command(u64, CommandRequest, Monotonic),
@@ -166,6 +177,8 @@ pub(super) struct Outputs {
     pub(super) commands: Vec<(u64, CommandResult)>,
     /// Errors that the member found in the catalog. There must be none.
     pub(super) findings: Vec<String>,
+    /// What a stream has done wrong.
+    pub(super) violation: Option<Violation>,
     /// A pass of eviction waits for a measurement.
     pub(super) wants_measurement: bool,
     /// How many inputs the turn took, and how many it left.
@@ -188,6 +201,8 @@ pub(super) struct ClusterNode {
     last_operation: u64,
     /// Commands without an answer, with their numbers.
     commands: BTreeMap<CommandId, u64>,
+    /// By client.
+    streams: BTreeMap<usize, streams::ClientStream>,
     /// The result of the latest wait.
     pub(super) waited: Option<WaitResult>,
     has_groups: bool,
@@ -269,6 +284,7 @@ impl ClusterNode {
             owners: BTreeMap::new(),
             last_operation: 0,
             commands: BTreeMap::new(),
+            streams: BTreeMap::new(),
             waited: None,
             has_groups,
             has_written: false,

@@ -288,6 +288,12 @@ counts! {
     RequestsApart = "requests_apart",
     /// Ticks that postponed waking some quiesced groups.
     WakesPutOff = "wakes_put_off",
+    /// Items of streams that came from other nodes.
+    StreamItems = "stream_items",
+    /// Parts of streams that the reader's node took over.
+    StreamTakeovers = "stream_takeovers",
+    /// Streams that gave up what they had read ahead.
+    StreamRests = "stream_rests",
     /// Turns that continued a listing later.
     ListingsPutOff = "listings_put_off",
     /// Turns that reached their apply limit and left groups to the next turn.
@@ -437,6 +443,11 @@ impl Totals {
         self.add(Count::BlockedReads, process.blocked_reads());
         self.add(Count::MapsSpread, process.maps_spread);
         self.add(Count::CatalogsSaved, process.catalog_files());
+        for stats in process.stream_stats() {
+            self.add(Count::StreamItems, stats.items_received);
+            self.add(Count::StreamTakeovers, stats.taken_over);
+            self.add(Count::StreamRests, stats.rests);
+        }
         for stats in process.forward_stats() {
             self.add(Count::StaleMaps, stats.stale_maps);
             self.add(Count::StaleMapsCorrected, stats.stale_maps_corrected);

@@ -295,6 +295,9 @@ impl Run {
         if let Err(stopped) = result {
             return self.stopped(node, &stopped);
         }
+        if let Some(violation) = out.violation {
+            return Err(violation);
+        }
         if out.wants_measurement {
             self.measure_for_eviction(node);
         }

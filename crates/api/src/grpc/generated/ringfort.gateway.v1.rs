@@ -96,3 +96,38 @@ pub struct Item {
     #[prost(uint64, optional, tag = "4")]
     pub ttl_ms: ::core::option::Option<u64>,
 }
+/// One message in the answer to GET /v1/kv as a stream.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamEvent {
+    #[prost(oneof = "stream_event::Event", tags = "1, 2")]
+    pub event: ::core::option::Option<stream_event::Event>,
+}
+/// Nested message and enum types in `StreamEvent`.
+pub mod stream_event {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Page {
+        #[prost(message, repeated, tag = "1")]
+        pub items: ::prost::alloc::vec::Vec<super::Item>,
+        /// False: the stream is complete.
+        #[prost(bool, tag = "2")]
+        pub more: bool,
+    }
+    /// The stream has ended before it was complete.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct End {
+        /// The last key that was sent.
+        #[prost(bytes = "bytes", tag = "1")]
+        pub position: ::prost::bytes::Bytes,
+        #[prost(string, tag = "2")]
+        pub code: ::prost::alloc::string::String,
+        #[prost(string, tag = "3")]
+        pub detail: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Event {
+        #[prost(message, tag = "1")]
+        Page(Page),
+        #[prost(message, tag = "2")]
+        End(End),
+    }
+}

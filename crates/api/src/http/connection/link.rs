@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use ringfort_auth::{Connection, Peer};
+use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 use tokio::sync::Notify;
 
@@ -154,6 +155,14 @@ impl Link {
             self.closing_began.notified().await;
         }
     }
+}
+
+/// Ends a stream whose connection closes.
+pub(crate) fn closing() -> Refusal {
+    Refusal::new(
+        Code::Unavailable,
+        "the server is closing this connection: continue on a new one, or on another node",
+    )
 }
 
 /// Counts an answer over HTTP/2 as untaken for as long as it lives: its body and the pieces of it share one.

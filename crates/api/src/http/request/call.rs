@@ -1,19 +1,23 @@
 //! One request under way.
 
+use std::rc::Rc;
+
 use http::request::Parts;
-use ringfort_request::{Code, Context, Refusal};
+use ringfort_request::{Code, Context, Refusal, aged};
 use ringfort_types::Monotonic;
 
 use super::head::Head;
 use crate::Serving;
 use crate::access::Access;
-use crate::rules::deadline;
+use crate::http::connection::link::Link;
 use crate::rules::outcome::Progress;
 
 /// What is known of a request besides its body, and how far it got.
 pub(crate) struct Call<'a> {
     /// Its head.
     pub(crate) parts: &'a Parts,
+    /// Its connection.
+    pub(crate) link: &'a Rc<Link>,
     /// Its target as it was sent goes on behind what stands in the head: with a `#`.
     pub(crate) cut_at_hash: bool,
     /// When its head was complete.
@@ -40,9 +44,9 @@ impl Call<'_> {
         self.arrived + head.timeout
     }
 
-    /// The staleness of the answer. See [`deadline::aged`].
+    /// The staleness of the answer. It has come from other threads and nodes, or has waited for them.
     pub(crate) fn aged(&self, now: Monotonic, staleness_ms: Option<u64>) -> Option<u64> {
-        deadline::aged(now.since(self.arrived), staleness_ms)
+        aged(staleness_ms, now.since(self.arrived))
     }
 
     /// Confirms the caller. Returns the request's context for the backend, which has it from here on.

@@ -16,7 +16,7 @@ pub(crate) trait Pieces {
     fn next_piece(&mut self) -> Option<Bytes>;
 }
 
-/// A body over HTTP/2 that may wait for its next frame, and may end with trailers.
+/// A body that may wait for its next frame, and over HTTP/2 may end with trailers.
 pub(crate) trait Frames {
     /// The next frame; `None` at the end.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Piece>>>;

@@ -2,6 +2,7 @@
 
 pub(crate) mod auth_json;
 pub(crate) mod body;
+pub(crate) mod exchange;
 pub(crate) mod json;
 pub(crate) mod pieces;
 pub(crate) mod problem;

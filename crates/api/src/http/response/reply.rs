@@ -25,6 +25,8 @@ pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("ringfort-ttl-ms")
 /// `Ringfort-Staleness-Ms`.
 pub(crate) const STALENESS_MS: HeaderName = HeaderName::from_static("ringfort-staleness-ms");
 
+/// `X-Accel-Buffering`.
+const PROXY_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// `Accept-Post`.
 const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 
@@ -42,6 +44,8 @@ pub(crate) enum Content {
     Json,
     /// Protobuf for a gateway.
     Protobuf,
+    /// A stream for a gateway.
+    Stream,
     /// A refusal.
     Problem,
     /// Metrics.
@@ -55,6 +59,7 @@ impl Content {
             Self::Octets => Some("application/octet-stream"),
             Self::Json => Some("application/json"),
             Self::Protobuf => Some(protobuf::MEDIA_TYPE),
+            Self::Stream => Some(protobuf::STREAM_MEDIA_TYPE),
             Self::Problem => Some("application/problem+json"),
             Self::Metrics(MetricsFormat::Prometheus) => {
                 Some("text/plain; version=0.0.4; charset=utf-8")
@@ -154,6 +159,10 @@ impl Reply {
         }
         if let Content::Metrics(_) | Content::Protobuf = self.content {
             headers.insert(VARY, HeaderValue::from_static("accept"));
+        }
+        if self.content == Content::Stream {
+            // nginx would read the whole stream into a file.
+            headers.insert(PROXY_BUFFERING, HeaderValue::from_static("no"));
         }
         if let Some(version) = self.etag {
             headers.insert(ETAG, etag(version));

@@ -1,10 +1,13 @@
 //! `GET /v1/kv`: listings, page by page.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use http::header::ACCEPT;
 use ringfort_request::{Code, Item, List, Refusal};
 use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
+use super::stream;
 use crate::Keys;
 use crate::http::protobuf;
 use crate::http::request::call::Call;
@@ -18,17 +21,21 @@ use crate::rules::{cursor, held, listing};
 
 /// Answers a request for a listing.
 pub(crate) async fn serve<B: Keys>(
-    backend: &B,
+    shared: &Rc<B>,
     call: &Call<'_>,
     parameters: &[&'static str],
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
+    let backend = &**shared;
     let head = Head::parse(&call.parts.headers)?;
     head.refuse_identity()?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let (list, base64) = parse(&query)?;
     body.expect_none(backend, call.deadline(&head)).await?;
     let context = call.hand_over(backend, &head).await?;
+    if let Some(scan) = stream::asked_for(call.parts, &list) {
+        return stream::serve(shared, call, &context, scan).await;
+    }
     let page = call.access.list(backend, &context, list.clone()).await?;
     let next_cursor =
         listing::continues_after(&page)?.map(|last| cursor::write(&list, base64, last));

@@ -10,4 +10,5 @@ pub(crate) mod relay;
 pub(crate) mod rest;
 pub(crate) mod route;
 pub(crate) mod session;
+mod stream;
 pub(crate) mod update;

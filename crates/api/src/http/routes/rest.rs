@@ -39,7 +39,7 @@ impl<B: Backend> HttpApi<B> {
     ) -> Result<Reply, Refusal> {
         let backend = &*self.backend;
         match route {
-            Route::List => return list::serve(backend, call, parameters, body).await,
+            Route::List => return list::serve(&self.backend, call, parameters, body).await,
             Route::Batch => return batch::serve(backend, call, parameters, body).await,
             _ => {}
         }

@@ -5,13 +5,14 @@ use ringfort_disk::DiskCompletion;
 use ringfort_engine::JobDone;
 use ringfort_log::LogStore;
 use ringfort_node::{
-    Connection, Holdings, Input, Measurement, MemberInput, Memory, MemoryShare, Space, Untaken,
-    log_target,
+    Connection, Holdings, Input, KeyRequest, Measurement, MemberInput, Memory, MemoryShare, Space,
+    Untaken, log_target,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_request::{Context, Principal, Trace};
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
+use super::streams::NextItem;
 use super::{ClientRequest, ClusterNode, FRAMES_MAX, LogInput, Owner, Waiter, WorkerInput};
 use crate::Stopped;
 use crate::cluster::sizes::Size;
@@ -83,7 +84,7 @@ impl ClusterNode {
 
     /// Takes a client's request. Each client's connection belongs to one worker.
     pub(in crate::cluster) fn handle_request(&mut self, now: Monotonic, inbound: ClientRequest) {
-        let ClientRequest { client, request, timeout, body } = inbound;
+        let ClientRequest { client, request, timeout, body, stream } = inbound;
         let context = Context {
             arrived: now,
             deadline: now + timeout,
@@ -91,8 +92,12 @@ impl ClusterNode {
             trace: Trace::default(),
         };
         let worker = self.layout().worker_for(&body).unwrap_or(client % self.drivers.len());
-        let waiter = Waiter::Client(client, request);
-        self.inboxes[worker].push(WorkerInput::Request(waiter, context, body));
+        self.inboxes[worker].push(match (body, stream) {
+            (KeyRequest::List(list), Some(call)) => {
+                WorkerInput::NextItem(NextItem { client, request, call, context, list })
+            }
+            (body, _) => WorkerInput::Request(Waiter::Client(client, request), context, body),
+        });
     }
 
     /// Tells the workers that time has passed.

@@ -70,7 +70,9 @@ impl Sourced for WorkerInput {
                 | Input::Connection(..)
                 | Input::Backlog(..),
             ) => Source::Peers,
-            Self::Request(..) => Source::Clients,
+            Self::Request(..) | Self::NextItem(_) | Self::Driver(Input::Stream(..)) => {
+                Source::Clients
+            }
             Self::Part(_)
             | Self::Driver(
                 Input::Durable(..)

@@ -127,6 +127,7 @@ impl ClusterNode {
                     self.inboxes[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
                 }
                 Output::Part(worker, part) => self.inboxes[worker].push(WorkerInput::Part(part)),
+                Output::Stream(id, event) => self.handle_stream_event(id, *event, out),
                 Output::MeasureForEviction => out.wants_measurement = true,
                 Output::Evicting(shortage) => out.messages.push(format!("evicts: {shortage:?}")),
                 Output::WaitEnded(_, result) => self.waited = Some(result),
@@ -173,6 +174,7 @@ impl ClusterNode {
                     self.answer(waiter, result, out);
                 }
             }
+            WorkerInput::NextItem(next) => self.handle_next_item(number, now, next, out),
             WorkerInput::Part(part) => driver.handle_part(now, *part),
             WorkerInput::Command(number, command, deadline) => {
                 self.commands.extend(driver.submit(now, command, deadline).map(|id| (id, number)));
@@ -186,6 +188,7 @@ impl ClusterNode {
             Waiter::Client(client, request) => {
                 out.replies.push((client, request, reply_of(result)));
             }
+            Waiter::Driver => unreachable!("only its parts are answered"),
             Waiter::Part(id) => {
                 self.inboxes[id.worker()].push(WorkerInput::Driver(Input::PartResult(id, result)));
             }

@@ -6,26 +6,25 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use http::HeaderMap;
 use http_body::Frame;
-use prost::Message;
-use ringfort_request::{Code, Refusal};
+use tokio::sync::oneshot;
 
-use super::inbox::PREFIX_BYTES;
+use super::body::{Frames, Piece};
 use crate::http::connection::link::Link;
-use crate::http::response::body::{Frames, Piece};
+use crate::rules::held;
 
 /// Holds one message until hyper takes it.
 #[derive(Default)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     message: Cell<Option<Bytes>>,
     is_open: Cell<bool>,
 }
 
 impl Outbox {
     /// Lets the headers of the response leave before its first message.
-    pub(super) fn open(&self) {
+    pub(crate) fn open(&self) {
         self.is_open.set(true);
     }
 
@@ -33,31 +32,28 @@ impl Outbox {
     ///
     /// # Panics
     /// The previous message is still here.
-    pub(super) fn put(&self, message: Bytes) {
+    pub(crate) fn put(&self, message: Bytes) {
         self.open();
         assert!(
             self.message.replace(Some(message)).is_none(),
             "a call sends one message at a time"
         );
     }
+
+    /// Sends an encoded message of a stream, and waits until the connection has taken all of it.
+    pub(crate) async fn send<A: Send + 'static>(&self, message: Bytes, reservation: Option<A>) {
+        // The channel closes when hyper drops the bytes.
+        let (mut sent, on_its_way) = oneshot::channel::<()>();
+        self.put(held::with_reservation(message, Some((reservation, on_its_way))));
+        sent.closed().await;
+    }
 }
 
-/// Encodes a message with its prefix.
-pub(super) fn encode(message: &impl Message) -> Result<Bytes, Refusal> {
-    let too_large = || Refusal::new(Code::Internal, "the answer does not fit into a message");
-    let length = u32::try_from(message.encoded_len()).map_err(|_| too_large())?;
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length as usize);
-    bytes.put_u8(0);
-    bytes.put_u32(length);
-    message.encode(&mut bytes).map_err(|_| too_large())?;
-    Ok(bytes.into())
-}
-
-/// A call that runs. Its result is the trailers.
-pub(super) type Running = Pin<Box<dyn Future<Output = HeaderMap>>>;
+/// A call that runs. Its result is the trailers, if its protocol has any.
+pub(crate) type Running = Pin<Box<dyn Future<Output = Option<HeaderMap>>>>;
 
 /// A call as the body of its response.
-pub(super) struct Exchange {
+pub(crate) struct Exchange {
     call: Option<Running>,
     trailers: Option<HeaderMap>,
     outbox: Rc<Outbox>,
@@ -65,12 +61,12 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(call: Running, outbox: Rc<Outbox>, link: Rc<Link>) -> Self {
+    pub(crate) fn new(call: Running, outbox: Rc<Outbox>, link: Rc<Link>) -> Self {
         Self { call: Some(call), trailers: None, outbox, link }
     }
 
     /// Runs the call until its response can begin. Returns the trailers if they are the whole response.
-    pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Option<HeaderMap>> {
+    pub(crate) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Option<HeaderMap>> {
         self.advance(cx);
         match (self.outbox.is_open.get(), &self.call) {
             (true, _) => Poll::Ready(None),
@@ -83,7 +79,7 @@ impl Exchange {
         if let Some(call) = &mut self.call
             && let Poll::Ready(trailers) = call.as_mut().poll(cx)
         {
-            (self.call, self.trailers) = (None, Some(trailers));
+            (self.call, self.trailers) = (None, trailers);
         }
     }
 }

@@ -1,0 +1,129 @@
+//! `GET /v1/kv` as a stream, for gateways. The flow control of its connection is the credit.
+//!
+//! Sources: `docs/formats/gateway.md`; RFD 22.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{HeaderValue, Method, Version};
+use prost::Message;
+use ringfort_auth::Caller;
+use ringfort_request::{Consistency, Context, List, Page, Refusal, Scan, Trace};
+use ringfort_types::Key;
+
+use crate::access::Access;
+use crate::grpc::gateway::{StreamEvent, stream_event};
+use crate::http::connection::link::{Link, closing};
+use crate::http::protobuf::item_of;
+use crate::http::request::call::Call;
+use crate::http::response::body::Body;
+use crate::http::response::exchange::{Exchange, Outbox};
+use crate::http::response::reply::{Content, Reply};
+use crate::reader::{ITEM_BYTES_MAX, ITEM_KEYS_MAX, Reader};
+use crate::rules::held;
+use crate::{Keys, Permission};
+
+/// Its value is the number of keys after which the stream is complete.
+const STREAM_KEYS: &str = "ringfort-stream-keys";
+
+/// The stream that a request accepts in place of a page. A stale listing gets none: nobody could tell how long an item was under way.
+pub(super) fn asked_for(parts: &Parts, list: &List) -> Option<Scan> {
+    let keys_max = parts.headers.get(STREAM_KEYS)?.to_str().ok()?.parse().ok()?;
+    let is_possible = parts.method == Method::GET
+        && parts.version < Version::HTTP_2
+        && list.consistency == Consistency::Linearizable;
+    let list = List { limit: ITEM_KEYS_MAX, bytes_max: ITEM_BYTES_MAX, ..list.clone() };
+    (is_possible && keys_max > 0).then_some(Scan { list, keys_max })
+}
+
+/// Answers with a stream. Its first item is read before the answer begins, so that a refusal is an ordinary one.
+pub(super) async fn serve<B: Keys>(
+    backend: &Rc<B>,
+    call: &Call<'_>,
+    context: &Context,
+    mut scan: Scan,
+) -> Result<Reply, Refusal> {
+    let caller = call.access.caller()?;
+    let mut first = call.access.list(&**backend, context, scan.next_page()).await?;
+    scan.advance(&mut first);
+    let (has_more, (bytes, reservation)) = (first.more, encode_page(&**backend, first)?);
+    let first = held::with_reservation(bytes, reservation);
+    if !has_more {
+        return Ok(Reply::new(Content::Stream, Body::Full(first)));
+    }
+    let (link, outbox) = (Rc::clone(call.link), Rc::<Outbox>::default());
+    let rest = Rest {
+        backend: Rc::clone(backend),
+        link: Rc::clone(&link),
+        outbox: Rc::clone(&outbox),
+        authorization: call.parts.headers.get(AUTHORIZATION).cloned(),
+        caller,
+        timeout: context.deadline.since(context.arrived),
+        trace: context.trace.clone(),
+    };
+    let exchange = Exchange::new(Box::pin(rest.run(first, scan)), outbox, link);
+    Ok(Reply::new(Content::Stream, Body::Frames(Box::new(exchange))))
+}
+
+/// A stream whose answer has begun.
+struct Rest<B> {
+    backend: Rc<B>,
+    link: Rc<Link>,
+    outbox: Rc<Outbox>,
+    authorization: Option<HeaderValue>,
+    /// For whom the first item was read.
+    caller: Rc<Caller>,
+    /// The time for each item.
+    timeout: Duration,
+    trace: Trace,
+}
+
+impl<B: Keys> Rest<B> {
+    async fn run(self, first: Bytes, scan: Scan) -> Option<http::HeaderMap> {
+        self.outbox.send(first, None::<()>).await;
+        let mut position = scan.list.after.clone();
+        if let Err(Refusal { code, detail, .. }) = self.send_items(scan, &mut position).await {
+            let position = position.map(|key| key.to_bytes()).unwrap_or_default();
+            let (code, detail) = (code.as_str().to_owned(), detail.into_owned());
+            let end = stream_event::Event::End(stream_event::End { position, code, detail });
+            self.outbox.put(encode(end));
+        }
+        None
+    }
+
+    async fn send_items(&self, scan: Scan, position: &mut Option<Key>) -> Result<(), Refusal> {
+        let (backend, header) = (&*self.backend, self.authorization.as_ref());
+        let (header, caller) = (header.map(HeaderValue::as_bytes), Rc::clone(&self.caller));
+        let access = Access::resume(&self.link.client, header, caller, Permission::Keys);
+        let mut reader = Reader::new(backend, &access, scan)?;
+        while self.link.closing.get().is_none() {
+            let arrived = backend.now();
+            let deadline = arrived + self.timeout;
+            let principal = access.confirm(backend, deadline).await?;
+            let context = Context { arrived, deadline, principal, trace: self.trace.clone() };
+            let page = reader.next(&context).await?;
+            let (has_more, (bytes, reservation)) = (page.more, encode_page(backend, page)?);
+            *position = reader.position().cloned();
+            self.outbox.send(bytes, reservation).await;
+            if !has_more {
+                return Ok(());
+            }
+        }
+        Err(closing())
+    }
+}
+
+/// An item, with the reservation for its memory.
+fn encode_page<B: Keys>(backend: &B, page: Page) -> Result<(Bytes, Option<B::Admission>), Refusal> {
+    let items = page.items.into_iter().map(item_of).collect();
+    let page = stream_event::Page { items, more: page.more };
+    let reservation = held::admit(backend, page.encoded_len())?;
+    Ok((encode(stream_event::Event::Page(page)), reservation))
+}
+
+fn encode(event: stream_event::Event) -> Bytes {
+    StreamEvent { event: Some(event) }.encode_length_delimited_to_vec().into()
+}

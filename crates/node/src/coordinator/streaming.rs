@@ -1,0 +1,105 @@
+//! Connects the [`streams`](super::streams) of a worker with its host, its listings and other nodes.
+
+use ringfort_proto::{StreamId, peer};
+use ringfort_request::{Code, Context, List, Refusal, Scan};
+use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
+
+use super::parts::{Split, Waiter};
+use super::streams::{Action, Leaders, PageRead, StreamInput, StreamStats};
+use super::{Coordinator, Effect, Message};
+use crate::worker::{PeerAccess, Worker};
+
+impl<W: Waiter> Coordinator<W> {
+    /// Opens a stream, as [`Driver::open_stream`](crate::Driver::open_stream) describes.
+    pub(crate) fn open_stream(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        scan: Scan,
+    ) -> Result<StreamId, Refusal> {
+        self.streams.open(now, context, scan)
+    }
+
+    pub(crate) fn handle_stream_input(&mut self, now: Monotonic, id: StreamId, input: StreamInput) {
+        self.streams.handle_input(now, id, input);
+    }
+
+    /// Handles the messages of streams in a frame. Returns how many were malformed.
+    pub(crate) fn handle_stream_messages(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        messages: Vec<peer::StreamMessage>,
+    ) -> u64 {
+        let mut malformed = 0;
+        for wire in messages {
+            match wire.try_into() {
+                Ok((id, message)) => self.streams.handle_message(now, from, id, message),
+                Err(_) => malformed += 1,
+            }
+        }
+        malformed
+    }
+
+    /// Handles that messages to a node may have been lost.
+    pub(crate) fn handle_loss(&mut self, now: Monotonic, node: NodeNumber) {
+        self.streams.handle_loss(now, node);
+    }
+
+    pub(crate) fn handle_tick(&mut self, now: Monotonic) {
+        self.streams.handle_tick(now);
+    }
+
+    pub(crate) fn stream_stats(&self) -> StreamStats {
+        self.streams.stats()
+    }
+
+    pub(super) fn act_for_stream(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        action: Action,
+    ) {
+        match action {
+            Action::Send(to, id, message) if to == worker.config.node => {
+                self.streams.handle_message(now, to, id, message);
+            }
+            Action::Send(to, id, message) => PeerAccess(worker).send(to, id, message),
+            Action::Locate { stream, prefix, is_stale } => {
+                for to in 0..self.layout.workers {
+                    self.send(to, Message::Locate { stream, prefix: prefix.clone(), is_stale });
+                }
+            }
+            Action::Read(read) => self.read_page(now, worker, *read),
+            Action::Event(id, event) => self.effects.push_back(Effect::Stream(id, Box::new(event))),
+        }
+    }
+
+    fn read_page(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        (read, context, list, shards): (PageRead, Context, List, Vec<ShardId>),
+    ) {
+        let refusal = if shards.iter().any(|shard| shard.0 >= self.layout.shards) {
+            Some(Refusal::new(Code::Internal, "the stream names a shard that does not exist"))
+        } else {
+            worker.refuse_anonymous(&context).filter(|_| read.reader() != worker.config.node)
+        };
+        if let Some(refusal) = refusal {
+            return self.streams.handle_page(now, read, Err(refusal));
+        }
+        let split = Split::of_shards(self.layout, &list, shards);
+        self.scatter(now, worker, &context, split, W::internal());
+        self.page_reads.insert(self.split.last(), read);
+    }
+}
+
+/// Divides the worker's shards that may have keys with a prefix by the node that should produce them: their leader, or else this node.
+pub(super) fn locate<W>(worker: &mut Worker<W>, prefix: &[u8], is_stale: bool) -> Leaders {
+    let (own, shards) = (worker.config.node, worker.shards_of(prefix));
+    let peers = PeerAccess(worker);
+    let stays_here = is_stale || !peers.has_level(FeatureLevel::STREAMS);
+    let leaders = peers.leaders(&shards).into_iter();
+    leaders.map(|(leader, led)| (leader.filter(|_| !stays_here).unwrap_or(own), led)).collect()
+}

@@ -1,0 +1,259 @@
+//! The streams of one worker: those that its clients read, and those that it produces for a reader on any node.
+//!
+//! ```text
+//!   host ── credit ──▶ Reader ─┬─ Source ── credit ──▶ Producer on this worker ─── pages of the shards that this node leads
+//!        ◀── items ──   merges └─ Source ◀── items ─── Producer on another node ── pages of the shards that it leads
+//! ```
+//!
+//! - **Any node can produce any part**, because a producer reads ordinary pages of a listing. So the reader has one remedy for all that
+//!   can happen to another node or on the way: it opens the part again on its own node, at the position that it has reached.
+//! - **Bytes are bounded.** A producer stops when its credit is used up. A reader whose host gives no credit *rests*: it keeps only its
+//!   position. All readers of a worker share a limit.
+//! - **Nothing outlives its reader.** A producer whose cancellation is lost ends after a silence.
+//!
+//! Sources: RFD 22; `docs/formats/peer.md`.
+
+mod producers;
+mod reader;
+mod source;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+pub(super) use producers::PageRead;
+use producers::Producers;
+use reader::Reader;
+use ringfort_proto::{ProducerId, StreamId, StreamMessage};
+use ringfort_request::{Code, Context, List, Page, Refusal, Scan, StreamEvent};
+use ringfort_types::{Monotonic, NodeNumber, ShardId};
+
+use crate::guard::NodeGuards;
+use crate::worker::WorkerConfig;
+
+/// Shards, by the node that should produce them.
+pub(super) type Leaders = Vec<(NodeNumber, Vec<ShardId>)>;
+
+/// What the host says about a stream that it reads.
+#[derive(Clone, Copy, Debug)]
+pub enum StreamInput {
+    /// The stream may send this many more bytes, as [`Credit::cost`](ringfort_request::Credit::cost) counts them.
+    Credit(u64),
+    /// The reader is gone.
+    Cancel,
+}
+
+/// The streams of a worker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamStats {
+    /// Streams that clients read.
+    pub readers: u64,
+    /// Parts of streams that this worker produces.
+    pub producers: u64,
+    /// Bytes that were read ahead.
+    pub bytes: u64,
+    /// Items that other nodes have sent.
+    pub items_received: u64,
+    /// Parts that another node did not continue, and that were opened again here.
+    pub taken_over: u64,
+    /// How often a stream has given up what it had read ahead.
+    pub rests: u64,
+}
+
+/// What the coordinator has to do.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// Send a message to another node, or pass it to [`Streams::handle_message`].
+    Send(NodeNumber, ProducerId, StreamMessage),
+    /// Ask all workers for the leaders of the shards that may have keys with a prefix.
+    Locate { stream: StreamId, prefix: Bytes, is_stale: bool },
+    /// Read a page, and pass it to [`Streams::handle_page`].
+    Read(Box<(PageRead, Context, List, Vec<ShardId>)>),
+    /// Pass this to the host.
+    Event(StreamId, StreamEvent),
+}
+
+/// What readers and producers share.
+#[derive(Debug)]
+struct Shared {
+    node: NodeNumber,
+    workers: usize,
+    guards: NodeGuards,
+    stats: StreamStats,
+    actions: VecDeque<Action>,
+}
+
+/// The streams of one worker.
+#[derive(Debug)]
+pub(super) struct Streams {
+    shared: Shared,
+    /// The limit of readers, and of producers for other nodes.
+    count_max: usize,
+    bytes_max: u64,
+    last: StreamId,
+    readers: BTreeMap<StreamId, Reader>,
+    producers: Producers,
+}
+
+impl Streams {
+    pub(super) fn new(config: &WorkerConfig) -> Self {
+        let (node, workers, guards) = (config.node, config.workers.into(), config.guards);
+        let (stats, actions) = (StreamStats::default(), VecDeque::new());
+        // Other nodes may still produce streams for an earlier process.
+        let counter = u64::try_from(config.boot.0 % u128::from(StreamId::COUNTER_MAX));
+        Self {
+            shared: Shared { node, workers, guards, stats, actions },
+            count_max: config.requests_max,
+            bytes_max: config.unapplied_bytes_max as u64,
+            last: StreamId::new(config.source.0, counter.unwrap_or_default()),
+            readers: BTreeMap::new(),
+            producers: Producers::default(),
+        }
+    }
+
+    /// Opens a stream without credit. Each item has as much time as the context gives its request.
+    pub(super) fn open(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        scan: Scan,
+    ) -> Result<StreamId, Refusal> {
+        if self.readers.len() >= self.count_max {
+            return Err(too_many());
+        }
+        self.last = StreamId::new(self.last.worker(), self.last.counter() + 1);
+        self.readers.insert(self.last, Reader::new(now, self.last, context, scan));
+        Ok(self.last)
+    }
+
+    /// Handles an input of the host. The stream may have ended.
+    pub(super) fn handle_input(&mut self, now: Monotonic, id: StreamId, input: StreamInput) {
+        self.update(now, id, |reader, shared| match input {
+            StreamInput::Credit(bytes) => reader.handle_credit(now, bytes, shared),
+            StreamInput::Cancel => reader.close(shared),
+        });
+    }
+
+    /// Handles a worker's answer to [`Action::Locate`].
+    pub(super) fn handle_leaders(&mut self, now: Monotonic, id: StreamId, leaders: Leaders) {
+        self.update(now, id, |reader, shared| reader.handle_leaders(leaders, shared));
+    }
+
+    /// Handles a message of this node or of another one.
+    pub(super) fn handle_message(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        id: ProducerId,
+        message: StreamMessage,
+    ) {
+        let (shared, key) = (&mut self.shared, (from, id));
+        match message {
+            // Those of this node are bounded by its readers.
+            StreamMessage::Open(_)
+                if from != shared.node && self.producers.len() >= self.count_max =>
+            {
+                let end = StreamMessage::End { position: None, refusal: too_many() };
+                shared.actions.push_back(Action::Send(from, id, end));
+            }
+            StreamMessage::Open(open) => self.producers.open(now, key, *open, shared),
+            StreamMessage::Credit(total) => self.producers.handle_credit(now, key, total, shared),
+            StreamMessage::Cancel => self.producers.cancel(key),
+            StreamMessage::Item { after, page } => {
+                shared.stats.items_received += u64::from(from != shared.node);
+                self.update(now, id.stream, |reader, shared| {
+                    reader.handle_item(now, (from, id.number), after.as_ref(), page, shared);
+                });
+                self.keep_limit(now, id.stream);
+            }
+            StreamMessage::End { refusal, .. } => self.update(now, id.stream, |reader, shared| {
+                reader.handle_end((from, id.number), refusal, shared);
+            }),
+        }
+    }
+
+    /// Handles the result of an [`Action::Read`].
+    pub(super) fn handle_page(
+        &mut self,
+        now: Monotonic,
+        read: PageRead,
+        page: Result<Page, Refusal>,
+    ) {
+        self.producers.handle_page(now, read, page, &mut self.shared);
+    }
+
+    /// Handles that messages to a node may have been lost.
+    pub(super) fn handle_loss(&mut self, now: Monotonic, node: NodeNumber) {
+        self.update_all(now, |reader, shared| reader.handle_loss(node, shared));
+    }
+
+    pub(super) fn handle_tick(&mut self, now: Monotonic) {
+        self.update_all(now, |reader, shared| reader.handle_tick(now, shared));
+        self.producers.handle_tick(now, self.shared.node);
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.shared.actions.is_empty()
+    }
+
+    pub(super) fn poll_action(&mut self) -> Option<Action> {
+        self.shared.actions.pop_front()
+    }
+
+    pub(super) fn stats(&self) -> StreamStats {
+        let (readers, producers) = (self.readers.len() as u64, self.producers.len() as u64);
+        StreamStats { readers, producers, ..self.shared.stats }
+    }
+
+    /// Keeps the limit of bytes after a stream has received an item. Slow readers give way first. A single stream always fits.
+    fn keep_limit(&mut self, now: Monotonic, id: StreamId) {
+        if self.shared.stats.bytes > self.bytes_max {
+            self.update_all(now, Reader::rest_without_credit);
+        }
+        let (all, bytes_max) = (self.shared.stats.bytes, self.bytes_max);
+        self.update(now, id, |reader, shared| {
+            if all > bytes_max && (1..all).contains(&reader.bytes()) {
+                let detail = "streams have reached limits.inflight_bytes: try again later";
+                reader.end(Refusal::new(Code::Overloaded, detail), shared);
+            }
+        });
+    }
+
+    /// Gives a reader an input, and lets it send what it can.
+    fn update(
+        &mut self,
+        now: Monotonic,
+        id: StreamId,
+        input: impl FnOnce(&mut Reader, &mut Shared),
+    ) {
+        if let Some(reader) = self.readers.get_mut(&id)
+            && !update(now, reader, &mut self.shared, input)
+        {
+            self.readers.remove(&id);
+        }
+    }
+
+    fn update_all(&mut self, now: Monotonic, input: impl Fn(&mut Reader, &mut Shared)) {
+        self.readers.retain(|_, reader| update(now, reader, &mut self.shared, &input));
+    }
+}
+
+/// Returns whether the reader continues.
+fn update(
+    now: Monotonic,
+    reader: &mut Reader,
+    shared: &mut Shared,
+    input: impl FnOnce(&mut Reader, &mut Shared),
+) -> bool {
+    shared.stats.bytes -= reader.bytes();
+    input(reader, shared);
+    reader.send_items(now, shared);
+    shared.stats.bytes += reader.bytes();
+    !reader.is_closed()
+}
+
+fn too_many() -> Refusal {
+    Refusal::new(Code::Overloaded, "streams have reached limits.inflight_requests: try again later")
+}
+
+#[cfg(test)]
+mod tests;

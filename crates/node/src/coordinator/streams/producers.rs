@@ -1,0 +1,130 @@
+//! The producers of one worker. Each reads the pages of some shards, one after the other, while it has credit. It holds no keys.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfort_proto::{OpenStream, ProducerId, StreamMessage};
+use ringfort_request::{Code, Context, Credit, Page, Refusal, aged};
+use ringfort_types::{Key, Monotonic, NodeNumber};
+
+use super::{Action, Shared};
+
+/// A producer for another node ends after this time without a message. A reader that still needs it opens it again.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The reader's node, and the id that it has given.
+type ProducerKey = (NodeNumber, ProducerId);
+
+/// A page that is being read.
+#[derive(Debug)]
+pub(in crate::coordinator) struct PageRead {
+    key: ProducerKey,
+    after: Option<Key>,
+    began: Monotonic,
+}
+
+impl PageRead {
+    /// The node of the reader.
+    pub(in crate::coordinator) fn reader(&self) -> NodeNumber {
+        self.key.0
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Producers(BTreeMap<ProducerKey, Producer>);
+
+#[derive(Debug)]
+struct Producer {
+    /// With the position behind the items that were sent.
+    asked: OpenStream,
+    credit: Credit,
+    is_reading: bool,
+    heard: Monotonic,
+}
+
+impl Producers {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn open(
+        &mut self,
+        now: Monotonic,
+        key: ProducerKey,
+        asked: OpenStream,
+        shared: &mut Shared,
+    ) {
+        let (total, credit) = (asked.credit, Credit::default());
+        self.0.entry(key).or_insert(Producer { asked, credit, is_reading: false, heard: now });
+        self.handle_credit(now, key, total, shared);
+    }
+
+    pub(super) fn handle_credit(
+        &mut self,
+        now: Monotonic,
+        key: ProducerKey,
+        total: u64,
+        shared: &mut Shared,
+    ) {
+        let Some(producer) = self.0.get_mut(&key) else {
+            let refusal = Refusal::new(Code::Unavailable, "the stream is not open on this node");
+            return send(key, StreamMessage::End { position: None, refusal }, shared);
+        };
+        producer.heard = now;
+        producer.credit.grant_up_to(total);
+        producer.read(now, key, shared);
+    }
+
+    pub(super) fn cancel(&mut self, key: ProducerKey) {
+        self.0.remove(&key);
+    }
+
+    pub(super) fn handle_page(
+        &mut self,
+        now: Monotonic,
+        PageRead { key, after, began }: PageRead,
+        page: Result<Page, Refusal>,
+        shared: &mut Shared,
+    ) {
+        // After a cancellation, a repeated message may have opened it again.
+        let is_its_page = |producer: &&mut Producer| producer.asked.scan.list.after == after;
+        let Some(producer) = self.0.get_mut(&key).filter(is_its_page) else { return };
+        let mut page = match page {
+            Ok(page) => page,
+            Err(refusal) => {
+                self.cancel(key);
+                return send(key, StreamMessage::End { position: after, refusal }, shared);
+            }
+        };
+        page.staleness_ms = aged(page.staleness_ms, now.since(began));
+        producer.asked.scan.advance(&mut page);
+        producer.credit.spend(&page);
+        producer.is_reading = false;
+        let has_more = page.more;
+        send(key, StreamMessage::Item { after, page }, shared);
+        if has_more { producer.read(now, key, shared) } else { self.cancel(key) }
+    }
+
+    pub(super) fn handle_tick(&mut self, now: Monotonic, own: NodeNumber) {
+        self.0
+            .retain(|(node, _), producer| *node == own || now.since(producer.heard) < SILENCE_MAX);
+    }
+}
+
+impl Producer {
+    /// Begins the next page, if it may.
+    fn read(&mut self, now: Monotonic, key: ProducerKey, shared: &mut Shared) {
+        if self.is_reading || !self.credit.is_left() {
+            return;
+        }
+        self.is_reading = true;
+        let OpenStream { principal, trace, timeout, scan, shards, .. } = self.asked.clone();
+        let context = Context { arrived: now, deadline: now + timeout, principal, trace };
+        let read = PageRead { key, after: scan.list.after.clone(), began: now };
+        shared.actions.push_back(Action::Read(Box::new((read, context, scan.next_page(), shards))));
+    }
+}
+
+fn send((node, id): ProducerKey, message: StreamMessage, shared: &mut Shared) {
+    shared.actions.push_back(Action::Send(node, id, message));
+}

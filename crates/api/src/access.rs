@@ -10,6 +10,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use http::HeaderValue;
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
 use ringfort_request::{
@@ -272,13 +273,19 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Writes a refusal to the audit log, if it belongs there.
-    pub(crate) fn audit_refusal<B: Serving>(
+    /// Writes a refusal to the log, and to the audit log if it belongs there.
+    pub(crate) fn log_refusal<B: Serving>(
         &self,
         backend: &B,
+        request_id: &HeaderValue,
         refusal: &Refusal,
         action: impl FnOnce() -> String,
     ) {
+        if refusal.code == Code::Internal {
+            tracing::error!(?request_id, %refusal, "internal error");
+        } else {
+            tracing::debug!(?request_id, %refusal, "refused");
+        }
         if !matches!(refusal.code, Code::Unauthenticated | Code::PermissionDenied) {
             return;
         }

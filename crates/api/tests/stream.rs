@@ -10,7 +10,10 @@ use crate::auth::manage;
 use crate::client::{House, request, run};
 
 const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+stream";
-const ALL: &str = "Ringfort-Stream-Keys: 100\r\n";
+
+fn accept(keys: &str) -> String {
+    format!("Accept: application/json, {MEDIA_TYPE};keys={keys}, */*\r\n")
+}
 
 /// Ten keys, each of which fills an item.
 fn ten_items() -> House {
@@ -33,7 +36,7 @@ fn the_bytes_of_version_1_stay() {
         let house = House::new();
         house.fake.insert(b"a", "1");
         house.fake.insert(b"b", "2");
-        let answer = house.ask("GET", "/v1/kv", "Ringfort-Stream-Keys: 1\r\n", b"").await;
+        let answer = house.ask("GET", "/v1/kv", &accept("1"), b"").await;
         assert_eq!(answer.body, b"\x0c\x0a\x0a\x0a\x08\x0a\x01a\x12\x011\x18\x11");
         let headers = ["content-type", "x-accel-buffering"].map(|name| answer.header(name));
         assert_eq!(headers, [Some(MEDIA_TYPE), Some("no")]);
@@ -46,8 +49,7 @@ fn a_request_that_cannot_be_a_stream_gets_a_page() {
         let house = House::new();
         for (target, keys) in [("/v1/kv?consistency=stale", "1"), ("/v1/kv", "0"), ("/v1/kv", "x")]
         {
-            let answer =
-                house.ask("GET", target, &format!("Ringfort-Stream-Keys: {keys}\r\n"), b"").await;
+            let answer = house.ask("GET", target, &accept(keys), b"").await;
             assert_eq!(answer.header("content-type"), Some("application/json"));
         }
     });
@@ -58,7 +60,7 @@ fn a_slow_reader_holds_one_item_and_its_connection_serves_further_requests() {
     run(async {
         let house = ten_items();
         let mut client = house.connect_through(4096);
-        client.send(&request("GET", "/v1/kv", ALL, b"")).await;
+        client.send(&request("GET", "/v1/kv", &accept("100"), b"")).await;
         sleep(Duration::from_secs(10)).await;
         assert_eq!(messages(&client.answer().await.body).len(), 10);
         assert!(house.fake.admitted_most.get() < 257 << 10);
@@ -72,7 +74,7 @@ fn a_reader_that_leaves_or_stops_frees_its_memory() {
         let house = ten_items();
         for leaves in [true, false] {
             let mut client = Some(house.connect_through(4096));
-            client.as_mut().unwrap().send(&request("GET", "/v1/kv", ALL, b"")).await;
+            client.as_mut().unwrap().send(&request("GET", "/v1/kv", &accept("100"), b"")).await;
             sleep(Duration::from_secs(1)).await;
             assert!(house.fake.admitted.get() > 0);
             drop(client.take_if(|_| leaves));
@@ -93,7 +95,8 @@ fn a_stream_ends_with_its_position_when_the_permission_does() {
         ] {
             assert_eq!(manage(&house, method, path, body).await.status, 200);
         }
-        let headers = format!("{ALL}Authorization: Basic {}\r\n", STANDARD.encode("app:p"));
+        let headers =
+            format!("{}Authorization: Basic {}\r\n", accept("100"), STANDARD.encode("app:p"));
         let mut client = house.connect_through(4096);
         assert_eq!(client.ask("HEAD", "/v1/kv/0", &headers, b"").await.status, 200);
         client.send(&request("GET", "/v1/kv", &headers, b"")).await;

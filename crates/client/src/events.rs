@@ -6,6 +6,7 @@ use std::error::Error;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use http::HeaderMap;
@@ -16,9 +17,11 @@ use hyper::body::{Body, Frame, Incoming};
 use crate::arrivals::{self, Arrivals};
 use crate::pool::Connection;
 
-const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+stream";
+pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+stream";
 /// The most bytes of a length.
 const VARINT_BYTES_MAX: u32 = 5;
+/// The time for the end of the body after its last message.
+const END_TIME_MAX: Duration = Duration::from_millis(100);
 const CUT_OFF: &str = "the stream was cut off";
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -66,6 +69,12 @@ impl Events {
         }
         self.missing = length;
         arrivals::receive(arrivals, self).await
+    }
+
+    /// Receives the end of the body after the last message. Returns the connection if it can take another request.
+    pub(crate) async fn finish(mut self) -> Option<Connection> {
+        let next = tokio::time::timeout(END_TIME_MAX, self.body.frame()).await.ok()?;
+        (self.ahead.is_empty() && next.is_none()).then_some(self.connection)
     }
 
     async fn length(&mut self) -> Result<u64, BoxError> {

@@ -5,9 +5,9 @@
 //! Sources: `docs/formats/gateway.md`; RFD 22.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue};
 use prost::Message;
 use ringfort_request::{Page, Scan};
 use ringfort_types::request::{self, Consistency, List};
@@ -28,7 +28,6 @@ use crate::requests::{Requester, page_of};
 
 /// The most streams of a gateway, each with a connection of its own. Further scans read page by page.
 pub(crate) const STREAMS_MAX: usize = 64;
-const STREAM_KEYS: HeaderName = HeaderName::from_static("ringfort-stream-keys");
 
 /// The keys of a listing, in pages; see [`Gateway::scan`].
 #[must_use = "a scan sends no request until it is read"]
@@ -66,7 +65,17 @@ impl GatewayScan<'_> {
             None => self.open_stream(&requester).await?,
         };
         self.scan.advance(&mut page);
-        self.open.take_if(|_| !page.more);
+        if let Some(Open { events, endpoint, .. }) = self.open.take_if(|_| !page.more)
+            && let Some(routing) = &self.gateway.client.routing
+        {
+            // The page does not wait for the end of the body.
+            let routing = Arc::clone(routing);
+            tokio::spawn(async move {
+                if let Some(connection) = events.finish().await {
+                    routing.give_back(&endpoint, connection);
+                }
+            });
+        }
         Ok(page.into())
     }
 
@@ -109,8 +118,7 @@ impl GatewayScan<'_> {
         let is_linearizable = list.consistency == Consistency::Linearizable;
         let place = streams.try_acquire().ok().filter(|_| is_linearizable);
         if place.is_some() {
-            call.takes_stream = true;
-            call.headers.push((STREAM_KEYS, HeaderValue::from(self.scan.keys_max)));
+            protobuf::offer_stream(&mut call, self.scan.keys_max);
         }
         let answer = client.execute_for(requester.bounds, None, &call, is_success).await?;
         let decode = |answer: &Answer| match events::is_stream(&answer.headers) {

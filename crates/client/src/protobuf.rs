@@ -16,7 +16,7 @@ use crate::batch_wire::{self, version_asked};
 use crate::call::{Answer, Call};
 use crate::generated::{self, operation::Op};
 use crate::keys::ListPage;
-use crate::wire;
+use crate::{events, wire};
 
 const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
 const OFFER: &str = "application/vnd.ringfort.gateway.v1+protobuf, */*";
@@ -24,6 +24,14 @@ const OFFER: &str = "application/vnd.ringfort.gateway.v1+protobuf, */*";
 /// Asks for a response in protobuf, if the node knows it.
 pub(crate) fn offer(call: Call) -> Call {
     call.header(ACCEPT, HeaderValue::from_static(OFFER))
+}
+
+/// Also accepts a stream of so many keys. Earlier nodes refuse any header and parameter that they do not know, but no media type.
+pub(crate) fn offer_stream(call: &mut Call, keys_max: u64) {
+    let offer = format!("{MEDIA_TYPE}, {};keys={keys_max}, */*", events::MEDIA_TYPE);
+    call.headers.retain(|(name, _)| name != ACCEPT);
+    call.headers.push((ACCEPT, offer.try_into().expect("the offer is visible ASCII")));
+    call.takes_stream = true;
 }
 
 /// Whether the response to a health check says that the node takes batches in protobuf.

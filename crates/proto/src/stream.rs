@@ -33,6 +33,8 @@ pub struct OpenStream {
     pub trace: Trace,
     /// The time for each item. Messages contain it in milliseconds, rounded down.
     pub timeout: Duration,
+    /// The part of that time which has passed for the first item. Only the reader's own node learns it.
+    pub waited: Duration,
     /// The first credit, in bytes.
     pub credit: u64,
     /// The keys.
@@ -57,6 +59,8 @@ pub enum StreamMessage {
         /// Its keys.
         page: Page,
     },
+    /// The producer is still reading the next item.
+    Busy,
     /// The producer has ended before its last item.
     End {
         /// The position behind its items, if it knows the stream.
@@ -79,6 +83,7 @@ impl From<(ProducerId, StreamMessage)> for peer::StreamMessage {
             }),
             StreamMessage::Credit(total) => What::Credit(total),
             StreamMessage::Cancel => What::Cancel(peer::StreamCancel {}),
+            StreamMessage::Busy => What::Busy(peer::StreamBusy {}),
             StreamMessage::Item { after, page } => What::Item(peer::StreamItem {
                 after: position_to_wire(after),
                 page: Some(page_to_wire(page, &[])),
@@ -100,6 +105,7 @@ impl TryFrom<peer::StreamMessage> for (ProducerId, StreamMessage) {
             What::Open(open) => StreamMessage::Open(Box::new(open_of_wire(open)?)),
             What::Credit(total) => StreamMessage::Credit(total),
             What::Cancel(_) => StreamMessage::Cancel,
+            What::Busy(_) => StreamMessage::Busy,
             What::Item(item) => {
                 let (page, _) =
                     page_of_wire(item.page.ok_or(DecodeError::missing("stream.item.page"))?)?;
@@ -134,6 +140,7 @@ fn open_of_wire(wire: peer::StreamOpen) -> Result<OpenStream, DecodeError> {
         principal: Principal((!wire.principal.is_empty()).then(|| Arc::from(wire.principal))),
         trace: Trace(wire.trace),
         timeout: Duration::from_millis(wire.timeout_ms.into()),
+        waited: Duration::ZERO,
         credit: wire.credit,
         scan: Scan { list: list_of_wire(*list)?, keys_max: wire.keys_max },
         shards,

@@ -1,8 +1,8 @@
 //! The router's copy of users, roles and signing keys, and how long it is trusted.
 //!
 //! The copy only proves who a caller is. The node checks that proof against its own accounts, so an old copy gives no access to the
-//! cluster. It could refuse new credentials, which is why the API asks for a refresh first. Refreshes are coalesced: one runs at a
-//! time, and it serves all that were asked for before it began.
+//! cluster, only to what a stream has already received. It could refuse new credentials, which is why the API asks for a refresh first.
+//! Refreshes are coalesced: one runs at a time, and it serves all that were asked for before it began.
 
 use std::time::Duration;
 

@@ -104,9 +104,9 @@ impl<B: Backend> HttpApi<B> {
     }
 
     /// Logs a refusal, and returns its answer.
-    fn refuse(&self, call: &Call<'_>, request_id: &HeaderValue, mut refusal: Refusal) -> Reply {
+    fn refuse(&self, call: &Call<'_>, mut refusal: Refusal) -> Reply {
         call.progress.complete(&mut refusal);
-        self.log_refusal(call.parts, &call.access, request_id, &refusal);
+        self.log_refusal(call.parts, &call.access, call.request_id, &refusal);
         Reply::refusal(&refusal, b"")
     }
 
@@ -118,13 +118,8 @@ impl<B: Backend> HttpApi<B> {
         request_id: &HeaderValue,
         refusal: &Refusal,
     ) {
-        if refusal.code == Code::Internal {
-            tracing::error!(?request_id, %refusal, "internal error");
-        } else {
-            tracing::debug!(?request_id, %refusal, "refused");
-        }
         let action = || format!("{} {:.200}", parts.method, parts.uri.path());
-        access.audit_refusal(&*self.backend, refusal, action);
+        access.log_refusal(&*self.backend, request_id, refusal, action);
     }
 }
 
@@ -146,13 +141,20 @@ pub(crate) async fn serve<B: Backend>(
     let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
     let access =
         Access::new(&link.client, parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
-    let call =
-        Call { parts: &parts, link: &link, cut_at_hash, arrived, progress: &progress, access };
-    let cors = Cors::of(&parts, &api.options.allowed_origins);
     let request_id = api.request_ids.next();
+    let call = Call {
+        parts: &parts,
+        link: &link,
+        request_id: &request_id,
+        cut_at_hash,
+        arrived,
+        progress: &progress,
+        access,
+    };
+    let cors = Cors::of(&parts, &api.options.allowed_origins);
     let reply = match caught(pin!(api.answer(&call, &cors, &mut body))).await {
         Ok(Ok(reply)) => reply,
-        Ok(Err(refusal)) => api.refuse(&call, &request_id, refusal),
+        Ok(Err(refusal)) => api.refuse(&call, refusal),
         Err(panicked) => {
             let mut refusal = panicked.report(&request_id);
             progress.complete(&mut refusal);

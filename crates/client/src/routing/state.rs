@@ -14,7 +14,7 @@ use crate::attempt::CHECK_INTERVAL;
 use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::Failure;
-use crate::pool::Pool;
+use crate::pool::{Connection, Pool};
 
 /// Nodes look for leaders themselves, so after this many refusals another node will not do better.
 const REFUSALS_MAX: usize = 3;
@@ -117,8 +117,18 @@ impl Routing {
 
     /// The same for a stream that waits. A node that has left the map counts as down.
     pub(crate) fn hangs(&self, endpoint: &Endpoint) -> bool {
-        let node = self.lock().map.nodes().find(|node| node.pool.endpoint() == endpoint).cloned();
-        node.is_none_or(|node| self.handle_waiting(&node))
+        self.node_at(endpoint).is_none_or(|node| self.handle_waiting(&node))
+    }
+
+    /// Returns the connection of a stream to its pool.
+    pub(crate) fn give_back(&self, endpoint: &Endpoint, connection: Connection) {
+        if let Some(node) = self.node_at(endpoint) {
+            node.pool.give_back(connection);
+        }
+    }
+
+    fn node_at(&self, endpoint: &Endpoint) -> Option<Arc<Node>> {
+        self.lock().map.nodes().find(|node| node.pool.endpoint() == endpoint).cloned()
     }
 
     /// Handles a failed attempt.

@@ -700,7 +700,7 @@ pub struct StreamMessage {
     /// Counts the producers that the reader has opened for the stream.
     #[prost(uint32, tag = "2")]
     pub producer: u32,
-    #[prost(oneof = "stream_message::What", tags = "3, 4, 5, 6, 7")]
+    #[prost(oneof = "stream_message::What", tags = "3, 4, 5, 6, 7, 8")]
     pub what: ::core::option::Option<stream_message::What>,
 }
 /// Nested message and enum types in `StreamMessage`.
@@ -720,6 +720,9 @@ pub mod stream_message {
         Item(super::StreamItem),
         #[prost(message, tag = "7")]
         End(super::StreamEnd),
+        /// The producer is still reading the next item.
+        #[prost(message, tag = "8")]
+        Busy(super::StreamBusy),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -743,6 +746,8 @@ pub struct StreamOpen {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StreamCancel {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamBusy {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamItem {
     /// The position before this item. Empty: the beginning.

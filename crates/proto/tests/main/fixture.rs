@@ -377,6 +377,7 @@ fn stream_messages() -> Vec<StreamMessage> {
         principal: Principal(Some("ada".into())),
         trace: Trace("trace".into()),
         timeout: Duration::from_secs(5),
+        waited: Duration::ZERO,
         credit: 8192,
         scan: Scan { list, keys_max: 7 },
         shards: vec![ShardId(1), ShardId(300)],
@@ -387,6 +388,7 @@ fn stream_messages() -> Vec<StreamMessage> {
         StreamMessage::Open(Box::new(open)),
         StreamMessage::Credit(16384),
         StreamMessage::Cancel,
+        StreamMessage::Busy,
         StreamMessage::Item { after: Key::new("j").ok(), page },
         StreamMessage::End { position: Some(key()), refusal: Refusal::new(Code::Timeout, "late") },
     ]

@@ -167,7 +167,7 @@ async fn a_scan_passes_nginx_as_one_stream_or_else_page_by_page() -> Result {
         ("", STREAM, 1),
         ("proxy_http_version 1.1;", STREAM, 1),
         // The node then behaves like one of an earlier version.
-        ("proxy_set_header Accept */*; proxy_set_header Ringfort-Stream-Keys '';", JSON, 3),
+        ("proxy_set_header Accept */*;", JSON, 3),
     ] {
         let Some(proxied) = Proxied::start("", location)? else { return Ok(()) };
         let builder = Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT);

@@ -73,7 +73,10 @@ impl<'a> NodeStream<'a> {
 impl Stream for NodeStream<'_> {
     fn next<'a>(&'a mut self, context: &'a Context) -> LocalFuture<'a, Result<Page, Refusal>> {
         Box::pin(async move {
-            let mut open = self.open.take().map_or_else(|| self.open(context), Ok)?;
+            // An end that came before the item was wanted may have passed, such as a lack of memory while the previous item was sent.
+            let continues = |open: &Open<'_>| !open.queue.is_closed() || open.queue.len() > 1;
+            let mut open =
+                self.open.take().filter(continues).map_or_else(|| self.open(context), Ok)?;
             self.host.handle(Input::Stream(open.id, StreamInput::Credit(open.credit)));
             let stopped = || Err(Refusal::new(Code::Unavailable, "the server is stopping"));
             let arrived = open.queue.recv().await.unwrap_or_else(stopped);

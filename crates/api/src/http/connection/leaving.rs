@@ -9,6 +9,7 @@
 //!                  ┌─ idle for long ──────────────────────────────────────────────► hyper closes it
 //!   stop begins ───┼─ busy ─► next request ─► answer with `Connection: close`, which ends the connection
 //!                  │            └─ does not come within `ON_ITS_WAY` ─────────────► hyper closes it
+//!                  ├─ a gateway's stream ─────────────────────────────────────────► dropped
 //!                  └─ HTTP/2 ─► GOAWAY ─► streams end, or the client says nothing ► dropped
 //! ```
 //!
@@ -31,6 +32,9 @@ const ROUNDS_MAX: u32 = 4;
 pub(crate) async fn leave(link: &Link, now: Monotonic) {
     // From here on answers say that they are the last.
     link.begin_closing();
+    if link.carries_stream.get() {
+        return;
+    }
     // Until then the runtime may not have heard of what has arrived.
     tokio::task::yield_now().await;
     let was_busy = now.since(link.active_at.get()) < ON_ITS_WAY;

@@ -24,6 +24,8 @@ pub(crate) struct Link {
     pub(crate) open_requests: Cell<u32>,
     /// Those among them that are streaming gRPC calls.
     open_streams: Cell<u32>,
+    /// The answer under way is a gateway's stream, which continues elsewhere if it is cut off.
+    pub(crate) carries_stream: Cell<bool>,
     /// Bytes were read since the last head was complete (over HTTP/1: of the next head).
     pub(crate) head_begun: Cell<bool>,
     /// Bytes written; over HTTP/2 those of bodies alone, since pings and windows are written whatever the client takes.

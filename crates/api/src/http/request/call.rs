@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use http::HeaderValue;
 use http::request::Parts;
 use ringfort_request::{Code, Context, Refusal, aged};
 use ringfort_types::Monotonic;
@@ -18,6 +19,8 @@ pub(crate) struct Call<'a> {
     pub(crate) parts: &'a Parts,
     /// Its connection.
     pub(crate) link: &'a Rc<Link>,
+    /// Names it in logs.
+    pub(crate) request_id: &'a HeaderValue,
     /// Its target as it was sent goes on behind what stands in the head: with a `#`.
     pub(crate) cut_at_hash: bool,
     /// When its head was complete.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::AUTHORIZATION;
+use http::header::{ACCEPT, AUTHORIZATION};
 use http::request::Parts;
 use http::{HeaderValue, Method, Version};
 use prost::Message;
@@ -17,7 +17,7 @@ use ringfort_types::Key;
 use crate::access::Access;
 use crate::grpc::gateway::{StreamEvent, stream_event};
 use crate::http::connection::link::{Link, closing};
-use crate::http::protobuf::item_of;
+use crate::http::protobuf::{STREAM_MEDIA_TYPE, item_of};
 use crate::http::request::call::Call;
 use crate::http::response::body::Body;
 use crate::http::response::exchange::{Exchange, Outbox};
@@ -26,12 +26,11 @@ use crate::reader::{ITEM_BYTES_MAX, ITEM_KEYS_MAX, Reader};
 use crate::rules::held;
 use crate::{Keys, Permission};
 
-/// Its value is the number of keys after which the stream is complete.
-const STREAM_KEYS: &str = "ringfort-stream-keys";
-
 /// The stream that a request accepts in place of a page. A stale listing gets none: nobody could tell how long an item was under way.
 pub(super) fn asked_for(parts: &Parts, list: &List) -> Option<Scan> {
-    let keys_max = parts.headers.get(STREAM_KEYS)?.to_str().ok()?.parse().ok()?;
+    let mut accepted = parts.headers.get(ACCEPT)?.to_str().ok()?.split(',').map(str::trim);
+    let keys = accepted.find_map(|of| of.strip_prefix(STREAM_MEDIA_TYPE)?.strip_prefix(";keys="));
+    let keys_max = keys?.parse().ok()?;
     let is_possible = parts.method == Method::GET
         && parts.version < Version::HTTP_2
         && list.consistency == Consistency::Linearizable;
@@ -60,6 +59,7 @@ pub(super) async fn serve<B: Keys>(
         link: Rc::clone(&link),
         outbox: Rc::clone(&outbox),
         authorization: call.parts.headers.get(AUTHORIZATION).cloned(),
+        request_id: call.request_id.clone(),
         caller,
         timeout: context.deadline.since(context.arrived),
         trace: context.trace.clone(),
@@ -74,6 +74,7 @@ struct Rest<B> {
     link: Rc<Link>,
     outbox: Rc<Outbox>,
     authorization: Option<HeaderValue>,
+    request_id: HeaderValue,
     /// For whom the first item was read.
     caller: Rc<Caller>,
     /// The time for each item.
@@ -83,22 +84,31 @@ struct Rest<B> {
 
 impl<B: Keys> Rest<B> {
     async fn run(self, first: Bytes, scan: Scan) -> Option<http::HeaderMap> {
+        self.link.carries_stream.set(true);
         self.outbox.send(first, None::<()>).await;
+        let (header, caller) = (self.authorization.as_ref(), Rc::clone(&self.caller));
+        let header = header.map(HeaderValue::as_bytes);
+        let access = Access::resume(&self.link.client, header, caller, Permission::Keys);
         let mut position = scan.list.after.clone();
-        if let Err(Refusal { code, detail, .. }) = self.send_items(scan, &mut position).await {
+        if let Err(refusal) = self.send_items(&access, scan, &mut position).await {
+            access.log_refusal(&*self.backend, &self.request_id, &refusal, || "GET /v1/kv".into());
             let position = position.map(|key| key.to_bytes()).unwrap_or_default();
-            let (code, detail) = (code.as_str().to_owned(), detail.into_owned());
+            let (code, detail) = (refusal.code.as_str().to_owned(), refusal.detail.into_owned());
             let end = stream_event::Event::End(stream_event::End { position, code, detail });
             self.outbox.put(encode(end));
         }
+        self.link.carries_stream.set(false);
         None
     }
 
-    async fn send_items(&self, scan: Scan, position: &mut Option<Key>) -> Result<(), Refusal> {
-        let (backend, header) = (&*self.backend, self.authorization.as_ref());
-        let (header, caller) = (header.map(HeaderValue::as_bytes), Rc::clone(&self.caller));
-        let access = Access::resume(&self.link.client, header, caller, Permission::Keys);
-        let mut reader = Reader::new(backend, &access, scan)?;
+    async fn send_items(
+        &self,
+        access: &Access<'_>,
+        scan: Scan,
+        position: &mut Option<Key>,
+    ) -> Result<(), Refusal> {
+        let backend = &*self.backend;
+        let mut reader = Reader::new(backend, access, scan)?;
         while self.link.closing.get().is_none() {
             let arrived = backend.now();
             let deadline = arrived + self.timeout;

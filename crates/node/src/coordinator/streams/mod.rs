@@ -135,7 +135,7 @@ impl Streams {
 
     /// Handles a worker's answer to [`Action::Locate`].
     pub(super) fn handle_leaders(&mut self, now: Monotonic, id: StreamId, leaders: Leaders) {
-        self.update(now, id, |reader, shared| reader.handle_leaders(leaders, shared));
+        self.update(now, id, |reader, shared| reader.handle_leaders(now, leaders, shared));
     }
 
     /// Handles a message of this node or of another one.
@@ -158,16 +158,16 @@ impl Streams {
             StreamMessage::Open(open) => self.producers.open(now, key, *open, shared),
             StreamMessage::Credit(total) => self.producers.handle_credit(now, key, total, shared),
             StreamMessage::Cancel => self.producers.cancel(key),
-            StreamMessage::Item { after, page } => {
-                shared.stats.items_received += u64::from(from != shared.node);
+            StreamMessage::Item { .. } | StreamMessage::Busy | StreamMessage::End { .. } => {
+                let is_item = matches!(message, StreamMessage::Item { .. });
+                shared.stats.items_received += u64::from(is_item && from != shared.node);
                 self.update(now, id.stream, |reader, shared| {
-                    reader.handle_item(now, (from, id.number), after.as_ref(), page, shared);
+                    reader.handle_message(now, key, message, shared);
                 });
-                self.keep_limit(now, id.stream);
+                if is_item && self.shared.stats.bytes > self.bytes_max {
+                    self.keep_limit(now, id.stream);
+                }
             }
-            StreamMessage::End { refusal, .. } => self.update(now, id.stream, |reader, shared| {
-                reader.handle_end((from, id.number), refusal, shared);
-            }),
         }
     }
 
@@ -183,12 +183,12 @@ impl Streams {
 
     /// Handles that messages to a node may have been lost.
     pub(super) fn handle_loss(&mut self, now: Monotonic, node: NodeNumber) {
-        self.update_all(now, |reader, shared| reader.handle_loss(node, shared));
+        self.update_all(now, |reader, _| reader.handle_loss(node));
     }
 
     pub(super) fn handle_tick(&mut self, now: Monotonic) {
         self.update_all(now, |reader, shared| reader.handle_tick(now, shared));
-        self.producers.handle_tick(now, self.shared.node);
+        self.producers.handle_tick(now, &mut self.shared);
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -204,18 +204,16 @@ impl Streams {
         StreamStats { readers, producers, ..self.shared.stats }
     }
 
-    /// Keeps the limit of bytes after a stream has received an item. Slow readers give way first. A single stream always fits.
+    /// Handles that an item of a stream has exceeded the limit of bytes. Slow readers give way first. The largest stream does not count,
+    /// so that any value passes.
     fn keep_limit(&mut self, now: Monotonic, id: StreamId) {
-        if self.shared.stats.bytes > self.bytes_max {
-            self.update_all(now, Reader::rest_without_credit);
+        self.update_all(now, Reader::rest_without_credit);
+        let largest = self.readers.values().map(Reader::bytes).max().unwrap_or_default();
+        if self.shared.stats.bytes - largest > self.bytes_max {
+            let detail = "streams have reached limits.inflight_bytes: try again later";
+            let refusal = Refusal::new(Code::Overloaded, detail);
+            self.update(now, id, |reader, shared| reader.end(refusal, shared));
         }
-        let (all, bytes_max) = (self.shared.stats.bytes, self.bytes_max);
-        self.update(now, id, |reader, shared| {
-            if all > bytes_max && (1..all).contains(&reader.bytes()) {
-                let detail = "streams have reached limits.inflight_bytes: try again later";
-                reader.end(Refusal::new(Code::Overloaded, detail), shared);
-            }
-        });
     }
 
     /// Gives a reader an input, and lets it send what it can.

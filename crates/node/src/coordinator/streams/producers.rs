@@ -12,6 +12,9 @@ use super::{Action, Shared};
 /// A producer for another node ends after this time without a message. A reader that still needs it opens it again.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
+/// While a page is read, the reader hears of it at this interval. So it can tell a slow producer from a lost one.
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The reader's node, and the id that it has given.
 type ProducerKey = (NodeNumber, ProducerId);
 
@@ -38,7 +41,9 @@ struct Producer {
     /// With the position behind the items that were sent.
     asked: OpenStream,
     credit: Credit,
-    is_reading: bool,
+    /// While a page is read: when it was begun, or was last reported.
+    reading: Option<Monotonic>,
+    /// When it last heard from the reader, or sent an item.
     heard: Monotonic,
 }
 
@@ -55,7 +60,7 @@ impl Producers {
         shared: &mut Shared,
     ) {
         let (total, credit) = (asked.credit, Credit::default());
-        self.0.entry(key).or_insert(Producer { asked, credit, is_reading: false, heard: now });
+        self.0.entry(key).or_insert(Producer { asked, credit, reading: None, heard: now });
         self.handle_credit(now, key, total, shared);
     }
 
@@ -99,27 +104,39 @@ impl Producers {
         page.staleness_ms = aged(page.staleness_ms, now.since(began));
         producer.asked.scan.advance(&mut page);
         producer.credit.spend(&page);
-        producer.is_reading = false;
+        (producer.reading, producer.heard) = (None, now);
         let has_more = page.more;
         send(key, StreamMessage::Item { after, page }, shared);
         if has_more { producer.read(now, key, shared) } else { self.cancel(key) }
     }
 
-    pub(super) fn handle_tick(&mut self, now: Monotonic, own: NodeNumber) {
-        self.0
-            .retain(|(node, _), producer| *node == own || now.since(producer.heard) < SILENCE_MAX);
+    pub(super) fn handle_tick(&mut self, now: Monotonic, shared: &mut Shared) {
+        self.0.retain(|key, producer| {
+            if key.0 == shared.node {
+                return true;
+            }
+            let Some(reported) = &mut producer.reading else {
+                return now.since(producer.heard) < SILENCE_MAX;
+            };
+            if now.since(*reported) >= BUSY_INTERVAL {
+                *reported = now;
+                send(*key, StreamMessage::Busy, shared);
+            }
+            true
+        });
     }
 }
 
 impl Producer {
     /// Begins the next page, if it may.
     fn read(&mut self, now: Monotonic, key: ProducerKey, shared: &mut Shared) {
-        if self.is_reading || !self.credit.is_left() {
+        if self.reading.is_some() || !self.credit.is_left() {
             return;
         }
-        self.is_reading = true;
+        self.reading = Some(now);
         let OpenStream { principal, trace, timeout, scan, shards, .. } = self.asked.clone();
-        let context = Context { arrived: now, deadline: now + timeout, principal, trace };
+        let left = timeout.saturating_sub(std::mem::take(&mut self.asked.waited));
+        let context = Context { arrived: now, deadline: now + left, principal, trace };
         let read = PageRead { key, after: scan.list.after.clone(), began: now };
         shared.actions.push_back(Action::Read(Box::new((read, context, scan.next_page(), shards))));
     }

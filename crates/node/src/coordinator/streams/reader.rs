@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_proto::{OpenStream, ProducerId, StreamId};
+use ringfort_proto::{OpenStream, ProducerId, StreamId, StreamMessage};
 use ringfort_request::{
     Code, Consistency, Context, Credit, Page, Principal, Refusal, Scan, StreamEvent, Trace,
 };
-use ringfort_types::{Key, Monotonic, NodeNumber, ShardId};
+use ringfort_types::{Monotonic, NodeNumber, ShardId};
 
 use super::source::Source;
 use super::{Action, Leaders, Shared};
@@ -21,8 +21,12 @@ use crate::guard::NodeGuard;
 
 /// A reader rests after this time without credit.
 const REST_AFTER: Duration = Duration::from_secs(1);
-/// Another node has this long for an item, and at most half of the item's time. The rest is for this node to read it.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Another node may be silent for this long while its item is awaited, and at most for half of the item's time.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Keys that have waited this long behind those of other sources are read again.
+const AGE_MAX: Duration = Duration::from_secs(1);
+/// The reader waits this much longer than its producers, because their refusals have the cause.
+const GRACE: Duration = Duration::from_millis(50);
 /// Each source has room for this many of its items: one is merged while the next is read.
 const WINDOW_ITEMS: u64 = 2;
 
@@ -76,76 +80,70 @@ impl Reader {
         }
     }
 
-    /// Opens one source for each node once all workers have answered. The sources share the size of an item.
-    pub(super) fn handle_leaders(&mut self, leaders: Leaders, shared: &mut Shared) {
+    /// Opens one source for each node once all workers have answered.
+    pub(super) fn handle_leaders(&mut self, now: Monotonic, leaders: Leaders, shared: &mut Shared) {
         let State::Locating { answers, shards } = &mut self.state else { return };
         for (node, led) in leaders {
             shards.entry(node).or_default().extend(led);
         }
         *answers += 1;
-        if *answers < shared.workers {
-            return;
+        if *answers == shared.workers {
+            let (count, shards) = (shards.len(), std::mem::take(shards));
+            let open = |part| self.open_source(now, part, count, shared);
+            self.state = State::Merging(shards.into_iter().map(open).collect());
         }
-        let (shards, mut scan) = (std::mem::take(shards), self.scan.clone());
-        scan.list.bytes_max = scan.list.bytes_max.div_ceil(shards.len().max(1)).max(1);
-        let open = |(node, shards)| {
-            self.last_producer.number += 1;
-            let asked = OpenStream {
-                principal: self.principal.clone(),
-                trace: self.trace.clone(),
-                timeout: self.timeout,
-                credit: WINDOW_ITEMS * scan.list.bytes_max as u64,
-                scan: scan.clone(),
-                shards,
-            };
-            Source::open(node, self.last_producer, asked, shared)
-        };
-        self.state = State::Merging(shards.into_iter().map(open).collect());
     }
 
-    pub(super) fn handle_item(
+    /// Handles a message of a producer.
+    pub(super) fn handle_message(
         &mut self,
         now: Monotonic,
-        from: (NodeNumber, u32),
-        after: Option<&Key>,
-        page: Page,
+        from: (NodeNumber, ProducerId),
+        message: StreamMessage,
         shared: &mut Shared,
     ) {
-        let Some(source) = self.source(from) else { return };
-        if source.position() == after || !shared.guards.has(NodeGuard::StreamsHaveNoGaps) {
-            source.push(now, page);
-        } else {
-            self.take_over(|source| (source.node, source.producer.number) == from, shared);
+        let is_wanted = self.credit.is_left();
+        let mut open = self.sources().iter_mut().filter(|of| !of.has_all() && !of.is_lost);
+        let Some(source) = open.find(|of| (of.node, of.producer) == from) else { return };
+        source.heard = now;
+        let ignores_gaps = !shared.guards.has(NodeGuard::StreamsHaveNoGaps);
+        match message {
+            StreamMessage::Busy => {}
+            StreamMessage::Item { after, page }
+                if after.as_ref() == source.position() || ignores_gaps =>
+            {
+                source.push(now, page);
+            }
+            // A page that was only read ahead gets another attempt.
+            StreamMessage::End { refusal, .. }
+                if source.node == shared.node && source.waits() && is_wanted =>
+            {
+                self.end(refusal, shared);
+            }
+            _ => source.is_lost = true,
         }
     }
 
-    pub(super) fn handle_end(
-        &mut self,
-        from: (NodeNumber, u32),
-        refusal: Refusal,
-        shared: &mut Shared,
-    ) {
-        match self.source(from) {
-            Some(source) if source.node == shared.node => source.failure = Some(refusal),
-            _ => self.take_over(|source| (source.node, source.producer.number) == from, shared),
-        }
-    }
-
-    pub(super) fn handle_loss(&mut self, node: NodeNumber, shared: &mut Shared) {
-        self.take_over(|source| source.node == node, shared);
+    pub(super) fn handle_loss(&mut self, node: NodeNumber) {
+        let open = self.sources().iter_mut().filter(|source| !source.has_all());
+        open.for_each(|source| source.is_lost |= source.node == node);
     }
 
     pub(super) fn handle_tick(&mut self, now: Monotonic, shared: &mut Shared) {
-        let waited = now.since(self.since);
+        let (since, silence_max) = (self.since, SILENCE_MAX.min(self.timeout / 2));
         if !self.credit.is_left() {
-            if waited >= REST_AFTER {
+            if now.since(since) >= REST_AFTER {
                 self.rest_without_credit(shared);
             }
-        } else if waited >= self.timeout {
+        } else if now.since(since) >= self.timeout + GRACE {
             let detail = "the next keys of the scan were not read in time";
             self.end(Refusal::new(Code::Timeout, detail), shared);
-        } else if waited >= PATIENCE.min(self.timeout / 2) {
-            self.take_over(Source::waits, shared);
+        } else {
+            for source in
+                self.sources().iter_mut().filter(|of| of.waits() && of.node != shared.node)
+            {
+                source.is_lost |= now.since(source.heard.max(since)) >= silence_max;
+            }
         }
     }
 
@@ -160,12 +158,11 @@ impl Reader {
     /// Sends items for as long as there is credit, and the smallest key is known.
     pub(super) fn send_items(&mut self, now: Monotonic, shared: &mut Shared) {
         while self.credit.is_left() || !shared.guards.has(NodeGuard::StreamsNeedCredit) {
+            // Only directly after an item: otherwise two slow sources could outdate each other for ever.
+            let may_refresh = self.since == now;
+            self.open_again(now, may_refresh, shared);
             let State::Merging(sources) = &mut self.state else { return };
-            let mut waiting = sources.iter_mut().filter(|source| source.waits()).peekable();
-            if waiting.peek().is_some() {
-                if let Some(refusal) = waiting.find_map(|source| source.failure.take()) {
-                    self.end(refusal, shared);
-                }
+            if sources.iter().any(Source::waits) {
                 return;
             }
             let mut page = merge(now, &self.scan, sources, shared);
@@ -205,22 +202,48 @@ impl Reader {
         }
     }
 
-    /// The source of a producer that has more to send.
-    fn source(&mut self, from: (NodeNumber, u32)) -> Option<&mut Source> {
-        let State::Merging(sources) = &mut self.state else { return None };
-        let mut open = sources.iter_mut().filter(|source| !source.has_all());
-        open.find(|source| (source.node, source.producer.number) == from)
+    fn sources(&mut self) -> &mut [Source] {
+        if let State::Merging(sources) = &mut self.state { sources } else { &mut [] }
     }
 
-    /// Has this node produce some sources of other nodes.
-    fn take_over(&mut self, which: impl Fn(&Source) -> bool, shared: &mut Shared) {
-        let State::Merging(sources) = &mut self.state else { return };
-        for source in sources {
-            if source.node != shared.node && !source.has_all() && which(source) {
-                self.last_producer.number += 1;
-                source.take_over(self.last_producer, shared);
+    /// Replaces each source that is needed and lost with one on this node. With `may_refresh`, also those whose keys are old.
+    fn open_again(&mut self, now: Monotonic, may_refresh: bool, shared: &mut Shared) {
+        let count = self.sources().len();
+        for index in 0..count {
+            let source = &mut self.sources()[index];
+            let is_old = source.next_arrived().is_some_and(|at| now.since(at) >= AGE_MAX);
+            if source.is_lost && source.waits() || is_old && may_refresh {
+                let node = if source.is_lost { shared.node } else { source.node };
+                shared.stats.taken_over += u64::from(node != source.node);
+                source.cancel(shared);
+                let part = (node, std::mem::take(&mut source.shards));
+                self.sources()[index] = self.open_source(now, part, count, shared);
             }
         }
+    }
+
+    /// Opens one of `count` sources at the position of the stream. They share the size of an item.
+    fn open_source(
+        &mut self,
+        now: Monotonic,
+        (node, shards): (NodeNumber, Vec<ShardId>),
+        count: usize,
+        shared: &mut Shared,
+    ) -> Source {
+        let mut scan = self.scan.clone();
+        scan.list.bytes_max = scan.list.bytes_max.div_ceil(count).max(1);
+        scan.list.limit = scan.list.limit.div_ceil(count);
+        let asked = OpenStream {
+            principal: self.principal.clone(),
+            trace: self.trace.clone(),
+            timeout: self.timeout,
+            waited: now.since(self.since),
+            credit: WINDOW_ITEMS * scan.list.bytes_max as u64,
+            scan,
+            shards,
+        };
+        self.last_producer.number += 1;
+        Source::open(now, (node, self.last_producer), asked, shared)
     }
 
     fn emit(&self, event: StreamEvent, shared: &mut Shared) {

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use ringfort_proto::{OpenStream, ProducerId, StreamMessage};
-use ringfort_request::{Credit, Item, Page, Refusal, aged};
-use ringfort_types::{Key, Monotonic, NodeNumber};
+use ringfort_request::{Credit, Item, Page, Scan, aged};
+use ringfort_types::{Key, Monotonic, NodeNumber, ShardId};
 
 use super::{Action, Shared};
 
@@ -13,16 +13,17 @@ use super::{Action, Shared};
 pub(super) struct Source {
     pub(super) node: NodeNumber,
     pub(super) producer: ProducerId,
-    /// What the producer was asked for, with the position behind the items that have arrived.
-    asked: OpenStream,
-    /// The bytes that may wait here.
-    window: u64,
-    /// The cost of all items of the present producer.
-    received: u64,
+    pub(super) shards: Vec<ShardId>,
+    /// With the position behind the items that have arrived.
+    scan: Scan,
+    /// The sum of all credit.
+    granted: u64,
     /// Only the last item of the producer stays when its keys are taken.
     items: VecDeque<Received>,
-    /// Why this node's own producer has ended. The keys before that are still delivered.
-    pub(super) failure: Option<Refusal>,
+    /// When the producer last showed that it runs.
+    pub(super) heard: Monotonic,
+    /// Nothing more can be expected of the producer. The keys that have arrived are still delivered.
+    pub(super) is_lost: bool,
 }
 
 #[derive(Debug)]
@@ -38,25 +39,15 @@ struct Received {
 impl Source {
     /// Opens a producer on a node.
     pub(super) fn open(
-        node: NodeNumber,
-        producer: ProducerId,
+        now: Monotonic,
+        (node, producer): (NodeNumber, ProducerId),
         asked: OpenStream,
         shared: &mut Shared,
     ) -> Self {
-        let (window, items) = (asked.credit, VecDeque::new());
-        let source = Self { node, producer, asked, window, received: 0, items, failure: None };
-        source.send(StreamMessage::Open(Box::new(source.asked.clone())), shared);
-        source
-    }
-
-    /// Replaces the producer with one on this node, which continues behind the items that have arrived.
-    pub(super) fn take_over(&mut self, producer: ProducerId, shared: &mut Shared) {
-        self.cancel(shared);
-        shared.stats.taken_over += 1;
-        (self.node, self.producer) = (shared.node, producer);
-        self.received = 0;
-        self.asked.credit = self.credit();
-        self.send(StreamMessage::Open(Box::new(self.asked.clone())), shared);
+        let (shards, scan, granted) = (asked.shards.clone(), asked.scan.clone(), asked.credit);
+        shared.actions.push_back(Action::Send(node, producer, StreamMessage::Open(asked.into())));
+        let items = VecDeque::new();
+        Self { node, producer, shards, scan, granted, items, heard: now, is_lost: false }
     }
 
     /// Ends the producer.
@@ -68,13 +59,12 @@ impl Source {
 
     /// The position behind the items that have arrived.
     pub(super) fn position(&self) -> Option<&Key> {
-        self.asked.scan.list.after.as_ref()
+        self.scan.list.after.as_ref()
     }
 
     pub(super) fn push(&mut self, now: Monotonic, mut page: Page) {
         let cost = Credit::cost(&page);
-        self.received += cost;
-        self.asked.scan.advance(&mut page);
+        self.scan.advance(&mut page);
         let Page { items, more, staleness_ms } = page;
         let keys = items.into();
         self.items.push_back(Received { keys, cost, is_last: !more, at: now, staleness_ms });
@@ -95,12 +85,18 @@ impl Source {
         Some(&self.items.front()?.keys.front()?.key)
     }
 
+    /// When the next key has arrived.
+    pub(super) fn next_arrived(&self) -> Option<Monotonic> {
+        self.items.front().filter(|item| !item.keys.is_empty()).map(|item| item.at)
+    }
+
     /// Takes the next key. After the last one of an item, the producer gets its credit back.
     pub(super) fn take(&mut self, shared: &mut Shared) -> Option<Item> {
         let key = self.items.front_mut()?.keys.pop_front();
         let used = self.items.pop_front_if(|item| item.keys.is_empty() && !item.is_last);
-        if used.is_some() && !self.has_all() && self.failure.is_none() {
-            self.send(StreamMessage::Credit(self.credit()), shared);
+        if let Some(used) = used.filter(|_| !self.has_all() && !self.is_lost) {
+            self.granted += used.cost;
+            self.send(StreamMessage::Credit(self.granted), shared);
         }
         key
     }
@@ -114,11 +110,6 @@ impl Source {
     pub(super) fn staleness_ms(&self, now: Monotonic) -> Option<u64> {
         let age = |item: &Received| aged(item.staleness_ms, now.since(item.at));
         self.items.iter().filter_map(age).max()
-    }
-
-    /// The sum of the credit with which the present producer fills the window.
-    fn credit(&self) -> u64 {
-        (self.received + self.window).saturating_sub(self.bytes())
     }
 
     fn send(&self, message: StreamMessage, shared: &mut Shared) {

@@ -14,6 +14,8 @@ const VALUE_BYTES: usize = 1000;
 const ITEM_BYTES: usize = 4 * VALUE_BYTES;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+type PageToRead = Box<(PageRead, Context, List, Vec<ShardId>)>;
+
 struct Pair {
     nodes: [Streams; 2],
     now: Monotonic,
@@ -21,6 +23,10 @@ struct Pair {
     wire: VecDeque<(NodeNumber, ProducerId, StreamMessage)>,
     /// Pages of the second shard are refused after this key.
     refuses_after: Option<Key>,
+    /// While this is present, it takes the reads of the second node.
+    slow_reads: Option<Vec<PageToRead>>,
+    /// The deadlines of all reads.
+    deadlines: Vec<Monotonic>,
     events: Vec<(StreamId, StreamEvent)>,
 }
 
@@ -56,7 +62,15 @@ impl Pair {
             producers: Producers::default(),
         };
         let (nodes, now, wire) = ([HERE, THERE].map(streams), Monotonic(0), VecDeque::new());
-        Self { nodes, now, wire, refuses_after: None, events: Vec::new() }
+        Self {
+            nodes,
+            now,
+            wire,
+            refuses_after: None,
+            slow_reads: None,
+            deadlines: Vec::new(),
+            events: Vec::new(),
+        }
     }
 
     fn open(&mut self, consistency: Consistency, keys_max: u64) -> Result<StreamId, Refusal> {
@@ -93,7 +107,12 @@ impl Pair {
                         node.handle_leaders(self.now, stream, leaders);
                     }
                     Action::Read(read) => {
-                        let (read, _, list, shards) = *read;
+                        if let Some(slow) = self.slow_reads.as_mut().filter(|_| own == THERE) {
+                            slow.push(read);
+                            continue;
+                        }
+                        let (read, context, list, shards) = *read;
+                        self.deadlines.push(context.deadline);
                         let limit = self.refuses_after.as_ref().filter(|_| shards == [ShardId(1)]);
                         let page = match limit.is_some() && list.after.as_ref() >= limit {
                             true => Err(Refusal::new(Code::Unavailable, "no leader")),
@@ -201,6 +220,49 @@ fn a_broken_connection_costs_no_time() {
 }
 
 #[test]
+fn a_slow_producer_is_awaited_and_a_silent_one_is_replaced_within_the_time_of_the_item() {
+    let mut pair = Pair::new(u64::MAX);
+    pair.slow_reads = Some(Vec::new());
+    let id = pair.open_with(u64::MAX);
+    for _ in 0..12 {
+        pair.deliver_all();
+        pair.pass(Duration::from_millis(250));
+    }
+    assert_eq!((pair.pages(id).count(), pair.nodes[0].stats().taken_over), (0, 0));
+    pair.deadlines.clear();
+    pair.pass(Duration::from_secs(1));
+    pair.assert_complete(id, KEYS);
+    assert_eq!(pair.deadlines[0], Monotonic(0) + TIMEOUT);
+}
+
+#[test]
+fn keys_that_have_waited_for_a_second_are_read_again() {
+    let mut pair = Pair::new(u64::MAX);
+    let id = pair.open(Consistency::Stale, u64::MAX).unwrap();
+    let mut credit = 1;
+    for _ in 0..20 {
+        pair.grant(id, credit);
+        pair.deliver_all();
+        credit = Credit::cost(pair.pages(id).last().unwrap());
+        pair.pass(Duration::from_millis(900));
+    }
+    assert_eq!(pair.pages(id).filter_map(|page| page.staleness_ms).max(), Some(907));
+    assert_eq!(pair.keys(id), (0..).map(key).take(pair.keys(id).len()).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_refusal_of_a_page_that_was_read_ahead_does_not_count() {
+    let mut pair = Pair::new(u64::MAX);
+    pair.refuses_after = Some(key(0));
+    let id = pair.open_with(1);
+    pair.nodes[0].handle_loss(pair.now, THERE);
+    pair.act();
+    pair.refuses_after = None;
+    pair.grant(id, u64::MAX);
+    pair.assert_complete(id, KEYS);
+}
+
+#[test]
 fn a_reader_without_credit_holds_two_windows_and_then_only_its_position() {
     let mut pair = Pair::new(u64::MAX);
     let id = pair.open_with(1);
@@ -227,9 +289,9 @@ fn producers_end_with_their_reader_also_if_they_are_not_told() {
         pair.nodes[0].handle_input(pair.now, id, StreamInput::Cancel);
         pair.act();
         if is_told {
-            pair.deliver_all()
+            pair.deliver_all();
         } else {
-            pair.pass(Duration::from_secs(10))
+            pair.pass(Duration::from_secs(10));
         }
         assert_eq!((pair.held(), pair.end(id)), ([(0, 0, 0); 2], None));
     }
@@ -250,12 +312,12 @@ fn a_refusal_ends_the_stream_behind_the_keys_that_were_read() {
 fn an_item_that_is_late_ends_the_stream() {
     let mut pair = Pair::new(u64::MAX);
     let id = pair.open_with(1);
-    pair.pass(TIMEOUT);
+    pair.pass(TIMEOUT + Duration::from_millis(50));
     assert_eq!(pair.end(id), Some((None, Code::Timeout)));
 }
 
 #[test]
-fn slow_readers_give_way_first_and_a_single_stream_always_fits() {
+fn slow_readers_give_way_first_and_the_largest_stream_always_fits() {
     let mut pair = Pair::new(1);
     let [first, second] = [u64::MAX; 2].map(|credit| pair.open_with(credit));
     pair.deliver_all();

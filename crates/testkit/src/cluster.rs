@@ -310,6 +310,20 @@ impl Cluster {
         agreed.with_context(|| difference)
     }
 
+    /// Waits until all running nodes know the newest feature level. A cluster is formed at the first one.
+    ///
+    /// # Errors
+    /// It does not rise in time.
+    pub fn await_feature_level(&self) -> Result<()> {
+        self.live().into_iter().try_for_each(|node| {
+            wait_until("the newest feature level", AGREEMENT_DEADLINE, || {
+                let Ok(document) = self.document(node, "/v1/cluster") else { return Ok(None) };
+                let upgrade = &document["upgrade"];
+                Ok((upgrade["feature_level"] == upgrade["newest_feature_level"]).then_some(()))
+            })
+        })
+    }
+
     /// The node that leads the most shards, according to the first running node.
     ///
     /// # Errors

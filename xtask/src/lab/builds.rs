@@ -75,7 +75,8 @@ fn measure(
     Ok(())
 }
 
-/// The medians of `--executable` and `--beside`, and the ratio of the first to the second.
+/// The medians of `--executable` and `--beside`, and the median of their ratios in each round. The ratio of the medians would compare
+/// rounds at different speeds of the machine.
 fn table(results: &[Rounds; 2]) -> String {
     let mut out = format!("{:<40}{:>12}{:>12}{:>8}\n", "medians", "executable", "beside", "ratio");
     for (title, figure) in CLUSTER_FIGURES {
@@ -83,7 +84,9 @@ fn table(results: &[Rounds; 2]) -> String {
         for (case, (workload, connections)) in CASES.into_iter().enumerate() {
             let [first, other] = [0, 1].map(|build: usize| median(&results[build][case], figure));
             let name = format!("  {workload}, connections: {connections}");
-            let ratio = known(first / other).map_or("-".into(), |ratio| format!("{ratio:.2}"));
+            let pairs: Vec<_> = results[0][case].iter().zip(&results[1][case]).collect();
+            let ratio = median(&pairs, |(first, other)| known(figure(first)? / figure(other)?));
+            let ratio = known(ratio).map_or("-".into(), |ratio| format!("{ratio:.2}"));
             out += &format!("{name:<40}{first:>12.2}{other:>12.2}{ratio:>8}\n");
         }
     }

@@ -92,6 +92,7 @@ async fn a_stream_through_a_router_rests_ends_with_its_reader_and_outlives_its_n
         options.set("server.workers", if node == 0 { "1" } else { "2" })
     })?;
     cluster.await_agreement()?;
+    cluster.await_feature_level()?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     let (client, gateway) =
         (builder(router.port()).build()?, builder(router.port()).build_gateway()?);

@@ -18,8 +18,12 @@ const HURT: usize = 2;
 
 fn put_all(http: &mut HttpClient, keys: std::ops::Range<u32>) -> Result<()> {
     for key in keys {
-        let response = http.put(&format!("key-{key}"), key.to_string().as_bytes())?;
-        ensure!(response.status == 200, "key-{key}: {response:?}");
+        // Elections may take several rounds.
+        wait_until("a write to be acknowledged", PATIENCE, || {
+            let response = http.put(&format!("key-{key}"), key.to_string().as_bytes())?;
+            ensure!(matches!(response.status, 200 | 503 | 504), "key-{key}: {response:?}");
+            Ok((response.status == 200).then_some(()))
+        })?;
     }
     Ok(())
 }

@@ -29,8 +29,11 @@ fn many_reads_of_a_large_value_at_once_are_all_answered_soon() -> Result<()> {
     let port = cluster.node(follower).port();
     let client = || HttpClient::new(port).with_header("Ringfort-Timeout-Ms", BOUND_MS);
     let value: Vec<u8> = (0..=250).cycle().take(VALUE_BYTES).collect();
-    let put = client().put("large", &value)?;
-    ensure!(put.status == 200, "{}", put.text());
+    wait_until("a large value to be taken", PATIENCE, || {
+        let put = client().put("large", &value)?;
+        ensure!(matches!(put.status, 200 | 503 | 504), "{} {}", put.status, put.text());
+        Ok((put.status == 200).then_some(()))
+    })?;
     let begun = Instant::now();
     let reads: Vec<_> = (0..8)
         .map(|_| {

@@ -47,6 +47,8 @@ fn come_back_elsewhere(cluster: &mut Cluster, node: usize) -> Result<()> {
 fn a_node_at_another_address_is_ready_again_and_everybody_learns_where() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| options)?;
     cluster.await_agreement()?;
+    // From here on, only the new address changes the catalog.
+    cluster.await_feature_level()?;
     cluster.kill(1)?;
     come_back_elsewhere(&mut cluster, 1)?;
     cluster.await_ready(1)?;

@@ -1,23 +1,15 @@
 //! A change of the cluster that was confirmed reads back at once, through every node and through a router.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use ringfort_testkit::http::Request;
-use ringfort_testkit::{Cluster, Router, Server, wait_until};
+use ringfort_testkit::{Cluster, Router, Server};
 use serde_json::{Value, json};
 
 #[test]
 fn confirmed_changes_read_back_everywhere() -> Result<()> {
     // One node holds no replica of the catalog.
     let cluster = Cluster::start(4, 3, |_, options| options)?;
-    wait_until("the feature level", Duration::from_secs(60), || {
-        let mut levels = (0..4).map(|node| cluster.document(node, "/v1/cluster"));
-        let has_risen = |document: Value| {
-            document["upgrade"]["feature_level"] == document["upgrade"]["newest_feature_level"]
-        };
-        Ok(levels.all(|document| document.is_ok_and(has_risen)).then_some(()))
-    })?;
+    cluster.await_feature_level()?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     let servers: Vec<&Server> = (0..4).map(|node| cluster.node(node)).chain([&*router]).collect();
     for (round, through) in (2..).zip(&servers) {

@@ -92,7 +92,11 @@ fn a_lost_majority_leads_to_the_recovery() -> Result<()> {
     let conditions = cluster.document(0, "/v1/cluster")?["conditions"].to_string();
     ensure!(conditions.matches(recovery).count() == 2, "{conditions}");
     ensure!(!conditions.contains("add a node"), "{conditions}");
-    let (_, refused) = change(&cluster, 0, "DELETE", "/v1/cluster/nodes/n1", "")?;
+    // If n0 leads the catalog, it takes n1 for running until it steps down.
+    let refused = wait_until("n1 not to count as running", PATIENCE, || {
+        let (_, refused) = change(&cluster, 0, "DELETE", "/v1/cluster/nodes/n1", "")?;
+        Ok((!refused.to_string().contains("node n1 runs")).then_some(refused))
+    })?;
     ensure!(refused["detail"].as_str().is_some_and(|why| why.contains(recovery)), "{refused}");
     await_text(&cluster, 0, "/readyz", "\"ready\":false")?;
     await_text(&cluster, 0, "/readyz", "no contact with n1 and n2: start").map(drop)

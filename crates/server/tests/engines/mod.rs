@@ -85,7 +85,9 @@ fn expect_shown(server: &Server, engine: &str) -> Result<()> {
 #[test]
 fn versions_times_to_live_and_remembered_answers_survive_a_change() -> Result<()> {
     const TTL: Duration = Duration::from_secs(8);
-    let options = with_small_segments(ServerOptions::new()).set("cluster.shards", "2");
+    // With one worker, a second file proves that the log has recorded the first.
+    let options = with_small_segments(ServerOptions::new()).set("server.workers", "1");
+    let options = options.set("cluster.shards", "2");
     let mut server = options.start()?;
     let mut once = server.client().with_header("idempotency-key", "\"only-once\"");
     let first = once.put("once", b"1")?;

@@ -203,6 +203,7 @@ fn a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() 
         _ => options,
     })?;
     cluster.await_agreement()?;
+    cluster.await_feature_level()?;
     let mut writer = Writer::new(cluster.node(0), 200_000);
     writer.put_permanent()?;
     writer.put_expiring(0..COUNT)?;

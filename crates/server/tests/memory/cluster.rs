@@ -30,7 +30,13 @@ fn run(cluster: &mut Cluster) -> Result<()> {
         let warnings = cluster.document(node, "/v1/cluster")?["warnings"].to_string();
         Ok(warnings.contains(&format!("the memory of {} has no room", node_id(1))))
     };
+    let mut number = PUTS_MAX;
     wait_until("every node to name the one without memory", PATIENCE, || {
+        // Freed buffers give room again, and a little room counts as none only after a recent refusal.
+        if put(&mut client, number)?.status == 200 {
+            stored.push(number);
+        }
+        number += 1;
         Ok((says(cluster, 0)? && says(cluster, 1)? && says(cluster, 2)?).then_some(()))
     })?;
     for (node, limit) in LIMITS.into_iter().enumerate() {

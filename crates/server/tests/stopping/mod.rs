@@ -46,10 +46,10 @@ fn leaders(node: &Server) -> Result<[usize; 3]> {
     Ok(NAMES.map(led_by))
 }
 
-/// A client that puts a key again and again, and measures the longest time between two acknowledged puts.
+/// A client that puts a key again and again, and notes when it is acknowledged.
 struct Writer {
     over: Arc<AtomicBool>,
-    thread: JoinHandle<Result<Duration>>,
+    thread: JoinHandle<Result<Vec<Instant>>>,
 }
 
 impl Writer {
@@ -58,22 +58,25 @@ impl Writer {
         let until = Arc::clone(&over);
         let thread = std::thread::spawn(move || {
             let mut client = HttpClient::new(port);
-            let (mut acknowledged, mut longest) = (Instant::now(), Duration::ZERO);
+            let mut acknowledged = vec![Instant::now()];
             while !until.load(Ordering::Relaxed) {
                 // What is refused or in doubt is put again: the time goes on.
                 if client.put(&key, b"value")?.status == 200 {
-                    longest = longest.max(acknowledged.elapsed());
-                    acknowledged = Instant::now();
+                    acknowledged.push(Instant::now());
                 }
             }
-            Ok(longest.max(acknowledged.elapsed()))
+            acknowledged.push(Instant::now());
+            Ok(acknowledged)
         });
         Self { over, thread }
     }
 
-    fn stop(self) -> Result<Duration> {
+    /// Returns the longest time without an acknowledged put after `since`.
+    fn stop(self, since: Instant) -> Result<Duration> {
         self.over.store(true, Ordering::Relaxed);
-        self.thread.join().map_err(|_| anyhow!("a writer panicked"))?
+        let times = self.thread.join().map_err(|_| anyhow!("a writer panicked"))??;
+        let gap = |pair: &[Instant]| pair[1].saturating_duration_since(pair[0].max(since));
+        Ok(times.windows(2).map(gap).max().unwrap_or_default())
     }
 }
 
@@ -106,7 +109,7 @@ fn a_node_that_stops_hands_its_leadership_over() -> Result<()> {
         let led = leaders(&nodes[others[0]])?;
         Ok((led[most] == 0 && led.iter().sum::<usize>() == SHARDS).then_some(()))
     })?;
-    let gaps: Result<Vec<_>> = writers.into_iter().map(Writer::stop).collect();
+    let gaps: Result<Vec<_>> = writers.into_iter().map(|writer| writer.stop(began)).collect();
     let longest = gaps?.into_iter().max().unwrap();
     eprintln!(
         "{count} shards handed over; stopped in {stopped:?}; longest gap of a key {longest:?}"

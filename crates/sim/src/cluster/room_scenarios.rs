@@ -131,9 +131,16 @@ fn a_move_stops_when_its_receiver_loses_its_room() {
     let mut run = three(4);
     run.fill_shards(1);
     run.mix.snapshot_bytes_per_second = 1 << 10;
+    run.mix.settings.snapshot_chunk_bytes = 1 << 10;
     run.mix.settings.trailing_bytes = 0;
     (0..3).for_each(|node| run.end_process(node, false));
     run.until(Run::all_up);
+    run.until_settled();
+    // From the log, a move would end before the node has measured its room.
+    let groups: Vec<_> = run.newest.map().unwrap().groups().map(|(group, _)| group).collect();
+    let processes = run.machines.iter_mut().flat_map(|machine| &mut machine.process);
+    processes.for_each(|process| process.want_flush(&groups));
+    run.pass(2 * SECOND);
     let node = join(&mut run, Size::Ample);
     until(&mut run, "a move begins", |run| replicas_on(run, node).1 > 0);
     run.sizes.set(node, Size::Memory(0));

@@ -15,7 +15,7 @@ const SECONDS: u64 = 30;
 /// The number of fixed seeds.
 const FIXED: u64 = 8;
 /// Seeds whose nodes all have an engine on disk.
-const ON_DISK: [u64; 4] = [5, 7, 14, 15];
+const ON_DISK: [u64; 4] = [5, 7, 25, 33];
 /// Seeds in which memories run full.
 const SMALL_MEMORIES: [u64; 3] = [37, 48, 61];
 /// The number of random seeds.

@@ -41,6 +41,7 @@
 //! #     fn execute(&mut self, owner: DiskOwner, request: DiskRequest);
 //! #     fn run(&mut self, job: Job);
 //! #     fn answer(&mut self, waiter: W, result: RequestResult, stages: Stages);
+//! #     fn deliver(&mut self, stream: ringfort_node::StreamId, event: ringfort_request::StreamEvent);
 //! #     fn tell(&mut self, worker: usize, message: WorkerMessage);
 //! #     fn pass(&mut self, worker: usize, part: Box<Part<W>>);
 //! #     fn report(&mut self, report: AdmissionReport);
@@ -80,6 +81,7 @@
 //!             Output::Disk(owner, request) => host.execute(owner, request),
 //!             Output::Job(job) => host.run(job),
 //!             Output::Response { waiter, result, stages } => host.answer(waiter, result, stages),
+//!             Output::Stream(stream, event) => host.deliver(stream, *event),
 //!             Output::ToWorker(worker, message) => host.tell(worker, message),
 //!             Output::Part(worker, part) => host.pass(worker, part),
 //!             Output::Admission(report) => host.report(report),

@@ -33,6 +33,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/client/src/routing/monitor.rs", "the intervals of health checks and refreshes"),
     ("crates/client/tests/main/nodes.rs", "polls a condition without blocking the runtime"),
     ("crates/ringfort/tests/library/mod.rs", "polls a condition without blocking the runtime"),
+    ("crates/ringfort/tests/library/streams.rs", "polls a condition without blocking the runtime"),
     ("crates/dial/src/tests.rs", "time is virtual there"),
     ("crates/api/src/http/connection/bell.rs", "its test, where time is virtual"),
     ("crates/api/src/http/connection/serve.rs", "the alarm of a connection's deadlines"),
@@ -48,6 +49,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/api/tests/grpc/scan.rs", "virtual time"),
     ("crates/api/tests/leaving.rs", "time is virtual there"),
     ("crates/api/tests/slow.rs", "time is virtual there"),
+    ("crates/api/tests/stream.rs", "virtual time"),
     ("crates/api/tests/fake.rs", "a backend that answers late, as a test asks it to"),
     (
         "crates/ringfort/src/commands/dev.rs",

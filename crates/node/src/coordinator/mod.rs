@@ -314,8 +314,7 @@ impl<W: Waiter> Coordinator<W> {
                 }
                 Message::Orders(orders) => follow(worker, orders),
                 Message::Locate { stream, prefix, is_stale } => {
-                    let leaders = streaming::locate(worker, &prefix, is_stale);
-                    self.send(stream.worker().into(), Message::Located(stream, leaders));
+                    self.locate(worker, stream, &prefix, is_stale);
                 }
                 Message::Located(stream, leaders) => {
                     self.streams.handle_leaders(now, stream, leaders);

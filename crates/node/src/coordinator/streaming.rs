@@ -5,7 +5,7 @@ use ringfort_request::{Code, Context, List, Refusal, Scan};
 use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
 
 use super::parts::{Split, Waiter};
-use super::streams::{Action, Leaders, PageRead, StreamInput, StreamStats};
+use super::streams::{Action, PageRead, StreamInput, StreamStats};
 use super::{Coordinator, Effect, Message};
 use crate::worker::{PeerAccess, Worker};
 
@@ -93,13 +93,21 @@ impl<W: Waiter> Coordinator<W> {
         self.scatter(now, worker, &context, split, W::internal());
         self.page_reads.insert(self.split.last(), read);
     }
-}
 
-/// Divides the worker's shards that may have keys with a prefix by the node that should produce them: their leader, or else this node.
-pub(super) fn locate<W>(worker: &mut Worker<W>, prefix: &[u8], is_stale: bool) -> Leaders {
-    let (own, shards) = (worker.config.node, worker.shards_of(prefix));
-    let peers = PeerAccess(worker);
-    let stays_here = is_stale || !peers.has_level(FeatureLevel::STREAMS);
-    let leaders = peers.leaders(&shards).into_iter();
-    leaders.map(|(leader, led)| (leader.filter(|_| !stays_here).unwrap_or(own), led)).collect()
+    /// Answers which node should produce each shard of the worker that may have keys with a prefix: its leader, or else this node.
+    pub(super) fn locate(
+        &mut self,
+        worker: &mut Worker<W>,
+        stream: StreamId,
+        prefix: &[u8],
+        is_stale: bool,
+    ) {
+        let (own, shards) = (worker.config.node, worker.shards_of(prefix));
+        let peers = PeerAccess(worker);
+        let stays_here = is_stale || !peers.has_level(FeatureLevel::STREAMS);
+        let at =
+            |(leader, led): (Option<_>, _)| (leader.filter(|_| !stays_here).unwrap_or(own), led);
+        let leaders = peers.leaders(&shards).into_iter().map(at).collect();
+        self.send(stream.worker().into(), Message::Located(stream, leaders));
+    }
 }

@@ -36,7 +36,7 @@ use crate::storage::memory::MemoryMonitor;
 use crate::worker::inbox::Inbox;
 use crate::worker::inflight::{Executing, Waiter};
 use crate::worker::peer_connections::PeerConnections;
-use crate::worker::streams::Queues;
+use crate::worker::stream_queues::Queues;
 use crate::worker::unsynced::Unsynced;
 
 /// The state of a worker's core, for reading.

@@ -10,6 +10,7 @@ pub(crate) mod peer_connections;
 pub(crate) mod peer_events;
 pub(crate) mod readiness;
 pub(crate) mod scrape;
+pub(crate) mod stream_queues;
 pub(crate) mod streams;
 pub(crate) mod turns;
 pub(crate) mod unavailable;

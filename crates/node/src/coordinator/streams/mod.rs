@@ -15,23 +15,21 @@
 
 mod producers;
 mod reader;
+mod shared;
 mod source;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
-pub(super) use producers::PageRead;
 use producers::Producers;
 use reader::Reader;
 use ringfort_proto::{ProducerId, StreamId, StreamMessage};
-use ringfort_request::{Code, Context, List, Page, Refusal, Scan, StreamEvent};
-use ringfort_types::{Monotonic, NodeNumber, ShardId};
+use ringfort_request::{Code, Context, Page, Refusal, Scan};
+use ringfort_types::{Monotonic, NodeNumber};
+use shared::Shared;
+pub use shared::StreamStats;
+pub(super) use shared::{Action, Leaders, PageRead};
 
-use crate::guard::NodeGuards;
 use crate::worker::WorkerConfig;
-
-/// Shards, by the node that should produce them.
-pub(super) type Leaders = Vec<(NodeNumber, Vec<ShardId>)>;
 
 /// What the host says about a stream that it reads.
 #[derive(Clone, Copy, Debug)]
@@ -40,46 +38,6 @@ pub enum StreamInput {
     Credit(u64),
     /// The reader is gone.
     Cancel,
-}
-
-/// The streams of a worker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamStats {
-    /// Streams that clients read.
-    pub readers: u64,
-    /// Parts of streams that this worker produces.
-    pub producers: u64,
-    /// Bytes that were read ahead.
-    pub bytes: u64,
-    /// Items that other nodes have sent.
-    pub items_received: u64,
-    /// Parts that another node did not continue, and that were opened again here.
-    pub taken_over: u64,
-    /// How often a stream has given up what it had read ahead.
-    pub rests: u64,
-}
-
-/// What the coordinator has to do.
-#[derive(Debug)]
-pub(super) enum Action {
-    /// Send a message to another node, or pass it to [`Streams::handle_message`].
-    Send(NodeNumber, ProducerId, StreamMessage),
-    /// Ask all workers for the leaders of the shards that may have keys with a prefix.
-    Locate { stream: StreamId, prefix: Bytes, is_stale: bool },
-    /// Read a page, and pass it to [`Streams::handle_page`].
-    Read(Box<(PageRead, Context, List, Vec<ShardId>)>),
-    /// Pass this to the host.
-    Event(StreamId, StreamEvent),
-}
-
-/// What readers and producers share.
-#[derive(Debug)]
-struct Shared {
-    node: NodeNumber,
-    workers: usize,
-    guards: NodeGuards,
-    stats: StreamStats,
-    actions: VecDeque<Action>,
 }
 
 /// The streams of one worker.

@@ -3,35 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_proto::{OpenStream, ProducerId, StreamMessage};
+use ringfort_proto::{OpenStream, StreamMessage};
 use ringfort_request::{Code, Context, Credit, Page, Refusal, aged};
-use ringfort_types::{Key, Monotonic, NodeNumber};
+use ringfort_types::Monotonic;
 
-use super::{Action, Shared};
+use super::shared::{Action, PageRead, ProducerKey, Shared};
 
 /// A producer for another node ends after this time without a message. A reader that still needs it opens it again.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// While a page is read, the reader hears of it at this interval. So it can tell a slow producer from a lost one.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The reader's node, and the id that it has given.
-type ProducerKey = (NodeNumber, ProducerId);
-
-/// A page that is being read.
-#[derive(Debug)]
-pub(in crate::coordinator) struct PageRead {
-    key: ProducerKey,
-    after: Option<Key>,
-    began: Monotonic,
-}
-
-impl PageRead {
-    /// The node of the reader.
-    pub(in crate::coordinator) fn reader(&self) -> NodeNumber {
-        self.key.0
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Producers(BTreeMap<ProducerKey, Producer>);

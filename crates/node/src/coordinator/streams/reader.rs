@@ -15,8 +15,8 @@ use ringfort_request::{
 };
 use ringfort_types::{Monotonic, NodeNumber, ShardId};
 
+use super::shared::{Action, Leaders, Shared};
 use super::source::Source;
-use super::{Action, Leaders, Shared};
 use crate::guard::NodeGuard;
 
 /// A reader rests after this time without credit.

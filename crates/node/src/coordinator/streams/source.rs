@@ -6,7 +6,7 @@ use ringfort_proto::{OpenStream, ProducerId, StreamMessage};
 use ringfort_request::{Credit, Item, Page, Scan, aged};
 use ringfort_types::{Key, Monotonic, NodeNumber, ShardId};
 
-use super::{Action, Shared};
+use super::shared::{Action, Shared};
 
 /// The keys of some shards, in order.
 #[derive(Debug)]

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Consistency, Credit, Item, Principal, Trace};
-use ringfort_types::{Key, Version};
+use bytes::Bytes;
+use ringfort_request::{Consistency, Credit, Item, List, Principal, StreamEvent, Trace};
+use ringfort_types::{Key, ShardId, Version};
 
 use super::*;
+use crate::guard::NodeGuards;
 
 const HERE: NodeNumber = NodeNumber(0);
 const THERE: NodeNumber = NodeNumber(1);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringfort_testkit::{Cluster, wait_until};
+use ringfort_testkit::{Cluster, free_ports, wait_until};
 
 use super::membership::{await_placed, change};
 
@@ -27,7 +27,24 @@ fn a_founder_without_its_copy_of_the_catalog_learns_of_later_members() -> Result
         Ok(tasks.any(|task| task["kind"] == "drain" && task["state"] == "done").then_some(()))
     })?;
     cluster.kill(0)?;
-    std::fs::remove_file(cluster.node(0).data_dir().join("catalog.bin"))?;
+    await_return(&mut cluster)?;
+    // At a new address, it can tell nobody where it is. The others find it among their seeds.
+    cluster.kill_all()?;
+    let port = free_ports(1)?[0];
+    let seed = format!("127.0.0.1:{port}");
+    cluster.node_mut(0).set_options(|options| options.peer_port(port));
+    cluster.node_mut(1).set_options(|options| options.set("cluster.seeds", &seed));
+    cluster.spawn(1)?;
+    await_return(&mut cluster)
+}
+
+/// Starts the founder without its copy of the catalog, and waits until it serves.
+fn await_return(cluster: &mut Cluster) -> Result<()> {
+    let catalog = cluster.node(0).data_dir().join("catalog.bin");
+    // It may not have been written again yet.
+    if catalog.exists() {
+        std::fs::remove_file(catalog)?;
+    }
     cluster.spawn(0)?;
     wait_until("a read through the founder", DEADLINE, || {
         let found = cluster.node(0).client().get("/v1/kv/key").ok();

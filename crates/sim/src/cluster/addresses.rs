@@ -1,5 +1,5 @@
 //! The addresses of machines. A node dials the address in its map, and finds others through its seeds. Unlike a server, it asks them
-//! only while it lacks a majority or rumors, so that the rest is left to gossip.
+//! only while it lacks a majority, or no rumor can come, so that the rest is left to gossip.
 
 use ringfort_cluster::control::{Addresses, Record};
 use ringfort_node::MemberInput;
@@ -24,7 +24,8 @@ impl Run {
         let members = || process.map().members().map(|member| usize::from(member.number.0));
         let reached = members().filter(|to| *to == node || self.network.is_up(node, *to)).count();
         let is_cut = self.is_cut(node, other);
-        let has_rumors = process.map().settings().feature_level >= FeatureLevel::GOSSIP;
+        let has_rumors = process.map().settings().feature_level >= FeatureLevel::GOSSIP
+            && !self.knows_nobody(other);
         if has_rumors && 2 * reached > members().count() || is_cut || !self.random.one_in(4) {
             return;
         }
@@ -38,6 +39,14 @@ impl Run {
             process.handle_member(now, MemberInput::Discovered(info.name, boot, addresses));
             self.totals.add(Count::Discoveries, 1);
         }
+    }
+
+    /// Whether a node runs, and its map has no other member of the present cluster. It can tell nobody where it is.
+    fn knows_nobody(&self, node: usize) -> bool {
+        self.machines[node].process.as_ref().is_some_and(|process| {
+            let mut known = process.map().members().map(|member| usize::from(member.number.0));
+            !known.any(|other| other != node && self.is_member(other))
+        })
     }
 
     /// Delivers the introduction of a node to another one, if a connection can be made.

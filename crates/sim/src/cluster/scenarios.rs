@@ -108,23 +108,28 @@ fn two_nodes_that_were_lost_before_their_versions_were_known_can_be_replaced() {
     run.check();
 }
 
-/// It holds nothing, so the cluster can change completely without it.
+/// It holds nothing, so the cluster can change completely without it. At a new address, it can tell nobody where it is.
 #[test]
 fn a_node_catches_up_after_all_members_that_it_knows_were_removed() {
-    let mut run = cluster(9, 2, 1, 2);
-    run.pass(3 * SECOND);
-    run.command(Command::Drain(id(1))).unwrap();
-    run.until(|run| run.holds_nothing(1));
-    run.power_off(1);
-    assert_eq!(run.join_as(2, None), Ok(2));
-    run.command(Command::Drain(id(0))).unwrap();
-    run.until(|run| run.holds_nothing(0));
-    run.power_off(0);
-    run.pass(6 * SECOND);
-    run.command(Command::Remove(id(0))).unwrap();
-    run.power_on(1);
-    run.until(|run| has_newest_map(run, 1));
-    run.check();
+    for has_moved in [false, true] {
+        let mut run = cluster(9, 2, 1, 2);
+        run.pass(3 * SECOND);
+        run.command(Command::Drain(id(1))).unwrap();
+        run.until(|run| run.holds_nothing(1));
+        run.power_off(1);
+        assert_eq!(run.join_as(2, None), Ok(2));
+        run.command(Command::Drain(id(0))).unwrap();
+        run.until(|run| run.holds_nothing(0));
+        run.power_off(0);
+        run.pass(6 * SECOND);
+        run.command(Command::Remove(id(0))).unwrap();
+        if has_moved {
+            run.change_address(1);
+        }
+        run.power_on(1);
+        run.until(|run| has_newest_map(run, 1));
+        run.check();
+    }
 }
 
 /// Without its copy of the catalog, a single founder knows only itself.

@@ -506,7 +506,7 @@ impl Run {
     pub(super) fn connect(&mut self, link: LinkId) -> Result<(), Violation> {
         let (from, to) = self.network.ends(link);
         let up = self.knows(from, to) && self.knows(to, from);
-        if up && !self.has_address(from, to) {
+        if self.knows(from, to) && !self.has_address(from, to) {
             self.ask_seeds(from, to);
         }
         let is_cut = self.is_cut(from, to);

@@ -2,7 +2,7 @@
 //! same requests with the same headers and does nothing else.
 //!
 //! ```sh
-//! cargo run --release -p ringfort-api --example null -- API 127.0.0.1:7480
+//! cargo run --release -p ringfort-api --example null -- api 127.0.0.1:7480
 //! cargo run --release -p ringfort-api --example null -- hyper 127.0.0.1:7481
 //! wrk -t1 -c64 -d10 http://127.0.0.1:7480/v1/kv/a
 //! ```

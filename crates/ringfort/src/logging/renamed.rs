@@ -8,6 +8,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("ringfort_door::grpc::status", "ringfort_api::grpc::status"),
     ("ringfort_door::http::connection", "ringfort_api::http::connection::serve"),
     ("ringfort_door::http::door", "ringfort_api::http::api"),
+    ("ringfort_door::http::door", "ringfort_api::access"),
     ("ringfort_server::account_changes", "ringfort_server::cluster::account_changes"),
     ("ringfort_server::bootstrap", "ringfort_server::start::bootstrap"),
     ("ringfort_server::cached_catalog", "ringfort_server::directory::cached_catalog"),

@@ -21,7 +21,8 @@ use crate::guard::NodeGuard;
 
 /// A reader rests after this time without credit.
 const REST_AFTER: Duration = Duration::from_secs(1);
-/// Another node may be silent for this long while its item is awaited, and at most for half of the item's time.
+/// Another node may be silent for this long while its item is awaited. Also if it is busy, it has only half of the item's time: it may
+/// be cut off from a new leader that this node can reach.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Keys that have waited this long behind those of other sources are read again.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -102,7 +103,7 @@ impl Reader {
         message: StreamMessage,
         shared: &mut Shared,
     ) {
-        let is_wanted = self.credit.is_left();
+        let (is_wanted, has_time) = (self.credit.is_left(), now.since(self.since) < self.timeout);
         let mut open = self.sources().iter_mut().filter(|of| !of.has_all() && !of.is_lost);
         let Some(source) = open.find(|of| (of.node, of.producer) == from) else { return };
         source.heard = now;
@@ -114,23 +115,23 @@ impl Reader {
             {
                 source.push(now, page);
             }
-            // A page that was only read ahead gets another attempt.
-            StreamMessage::End { refusal, .. }
-                if source.node == shared.node && source.waits() && is_wanted =>
-            {
-                self.end(refusal, shared);
+            StreamMessage::End { refusal, .. } if source.node == shared.node && source.waits() => {
+                // A page that was read ahead gets another attempt, also if its time began before that of the item.
+                source.is_lost = !is_wanted || has_time && refusal.code == Code::Timeout;
+                if !source.is_lost {
+                    self.end(refusal, shared);
+                }
             }
             _ => source.is_lost = true,
         }
     }
 
     pub(super) fn handle_loss(&mut self, node: NodeNumber) {
-        let open = self.sources().iter_mut().filter(|source| !source.has_all());
-        open.for_each(|source| source.is_lost |= source.node == node);
+        self.sources().iter_mut().for_each(|source| source.is_lost |= source.node == node);
     }
 
     pub(super) fn handle_tick(&mut self, now: Monotonic, shared: &mut Shared) {
-        let (since, silence_max) = (self.since, SILENCE_MAX.min(self.timeout / 2));
+        let (since, is_late) = (self.since, now.since(self.since) >= self.timeout / 2);
         if !self.credit.is_left() {
             if now.since(since) >= REST_AFTER {
                 self.rest_without_credit(shared);
@@ -142,7 +143,7 @@ impl Reader {
             for source in
                 self.sources().iter_mut().filter(|of| of.waits() && of.node != shared.node)
             {
-                source.is_lost |= now.since(source.heard.max(since)) >= silence_max;
+                source.is_lost |= is_late || now.since(source.heard.max(since)) >= SILENCE_MAX;
             }
         }
     }

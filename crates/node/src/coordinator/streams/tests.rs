@@ -222,19 +222,22 @@ fn a_broken_connection_costs_no_time() {
 }
 
 #[test]
-fn a_slow_producer_is_awaited_and_a_silent_one_is_replaced_within_the_time_of_the_item() {
-    let mut pair = Pair::new(u64::MAX);
-    pair.slow_reads = Some(Vec::new());
-    let id = pair.open_with(u64::MAX);
-    for _ in 0..12 {
+fn a_producer_is_replaced_after_a_silence_or_half_of_the_time_and_the_item_keeps_its_deadline() {
+    for (is_heard, ticks) in [(false, 4), (true, 10)] {
+        let mut pair = Pair::new(u64::MAX);
+        pair.slow_reads = Some(Vec::new());
+        let id = pair.open_with(u64::MAX);
         pair.deliver_all();
-        pair.pass(Duration::from_millis(250));
+        pair.deadlines.clear();
+        for _ in 0..ticks {
+            assert_eq!(pair.pages(id).count(), 0);
+            pair.pass(Duration::from_millis(250));
+            pair.wire.retain(|_| is_heard);
+            pair.deliver_all();
+        }
+        pair.assert_complete(id, KEYS);
+        assert_eq!(pair.deadlines[0], Monotonic(0) + TIMEOUT);
     }
-    assert_eq!((pair.pages(id).count(), pair.nodes[0].stats().taken_over), (0, 0));
-    pair.deadlines.clear();
-    pair.pass(Duration::from_secs(1));
-    pair.assert_complete(id, KEYS);
-    assert_eq!(pair.deadlines[0], Monotonic(0) + TIMEOUT);
 }
 
 #[test]

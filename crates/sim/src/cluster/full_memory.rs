@@ -24,8 +24,10 @@ const VALUE_BYTES: usize = 8_000;
 const PACE: u64 = 40 * MILLI;
 /// Permanent keys that stay to the end.
 const KEPT: usize = 4;
-/// A refusal has to come within so many puts, which are three times the limit.
-const PUTS_MAX: usize = 400;
+/// Puts that arrive faster than memory is measured fill nothing. So many in a row may be turned away, which takes 8 s.
+const TURNED_AWAY_MAX: usize = 200;
+/// Each measurement gives a shard only its worker's part of the room, so filling it takes many puts.
+const PUTS_MAX: usize = 2_000;
 /// Keys of the cache. About 27 of them fit.
 const CACHED: usize = 96;
 /// So many keys with the latest deadlines have to stay.
@@ -71,15 +73,21 @@ impl Run {
     fn fill_permanently(&mut self, filled: &Filled) -> Result<(), Violation> {
         let keys = self.keys_on(filled, "p", PUTS_MAX);
         let refused = self.totals.of(Count::StorageFull);
+        let mut turned_away = 0;
         for (number, key) in keys.iter().enumerate() {
+            let recorded = self.clients.history.len();
             self.call(filled, key, put(None), number < KEPT)?;
             if number >= KEPT && self.totals.of(Count::StorageFull) > refused {
                 let delete = || Operation::Delete { condition: Condition::Always };
                 let mut written = keys[KEPT..=number].iter();
                 return written.try_for_each(|key| self.call(filled, key, delete(), true));
             }
+            turned_away = if self.clients.history.len() > recorded { 0 } else { turned_away + 1 };
+            if turned_away == TURNED_AWAY_MAX {
+                break;
+            }
         }
-        let what = format!("node {} has refused none of {PUTS_MAX} puts", filled.node);
+        let what = format!("node {} never said that it is full", filled.node);
         Err(Violation { name: "full_memory_refuses_puts", what })
     }
 

@@ -28,7 +28,7 @@ fn a_founder_without_its_copy_of_the_catalog_learns_of_later_members() -> Result
     })?;
     cluster.kill(0)?;
     await_return(&mut cluster)?;
-    // At a new address, it can tell nobody where it is. The others find it among their seeds.
+    // The founder knows no member to tell its new address. The other node finds it among its seeds.
     cluster.kill_all()?;
     let port = free_ports(1)?[0];
     let seed = format!("127.0.0.1:{port}");

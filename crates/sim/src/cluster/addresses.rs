@@ -41,7 +41,7 @@ impl Run {
         }
     }
 
-    /// Whether a node runs, and its map has no other member of the present cluster. It can tell nobody where it is.
+    /// Whether a node runs, and its map has no other member of the present cluster. So no member learns its address by gossip.
     fn knows_nobody(&self, node: usize) -> bool {
         self.machines[node].process.as_ref().is_some_and(|process| {
             let mut known = process.map().members().map(|member| usize::from(member.number.0));

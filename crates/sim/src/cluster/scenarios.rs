@@ -108,7 +108,7 @@ fn two_nodes_that_were_lost_before_their_versions_were_known_can_be_replaced() {
     run.check();
 }
 
-/// It holds nothing, so the cluster can change completely without it. At a new address, it can tell nobody where it is.
+/// It holds nothing, so the cluster can change completely without it. If it moves, the new members have to search for it.
 #[test]
 fn a_node_catches_up_after_all_members_that_it_knows_were_removed() {
     for has_moved in [false, true] {

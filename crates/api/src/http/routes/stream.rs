@@ -26,7 +26,7 @@ use crate::reader::{ITEM_BYTES_MAX, ITEM_KEYS_MAX, Reader};
 use crate::rules::held;
 use crate::{Keys, Permission};
 
-/// The stream that a request accepts in place of a page. A stale listing gets none: nobody could tell how long an item was under way.
+/// The stream that a request accepts in place of a page. A stale listing gets none: a gateway cannot tell how long an item was under way.
 pub(super) fn asked_for(parts: &Parts, list: &List) -> Option<Scan> {
     let mut accepted = parts.headers.get(ACCEPT)?.to_str().ok()?.split(',').map(str::trim);
     let keys = accepted.find_map(|of| of.strip_prefix(STREAM_MEDIA_TYPE)?.strip_prefix(";keys="));

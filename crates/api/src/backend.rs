@@ -237,6 +237,11 @@ pub trait Serving: 'static {
     /// Whether the node can serve, check by check.
     fn readiness(&self) -> impl Future<Output = Vec<ReadyCheck>>;
 
+    /// Whether the node's replicas are up to date. `None`: it has none open, like a router.
+    fn caught_up(&self) -> impl Future<Output = Option<ReadyCheck>> {
+        std::future::ready(None)
+    }
+
     /// All metrics in one of the formats.
     fn metrics(&self, format: MetricsFormat) -> impl Future<Output = String>;
 

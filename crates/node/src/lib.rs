@@ -126,6 +126,7 @@
 
 mod batching;
 mod bulk;
+mod catch_up;
 mod checkpoint;
 mod clocks;
 mod conversion;
@@ -160,6 +161,7 @@ mod stages;
 mod view;
 mod worker;
 
+pub use catch_up::{CatchUp, Reputation};
 pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };

@@ -105,6 +105,7 @@ impl Server {
             accounts,
             refusals,
             laggards: Mutex::default(),
+            catch_up: Mutex::default(),
             certificates: certificates.clone(),
             map: RwLock::new(Arc::clone(control.map())),
         });

@@ -43,6 +43,7 @@ impl Group {
             reads_ready,
             reads_lost,
             reported_role,
+            announced: _,
             counters: _,
         } = self;
         (term, vote, log, commit, apply_returned, applied, applies_durable, holds_applying)

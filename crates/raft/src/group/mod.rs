@@ -66,6 +66,8 @@ pub struct Group {
     writes: LogWrites,
 
     commit: Index,
+    /// Only for [`Status::announced`].
+    announced: Index,
     /// The last entry returned for applying; at most `commit`.
     apply_returned: Index,
     applied: Index,
@@ -164,6 +166,7 @@ impl Group {
             led: None,
             lost,
             started_in: term,
+            announced: Index(0),
             quiesced: false,
             incoming: None,
             outbox: Vec::new(),
@@ -207,6 +210,7 @@ impl Group {
             Body::Vote { last, transfer } => self.handle_vote(from, last, transfer),
             Body::VoteAnswer { granted } => self.handle_vote_answer(from, granted),
             Body::Append { previous, entries, commit } => {
+                self.announced = self.announced.max(commit);
                 if self.accept_leader(from) && self.accept_content(from, previous, false) {
                     self.handle_append(from, previous, entries, commit);
                 }
@@ -486,6 +490,7 @@ impl Group {
             vote: self.vote,
             leader: self.leader,
             commit: self.commit,
+            announced: self.announced,
             last: self.log.last().index,
             durable: self.writes.durable(),
             applied: self.applied,

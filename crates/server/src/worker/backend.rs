@@ -179,6 +179,10 @@ impl Serving for NodeBackend {
         checks
     }
 
+    async fn caught_up(&self) -> Option<ReadyCheck> {
+        Some(readiness::caught_up(&self.host).await)
+    }
+
     async fn metrics(&self, format: MetricsFormat) -> String {
         scrape::metrics(&self.host, format).await
     }

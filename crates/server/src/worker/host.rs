@@ -16,7 +16,7 @@ use ringfort_listener::clock;
 use ringfort_listener::connections::OpenConnections;
 use ringfort_listener::inflight::InFlight;
 use ringfort_node::host::TableStore;
-use ringfort_node::{Driver, Input, KeyRequest, Laggards, Layout, Part, WorkerView};
+use ringfort_node::{CatchUp, Driver, Input, KeyRequest, Laggards, Layout, Part, WorkerView};
 use ringfort_request::{Code, Context, Limits, Refusal};
 use ringfort_types::{ClusterId, Key, Lagging, Monotonic, NodeId, NodeNumber, ShardId};
 use tokio::sync::{oneshot, watch};
@@ -91,6 +91,7 @@ pub(crate) struct Shared {
     pub(crate) certificates: Certificates,
     pub(crate) refusals: Refusals,
     pub(crate) laggards: Mutex<Laggards>,
+    pub(crate) catch_up: Mutex<CatchUp>,
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryMonitor,
     pub(crate) formation: watch::Receiver<FormationStatus>,
@@ -121,6 +122,12 @@ impl Shared {
     pub(crate) fn laggards(&self) -> MutexGuard<'_, Laggards> {
         // Changed by single calls: valid even after a panic.
         self.laggards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How far the replicas here lag behind their leaders.
+    pub(crate) fn catch_up(&self) -> MutexGuard<'_, CatchUp> {
+        // Changed by single calls: valid even after a panic.
+        self.catch_up.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How the shards are divided among the workers.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_cluster::Contact;
 use ringfort_listener::clock;
-use ringfort_node::{Reach, Routes};
+use ringfort_node::{Reach, Reputation, Routes, ShardSummary};
 use ringfort_request::ReadyCheck;
-use ringfort_types::{Monotonic, NodeNumber};
+use ringfort_types::{GroupId, Lagging, Monotonic, NodeNumber};
 
 use crate::cluster::removed;
 use crate::worker::host::{Host, NodeWorker};
@@ -66,6 +66,38 @@ pub(crate) async fn checks(host: &Host) -> Vec<ReadyCheck> {
     checks.extend([joined, routed, shared.disk_space.check(), shared.memory.check()]);
     checks.extend(auth);
     checks
+}
+
+/// Whether the node's own replicas are up to date.
+pub(crate) async fn caught_up(host: &Host) -> ReadyCheck {
+    let reputation = host.on_host(0, reputation).await.unwrap_or(Reputation::Unknown);
+    let (shared, map) = (&host.shared, host.shared.map());
+    shared.catch_up().check(shared.info.number, &map, reputation)
+}
+
+/// Notes how far the replicas of this thread's worker are, for [`caught_up`].
+pub(crate) fn look_at_replicas(host: &Host, shards: &[ShardSummary]) {
+    let catalog = host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
+    let open = shards
+        .iter()
+        .filter_map(|held| Some((GroupId::of_shard(held.shard), &held.status.as_ref()?.raft)));
+    let groups = open.chain(catalog.iter().map(|status| (GroupId::CATALOG, status)));
+    host.shared.catch_up().handle_groups(host.number, groups);
+}
+
+/// The worst that a connected node says about this one. Runs on the first worker's thread.
+fn reputation(host: &Host) -> Reputation {
+    let warning = Lagging::new(host.shared.info.node_id.as_str()).to_string();
+    let said_by = |node| {
+        host.with_driver(|driver| match driver.member().and_then(|own| own.peer_status(node)) {
+            None => Reputation::Unknown,
+            Some(status) if status.warnings.contains(&warning) => Reputation::Lagging,
+            Some(_) => Reputation::Current,
+        })
+    };
+    let directory = host.peers.directory();
+    let up = directory.peers.keys().copied().filter(|node| host.peers.is_up(*node) == Some(true));
+    up.map(said_by).max().unwrap_or(Reputation::Current)
 }
 
 /// How this node reaches each of the others. Runs on the first worker's thread.

@@ -23,7 +23,7 @@ use crate::storage::log_thread::LogInput;
 use crate::worker::eviction::EvictionLog;
 use crate::worker::host::{Host, NodeWorker, WorkerInput};
 use crate::worker::inflight::Waiter;
-use crate::worker::{measurements, peer_events};
+use crate::worker::{measurements, peer_events, readiness};
 
 /// How often deadlines and expiry are looked at.
 const TICK: Duration = Duration::from_millis(20);
@@ -116,6 +116,7 @@ impl Turns {
         let host = &*self.host;
         let shards = host.with_worker(|worker| worker.shards());
         host.shared.laggards().handle_shards(host.number, &shards);
+        readiness::look_at_replicas(host, &shards);
         if host.number == 0 {
             let sync = host.shared.log_stats.slowest_sync(clock::now());
             let warnings = host.shared.warnings();

@@ -74,7 +74,7 @@ impl<B: Backend> HttpApi<B> {
             Route::Live => Reply::json(b"{\"live\":true}".to_vec()),
             Route::Ready => Reply {
                 announces_protobuf: protobuf::is_named(&call.parts.headers, ACCEPT),
-                ..readiness(&backend.readiness().await)
+                ..readiness(&checks(backend, query.flag("caught_up")?).await)
             },
             Route::Metrics => {
                 let format = accept::metrics_format(&call.parts.headers);
@@ -91,6 +91,14 @@ impl<B: Backend> HttpApi<B> {
             _ => cluster::read(backend, call, route, &query, &head).await?,
         })
     }
+}
+
+async fn checks(backend: &impl Backend, with_caught_up: bool) -> Vec<ReadyCheck> {
+    let mut checks = backend.readiness().await;
+    if with_caught_up {
+        checks.extend(backend.caught_up().await);
+    }
+    checks
 }
 
 /// `{"ready":true,"checks":[…]}`, or a problem with the same two members. Some checks inform, and do not decide.

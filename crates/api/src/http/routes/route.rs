@@ -160,7 +160,8 @@ const NODES: RouteInfo = get("/v1/cluster/nodes", Permission::Identity, PLAIN);
 const MAP: RouteInfo = get("/v1/cluster/map", Permission::Identity, PLAIN);
 const INDEX: RouteInfo = get("/", Permission::Public, PLAIN);
 const LIVE: RouteInfo = get("/livez", Permission::Public, PLAIN);
-const READY: RouteInfo = get("/readyz", Permission::Public, PLAIN);
+const READY: RouteInfo =
+    get("/readyz", Permission::Public, &[("GET", &["caught_up"]), ("HEAD", &["caught_up"])]);
 const METRICS: RouteInfo = get("/metrics", Permission::Verb(Verb::Metrics), PLAIN);
 const OPEN_API: RouteInfo = get("/openapi.json", Permission::Identity, PLAIN);
 const VERSION: RouteInfo = get("/version", Permission::Public, PLAIN);

@@ -1,0 +1,143 @@
+//! Whether a node has caught up, so that another one may be stopped: the check `caught_up` of `/readyz`.
+//!
+//! A node is ready as soon as it can forward requests. Its own replicas may still be far behind, and a rolling restart that goes on then
+//! leaves their shards without a working majority.
+//!
+//! A replica is *current* if it has, durably, what its leader had committed one look ago. A follower that waits for its turn to get a
+//! snapshot hears no commit index, so the word of the leaders ([`Laggards`](crate::Laggards)) counts too.
+
+use std::collections::BTreeMap;
+
+use ringfort_cluster::control::ClusterMap;
+use ringfort_raft::Status;
+use ringfort_request::ReadyCheck;
+use ringfort_types::{GroupId, Index, NodeNumber, ShardId};
+
+/// The open replicas of each worker at its last look.
+#[derive(Debug, Default)]
+pub struct CatchUp(BTreeMap<usize, BTreeMap<GroupId, Look>>);
+
+#[derive(Clone, Copy, Debug)]
+struct Look {
+    /// What the replica must have at the next look. `None`: it knows no leader.
+    due: Option<Index>,
+    is_current: bool,
+}
+
+/// What the connected nodes say about this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reputation {
+    /// No leader finds it lagging.
+    Current,
+    /// Some have not sent their status yet.
+    Unknown,
+    /// A leader has flushed entries that it lacks.
+    Lagging,
+}
+
+impl CatchUp {
+    /// Takes a look at the open replicas of a worker.
+    pub fn handle_groups<'a>(
+        &mut self,
+        worker: usize,
+        groups: impl Iterator<Item = (GroupId, &'a Status)>,
+    ) {
+        let before = self.0.entry(worker).or_default();
+        let look = |(group, status): (GroupId, &Status)| {
+            let earlier = before.get(&group).and_then(|look| look.due);
+            // A heartbeat may have arrived before the last look, and the first append after it.
+            let earlier = earlier.map(|due| if due == Index(0) { status.announced } else { due });
+            let has = status.commit.min(status.durable);
+            let is_whole = !status.lost && status.staged.is_none();
+            let due = status.leader.map(|_| status.announced);
+            let is_current = is_whole && due.is_some() && earlier.is_some_and(|due| has >= due);
+            (group, Look { due, is_current })
+        };
+        *before = groups.map(look).collect();
+    }
+
+    /// Decides. Only voters count. The only replica of a shard has nothing to catch up with.
+    #[must_use]
+    pub fn check(&self, me: NodeNumber, map: &ClusterMap, reputation: Reputation) -> ReadyCheck {
+        let shards = (0..).map(|shard| GroupId::of_shard(ShardId(shard))).zip(map.shards());
+        let (mut all, mut behind) = (0, 0);
+        for (group, placement) in shards.chain([(GroupId::CATALOG, map.catalog())]) {
+            if let Some(own) = placement.voters().find(|voter| voter.id.node() == me) {
+                let is_current = !own.quarantined && self.is_current(group);
+                all += 1;
+                behind += usize::from(!is_current && placement.replicas().len() > 1);
+            }
+        }
+        let lacking = if map.member(me).is_none_or(|member| member.is_joining) {
+            Some("the node has not received its share of the data yet".to_owned())
+        } else if behind > 0 {
+            Some(format!("{behind} of {all} replicas are behind, damaged, or without a leader"))
+        } else {
+            match reputation {
+                Reputation::Current => None,
+                Reputation::Unknown => Some("waits for the status of other nodes".to_owned()),
+                Reputation::Lagging => Some("replicas wait for snapshots".to_owned()),
+            }
+        };
+        let ok = lacking.is_none();
+        let detail = lacking.unwrap_or_else(|| "the replicas are up to date".to_owned());
+        ReadyCheck { name: "caught_up", ok, detail }
+    }
+
+    fn is_current(&self, group: GroupId) -> bool {
+        self.0.values().any(|looks| looks.get(&group).is_some_and(|look| look.is_current))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_raft::{Configuration, Counters, Role};
+    use ringfort_types::{ReplicaId, Term};
+
+    use super::*;
+
+    fn follower(has: u64, announced: u64) -> Status {
+        Status {
+            role: Role::Follower,
+            term: Term(1),
+            vote: None,
+            leader: Some(ReplicaId(1)),
+            commit: Index(has),
+            announced: Index(announced),
+            last: Index(has),
+            durable: Index(has),
+            applied: Index(has),
+            quiesced: false,
+            lost: false,
+            staged: None,
+            configuration: Configuration::default(),
+            peers: Vec::new(),
+            counters: Counters::default(),
+        }
+    }
+
+    fn is_current_after(looks: &[Status]) -> bool {
+        let mut catch_up = CatchUp::default();
+        for status in looks {
+            catch_up.handle_groups(0, [(GroupId::CATALOG, status)].into_iter());
+        }
+        catch_up.is_current(GroupId::CATALOG)
+    }
+
+    #[test]
+    fn a_replica_is_current_once_it_has_what_was_committed_one_look_ago() {
+        assert!(!is_current_after(&[follower(5, 0)]), "no append may have arrived yet");
+        assert!(is_current_after(&[follower(5, 0), follower(5, 0)]), "an idle group");
+        assert!(!is_current_after(&[follower(5, 0), follower(400, 950)]));
+        assert!(!is_current_after(&[follower(5, 900), follower(400, 950)]));
+        assert!(is_current_after(&[follower(400, 950), follower(990, 1000)]), "a busy group");
+        for last in [
+            Status { durable: Index(8), ..follower(9, 9) },
+            Status { leader: None, ..follower(9, 9) },
+            Status { staged: Some(0), ..follower(9, 9) },
+            Status { lost: true, ..follower(9, 9) },
+        ] {
+            assert!(!is_current_after(&[follower(9, 9), last.clone()]), "{last:?}");
+        }
+    }
+}

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::gateway::Gateway;
 use crate::gateway_scan;
 use crate::http2::Protocol;
+use crate::node_address::NodeAddress;
 use crate::pages::Pages;
 use crate::pool::{AGE_DEFAULT, Shared};
 use crate::routing::{Mode, Settings};
@@ -34,6 +35,7 @@ pub struct Builder {
     health_interval: Option<Duration>,
     connection_age: Duration,
     protocol: Protocol,
+    node_address: Option<NodeAddress>,
 }
 
 impl Client {
@@ -58,6 +60,7 @@ impl Client {
             health_interval: None,
             connection_age: AGE_DEFAULT,
             protocol: Protocol::default(),
+            node_address: None,
         }
     }
 }
@@ -101,6 +104,11 @@ impl Builder {
     /// Which calls use HTTP/2 if the server speaks it. Default: batches and listings.
     pub fn protocol(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
+    }
+
+    /// Where nodes are dialled if the addresses in the shard map are those of another network. Default: `None`, at those addresses.
+    pub fn node_address(self, node_address: Option<NodeAddress>) -> Self {
+        Self { node_address, ..self }
     }
 
     /// Creates the client. Its background task starts now, or with the first call if there is no runtime yet, and ends with the client.
@@ -161,7 +169,7 @@ impl Builder {
             &self.endpoints,
             self.options,
             shared,
-            Some(Settings { mode, interval }),
+            Some(Settings { mode, interval, node_address: self.node_address }),
         )?;
         client.sessions = self.sessions.then(Sessions::default);
         Ok(client)

@@ -90,8 +90,11 @@ impl Client {
         options: Options,
         security: Security,
     ) -> Result<Self, Error> {
-        let routing =
-            options.route.then_some(Settings { mode: Mode::Inline, interval: REFRESH_INTERVAL });
+        let routing = options.route.then_some(Settings {
+            mode: Mode::Inline,
+            interval: REFRESH_INTERVAL,
+            node_address: None,
+        });
         Self::assemble(endpoints, options, Shared::new(security, AGE_DEFAULT), routing)
     }
 
@@ -123,7 +126,7 @@ impl Client {
                 .map_err(|_| Error::invalid(format!("{endpoint}: the host is malformed"), false))
         });
         let pools = pools.collect::<Result<Vec<_>, _>>()?;
-        let is_gateway = routing.is_some_and(|settings| settings.mode == Mode::Gateway);
+        let is_gateway = routing.as_ref().is_some_and(|settings| settings.mode == Mode::Gateway);
         let retries = Retries::new(if is_gateway { GATEWAY_BUDGET } else { BUDGET });
         let routing = routing.map(|settings| Arc::new(Routing::new(&pools, options, settings)));
         if let Some(routing) = &routing {
@@ -231,7 +234,19 @@ impl Client {
     /// # Errors
     /// No node responds.
     pub async fn ready(&self) -> Result<Readiness, Error> {
-        let call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
+        self.readiness("/readyz").await
+    }
+
+    /// As [`Client::ready`], but the node's own replicas must be up to date too. A rolling restart waits for this.
+    ///
+    /// # Errors
+    /// No node responds, or it runs version 0.1.0.
+    pub async fn caught_up(&self) -> Result<Readiness, Error> {
+        self.readiness("/readyz?caught_up=true").await
+    }
+
+    async fn readiness(&self, target: &str) -> Result<Readiness, Error> {
+        let call = Call::new(Method::GET, target.into(), RetrySafety::Read);
         let accepts = |status| matches!(status, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE);
         let answer = self.execute_on_endpoints(&call, accepts).await?;
         Ok(Readiness::parse(answer.status == StatusCode::OK, &answer.body))

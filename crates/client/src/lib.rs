@@ -47,6 +47,7 @@ mod generated;
 mod handshake;
 mod http2;
 mod keys;
+mod node_address;
 mod pages;
 mod pool;
 mod protobuf;
@@ -78,6 +79,7 @@ pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,
 };
+pub use node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};
 pub use scan::Scan;
 pub use security::{Credentials, Security};

@@ -46,13 +46,12 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// Reads the command line of this process.
-pub(crate) fn parse() -> Result<Command, clap::Error> {
-    let program = std::env::args_os().next().unwrap_or_default();
-    if Path::new(&program).ends_with("ringfort-router") {
-        return RouterArguments::try_parse().map(Command::Router);
+/// Reads a command line, which begins with the name of the program.
+pub(crate) fn parse(words: &[OsString]) -> Result<Command, clap::Error> {
+    if words.first().is_some_and(|program| Path::new(program).ends_with("ringfort-router")) {
+        return RouterArguments::try_parse_from(words).map(Command::Router);
     }
-    Arguments::try_parse().map(|arguments| arguments.command)
+    Arguments::try_parse_from(words).map(|arguments| arguments.command)
 }
 
 #[derive(Debug, Subcommand)]
@@ -132,9 +131,22 @@ pub(crate) struct ServerArguments {
     /// Join the cluster in the place of this dead node; the same as --set cluster.replace=ID
     #[arg(long, value_name = "ID", value_parser = node_id)]
     pub(crate) replace: Option<NodeId>,
+    /// The same as --set node.zone=ZONE, but ignored if it is empty: for platforms that may not know the zone
+    #[arg(long, value_name = "ZONE")]
+    pub(crate) zone: Option<String>,
     /// Stop when standard input ends: how a parent process that dies takes its nodes along
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+}
+
+impl ServerArguments {
+    /// All settings of the command line, as `section.key=value`.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let zone = self.zone.iter().filter(|zone| !zone.is_empty());
+        let zone = zone.map(|zone| format!("node.zone={zone}"));
+        let replace = self.replace.iter().map(|node| format!("cluster.replace={node}"));
+        self.settings.set.iter().cloned().chain(zone).chain(replace).collect()
+    }
 }
 
 const ROUTER_EXAMPLES: &str = "\
@@ -192,11 +204,18 @@ pub(crate) struct DevArguments {
 const HEALTH_EXAMPLES: &str = "\
 Exits with 0 if the node is ready, and with 3 if it is not or does not answer; then it says why.
 
-Example:
-  ringfort health --endpoint http://127.0.0.1:7400";
+Examples:
+  ringfort health --endpoint http://127.0.0.1:7400
+  ringfort health --local --caught-up";
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArguments {
+    /// Also require that the node's own replicas are up to date, so that another node may be stopped
+    #[arg(long)]
+    pub(crate) caught_up: bool,
+    /// Ask the only node or router of this container or machine, at the address in its settings. Sends no credentials, and accepts any certificate
+    #[arg(long, conflicts_with = "endpoints")]
+    pub(crate) local: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,
 }

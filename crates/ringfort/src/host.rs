@@ -166,6 +166,7 @@ fn router_options(settings: &Settings) -> RouterOptions {
         listen: common.for_clients(),
         auth: common.auth,
         nodes: settings.router.nodes.clone(),
+        node_address: settings.router.node_address.clone(),
         node_tls: node_tls(settings),
         limits: Limits {
             value_bytes_max: limits.max_value_bytes,

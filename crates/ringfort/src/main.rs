@@ -20,17 +20,19 @@ mod commands;
 mod config;
 mod exit;
 mod host;
+mod local;
 mod logging;
 mod output;
 mod paths;
 #[cfg(test)]
 mod reference;
 mod scheduling;
+mod service_manager;
 mod starting;
 mod usage;
 
 fn main() -> std::process::ExitCode {
-    let command = match arguments::parse() {
+    let command = match arguments::parse(&Vec::from_iter(std::env::args_os())) {
         Ok(command) => command,
         Err(error) => usage::explained(error).exit(),
     };

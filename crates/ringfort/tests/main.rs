@@ -8,6 +8,7 @@ mod changes;
 mod cluster;
 mod copying;
 mod credentials;
+mod deployed;
 mod dev;
 mod guide;
 mod kv;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_client::Endpoint;
+use ringfort_client::{Endpoint, NodeAddress};
 use ringfort_listener::listeners::ListenerOptions;
 use ringfort_listener::options::AuthOptions;
 use ringfort_request::Limits;
@@ -18,6 +18,8 @@ pub struct RouterOptions {
     pub auth: AuthOptions,
     /// Some nodes of the cluster. They tell the router about the others.
     pub nodes: Vec<Endpoint>,
+    /// Where nodes are dialled. `None`: at the addresses that they advertise.
+    pub node_address: Option<NodeAddress>,
     /// The files of TLS to nodes. `None`: the CAs of the system, and no certificate.
     pub node_tls: Option<NodeTlsFiles>,
     /// The largest value and request.

@@ -128,7 +128,9 @@ fn prepare(
     let entered = runtime.enter();
     let inflight = InFlight::new(options.inflight_bytes);
     let arriving = inflight.clone();
-    let builder = Client::builder(&options.nodes).security(security);
+    let builder = Client::builder(&options.nodes)
+        .security(security)
+        .node_address(options.node_address.clone());
     let gateway = builder.build_gateway_within(move |bytes| arriving.admit_to_half(bytes))?;
     drop(entered);
     Ok((runtime, WorkerState::new(gateway, inflight, options)))

@@ -27,6 +27,7 @@ fn an_exposed_router_does_not_open_a_cluster_without_authentication() {
         },
         auth: AuthOptions { is_required: true, ..AuthOptions::default() },
         nodes: vec![Endpoint::new("127.0.0.1", node.port())],
+        node_address: None,
         node_tls: None,
         limits: Limits::default(),
         connections: 8,

@@ -12,6 +12,7 @@ use ringfort_types::{
 use super::node::{Node, Status};
 use crate::cluster::{Cluster, ReplicaStatus, ShardStatus};
 use crate::endpoint::Endpoint;
+use crate::node_address::NodeAddress;
 
 /// The nodes and leaders that a client knows.
 pub(super) struct Map {
@@ -22,6 +23,7 @@ pub(super) struct Map {
     pub(super) shards: u32,
     /// The given endpoints, at least one.
     seeds: Vec<Arc<Node>>,
+    node_address: Option<NodeAddress>,
     /// The nodes of the cluster with their ids. Empty behind routers.
     pub(super) members: Vec<(String, Arc<Node>)>,
     by_number: BTreeMap<NodeNumber, Arc<Node>>,
@@ -69,13 +71,14 @@ impl Round {
 }
 
 impl Map {
-    pub(super) fn new(seeds: Vec<Arc<Node>>) -> Self {
+    pub(super) fn new(seeds: Vec<Arc<Node>>, node_address: Option<NodeAddress>) -> Self {
         Self {
             cluster_id: String::new(),
             // The seed is for pauses, which these routes do not choose.
             routes: Routes::new(None, 0),
             shards: 0,
             seeds,
+            node_address,
             members: Vec::new(),
             by_number: BTreeMap::new(),
             turn: 0,
@@ -187,9 +190,10 @@ impl Map {
             replicas.map(|replica| (&replica.node, ReplicaId(replica.id).node())).collect();
         let (mut members, mut by_number) = (Vec::new(), BTreeMap::new());
         for member in &cluster.nodes {
+            let chosen = self.node_address.as_ref().map(|address| address.of(&member.id));
             // A node without replicas is joining or leaving.
             if let Some(number) = numbers.get(&member.id)
-                && let Some(node) = self.node_at(&member.client)
+                && let Some(node) = self.node_at(chosen.as_ref().unwrap_or(&member.client))
             {
                 by_number.insert(*number, Arc::clone(&node));
                 members.push((member.id.clone(), node));

@@ -14,6 +14,7 @@ use crate::attempt::CHECK_INTERVAL;
 use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::Failure;
+use crate::node_address::NodeAddress;
 use crate::pool::{Connection, Pool};
 
 /// Nodes look for leaders themselves, so after this many refusals another node will not do better.
@@ -30,11 +31,13 @@ pub(crate) enum Mode {
     Gateway,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) mode: Mode,
     /// The interval of refreshes and health checks.
     pub(crate) interval: Duration,
+    /// Where nodes are dialled. `None`: at the addresses in the map.
+    pub(crate) node_address: Option<NodeAddress>,
 }
 
 /// The map and the health of the nodes.
@@ -55,7 +58,8 @@ pub(super) struct State {
 impl Routing {
     pub(crate) fn new(pools: &[Arc<Pool>], options: Options, settings: Settings) -> Self {
         let origin = Instant::now();
-        let map = Map::new(pools.iter().cloned().map(Node::new).collect());
+        let seeds = pools.iter().cloned().map(Node::new).collect();
+        let map = Map::new(seeds, settings.node_address.clone());
         let state = Mutex::new(State { map, schedule: Schedule::new(origin) });
         Self { settings, options, monitor: Monitor::default(), origin, state }
     }

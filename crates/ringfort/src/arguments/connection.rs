@@ -49,6 +49,11 @@ impl Connection {
         Ok((self.client_of(&access, self.request_timeout())?, password))
     }
 
+    /// A client with this access instead of that of the flags.
+    pub(crate) fn client_at(&self, access: &Access) -> Result<Client, Failure> {
+        self.client_of(access, self.request_timeout())
+    }
+
     /// The time limit, if the user gave one.
     pub(crate) fn given_timeout(&self) -> Option<Duration> {
         self.timeout

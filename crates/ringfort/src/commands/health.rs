@@ -4,14 +4,21 @@ use serde_json::json;
 
 use crate::arguments::HealthArguments;
 use crate::exit::{Exit, Failure};
+use crate::local;
 use crate::output::{self, Format};
 
 pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
     let connection = &arguments.connection;
-    let client = connection.client()?;
+    let client = match arguments.local {
+        true => connection.client_at(&local::access()?)?,
+        false => connection.client()?,
+    };
     // Asked once: what calls this asks again.
-    let readiness =
-        client.ready().await.map_err(|error| Failure::of_call(&error, connection.output))?;
+    let readiness = match arguments.caught_up {
+        true => client.caught_up().await,
+        false => client.ready().await,
+    };
+    let readiness = readiness.map_err(|error| Failure::of_call(&error, connection.output))?;
     let failing = readiness.checks.iter().filter(|check| !check.ok);
     let failing: Vec<_> =
         failing.map(|check| format!("{}: {}", check.name, check.detail)).collect();

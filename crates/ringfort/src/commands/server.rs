@@ -20,14 +20,12 @@ use crate::config::{Effective, Problems, Role, Sources};
 use crate::exit::{Exit, Failure};
 use crate::host::{self, Certificates};
 use crate::logging::{self, Logging, Output};
-use crate::{allocator, output, scheduling};
+use crate::{allocator, output, scheduling, service_manager};
 
 pub(crate) fn run(arguments: &ServerArguments) -> Result<Exit, Failure> {
     // Before any thread is started.
     scheduling::run_in_batches();
-    let mut flags = arguments.settings.set.clone();
-    flags.extend(arguments.replace.as_ref().map(|node| format!("cluster.replace={node}")));
-    let sources = Sources::with_environment(arguments.config.clone(), flags);
+    let sources = Sources::with_environment(arguments.config.clone(), arguments.flags());
     run_from(&sources, arguments.stop_with_stdin)
 }
 
@@ -57,7 +55,8 @@ fn run_from(sources: &Sources, stop_with_stdin: bool) -> Result<Exit, Failure> {
         }
     };
     let of_security = crate::config::security::warnings(&effective.settings);
-    for warning in effective.without_effect().into_iter().chain(of_security) {
+    let of_container = crate::config::container::warning(&effective);
+    for warning in effective.without_effect().into_iter().chain(of_security).chain(of_container) {
         tracing::warn!("{warning}");
     }
     let ended = serve(stop_with_stdin, sources, &effective, &log);
@@ -94,6 +93,7 @@ fn serve(
         monitor_parent(sender.clone())?;
     }
     let certificates = Certificates::default();
+    service_manager::notify("STATUS=starting: reads its data, or waits for other nodes");
     start_node(effective, certificates.clone(), sender.clone())?;
     let mut node = None;
     let why = loop {
@@ -104,6 +104,7 @@ fn serve(
             }
             Event::Started(Ok(started)) => {
                 tracing::info!(version = env!("CARGO_PKG_VERSION"), "started");
+                service_manager::notify("READY=1\nSTATUS=serving");
                 node = Some(started);
             }
             Event::Started(Err(error)) => return Err(cannot_start(effective, &error)),
@@ -112,6 +113,7 @@ fn serve(
         }
     };
     tracing::info!("stopping: {why}");
+    service_manager::notify("STOPPING=1\nSTATUS=stopping");
     match node {
         Some(node) => stop_node(node, sender, &events),
         None => Ok(Exit::Done),

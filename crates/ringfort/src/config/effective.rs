@@ -51,7 +51,8 @@ impl Effective {
         problems.or(effective)
     }
 
-    fn read(sources: &Sources) -> (Self, Problems) {
+    /// Reads all layers. A setting with a wrong value keeps the one before it.
+    pub(crate) fn read(sources: &Sources) -> (Self, Problems) {
         let mut problems = Problems::default();
         let assignments = sources.assignments(&mut problems);
         Self::of(sources.role, assignments, problems)

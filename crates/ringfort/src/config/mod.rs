@@ -18,6 +18,7 @@
 //!   for logging, security and routers.
 
 pub(crate) mod check;
+pub(crate) mod container;
 pub(crate) mod effective;
 pub(crate) mod layers;
 pub(crate) mod origin;

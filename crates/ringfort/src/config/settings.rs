@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringfort_client::Endpoint;
+use ringfort_client::{Endpoint, NodeAddress};
 use ringfort_server::{
     AuthOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions,
     ProcessOptions, RaftOptions, Reads, StorageOptions, WhenFull,
@@ -106,6 +106,7 @@ pub(crate) struct Logging {
 #[derive(Clone, Debug)]
 pub(crate) struct Router {
     pub(crate) nodes: Vec<Endpoint>,
+    pub(crate) node_address: Option<NodeAddress>,
     /// The CAs of the certificates that nodes show to clients. `None`: `peer_ca` and `client_ca`, or else those of the system.
     pub(crate) nodes_ca: Option<PathBuf>,
     /// How long a stop goes on accepting connections.
@@ -114,6 +115,11 @@ pub(crate) struct Router {
 
 impl Default for Router {
     fn default() -> Self {
-        Self { nodes: vec![Endpoint::default()], nodes_ca: None, stop_delay: Duration::ZERO }
+        Self {
+            nodes: vec![Endpoint::default()],
+            node_address: None,
+            nodes_ca: None,
+            stop_delay: Duration::ZERO,
+        }
     }
 }

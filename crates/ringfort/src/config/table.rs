@@ -390,6 +390,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| s.router.nodes.iter().map(ToString::to_string).collect(),
     },
     Setting {
+        key: "router.node_address",
+        set: set!(router.node_address, |value| Some(urls::node_address(value)?)),
+        show: |s| json!(s.router.node_address.as_ref().map(ToString::to_string)),
+    },
+    Setting {
         key: "router.nodes_ca",
         set: set!(router.nodes_ca, |value| Some(value.path()?)),
         show: |s| path(s.router.nodes_ca.as_ref()),

@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use ringfort_client::Endpoint;
+use ringfort_client::{Endpoint, NodeAddress};
 
 use super::value::{Value, Wrong, is_host};
 
@@ -26,6 +26,12 @@ pub(super) fn nodes(value: &Value) -> Result<Vec<Endpoint>, Wrong> {
         return Err("must not mix http:// and https://".into());
     }
     Ok(nodes)
+}
+
+/// Reads where a router dials nodes.
+pub(super) fn node_address(value: &Value) -> Result<NodeAddress, Wrong> {
+    let expected = "must be a host and a port with {id} for the node's id, such as \"{id}:7400\"";
+    value.parsed(expected, |text| text.parse().ok())
 }
 
 /// Reads the URL of a key set. Keys that travel in plain text could be replaced on the way.

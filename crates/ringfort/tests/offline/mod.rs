@@ -323,22 +323,3 @@ fn health_says_why_a_node_is_not_ready() {
     assert_eq!(ran.text(), "not ready: joined: waits for n2\n");
     run(&["health", "--endpoint", &unused_endpoint()]).exits(3);
 }
-
-/// What `compose.yaml` sets must be settings: a node that ignored one would start differently than meant.
-#[test]
-fn the_variables_of_compose_are_settings() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compose.yaml");
-    let compose = std::fs::read_to_string(path).unwrap();
-    let names = compose.lines().filter_map(|line| line.trim().split_once(':'));
-    let names: Vec<_> = names.map(|(name, _)| name).filter(|name| name.contains("__")).collect();
-    assert!(names.len() > 10, "{names:?}");
-    let known = run(&["check-config", "/dev/null", "--set", "node.data_dir=/x"]).exits(0);
-    for name in names {
-        let setting = name.trim_start_matches("RINGFORT_").to_ascii_lowercase();
-        let (_, key) = setting.split_once("__").unwrap();
-        // Those without a value are shown as comments.
-        let mut shown = known.text().lines().map(|line| line.trim_start_matches(['#', ' ']));
-        let is_known = shown.any(|line| line.starts_with(&format!("{key} ")));
-        assert!(is_known, "{name} in\n{}", known.text());
-    }
-}

@@ -31,6 +31,7 @@ fn check_config_knows_the_settings_and_rules_of_a_router() {
         ("router.nodes=http://user:secret@a:1", "must not contain a user"),
         ("router.nodes=http://localhost:7500", "is this router itself"),
         ("router.node=a", "did you mean router.nodes?"),
+        ("router.node_address=db:7400", "with {id} for the node's id"),
         ("router.nodes_ca=absent.pem", "router.nodes_ca: "),
         ("storage.engine=lsm", "is a setting of a node"),
         ("listen.client=0.0.0.0:7500", "security.insecure = true allows it"),

@@ -16,6 +16,7 @@ use ringfort_node::host::{Capacity, Zone};
 use ringfort_proto::peer::{Channel, Hello, HelloAnswer, Refused, hello_answer};
 use ringfort_proto::{PROTOCOL, cluster, id_to_wire};
 use ringfort_testkit::certificates::{Authority, CertificateFiles};
+use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{Cluster, ServerOptions, node_id, wait_until};
 use ringfort_types::{BootId, Incarnation, NodeId};
 use rustls::pki_types::pem::PemObject;
@@ -67,6 +68,43 @@ fn holds(cluster: &Cluster, word: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The steps of "In a running cluster" in the manual.
+#[test]
+fn tls_is_turned_on_in_a_running_cluster() -> Result<()> {
+    let authority = Authority::new()?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    fill(&cluster, 0, "plain")?;
+    let files: Result<Vec<_>> = (0..3).map(|node| authority.sign_node(&node_id(node))).collect();
+    let files = files?;
+    for (node, files) in files.iter().enumerate() {
+        cluster.node_mut(node).terminate()?;
+        cluster.stopped(node);
+        cluster.node_mut(node).set_options(|options| files.apply(options));
+        cluster.spawn(node)?;
+        if node == 0 {
+            // The nodes without TLS are still a majority.
+            fill(&cluster, 2, "mixed")?;
+        }
+    }
+    (0..3).try_for_each(|node| cluster.await_ready(node))?;
+    cluster.await_agreement()?;
+    holds(&cluster, "mixed")?;
+
+    let served = authority.sign_server()?;
+    let tls = ClientTls::new(&served.ca, None)?;
+    for node in 0..3 {
+        cluster.node_mut(node).terminate()?;
+        cluster.stopped(node);
+        cluster
+            .node_mut(node)
+            .set_options(|options| served.serve_clients(options).client_tls(&tls));
+        cluster.start_node(node)?;
+        (0..3).try_for_each(|through| fill(&cluster, through, "clients"))?;
+    }
+    cluster.await_agreement()?;
+    holds(&cluster, "clients")
 }
 
 #[test]

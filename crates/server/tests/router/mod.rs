@@ -1,4 +1,5 @@
 //! A router in front of real nodes. `auth` has the tests with users.
 
+mod addresses;
 mod failures;
 mod same;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, DnValue, IsCa,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
 use ringfort_tls::files::read_key;
 use time::{Duration, OffsetDateTime};
@@ -66,7 +66,9 @@ impl Authority {
         let own =
             own.ok_or_else(|| damaged(&key_path, format_args!("it is not the key of {ca}")))?;
         match own.subject.strip_prefix("CN=") {
-            Some(name) if name.starts_with(NAME) && !name.contains('=') => Ok(Self::new(name, key)),
+            Some(name) if name.starts_with(NAME) && !name.contains('=') => {
+                Self::existing(own, name, key)
+            }
             _ => Err(damaged(
                 &path,
                 "certs init did not create this authority: use the tool that did",
@@ -101,6 +103,19 @@ impl Authority {
         params.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(|error| {
             Failure::not_done(format_args!("the revocation list cannot be created: {error}"))
         })
+    }
+
+    /// Signs with the name and the key identifier exactly as the certificate has them: the Helm chart encodes both in another way.
+    fn existing(own: &Certificate, name: &str, key: KeyPair) -> Result<Self, Failure> {
+        let mut params = own_params(name);
+        if own.has_printable_name {
+            let name = name.try_into().map_err(|error| not_created(&error))?;
+            params.distinguished_name.push(DnType::CommonName, DnValue::PrintableString(name));
+        }
+        if let Some(id) = &own.key_id {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
+        }
+        Ok(Self { subject: own.subject.clone(), issuer: Issuer::new(params, key) })
     }
 
     fn new(name: &str, key: KeyPair) -> Self {

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use ringfort_tls::files::read_certificates;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::num_bigint::BigUint;
-use x509_parser::prelude::{GeneralName, X509Error};
+use x509_parser::prelude::{GeneralName, ParsedExtension, X509Error};
 
 use super::files::{damaged, unusable};
 use crate::exit::Failure;
@@ -22,6 +23,10 @@ pub(super) struct Certificate {
     pub(super) not_after: i64,
     pub(super) is_ca: bool,
     pub(super) public_key: Vec<u8>,
+    /// The subject key identifier.
+    pub(super) key_id: Option<Vec<u8>>,
+    /// Whether the common name is a `PrintableString`. Verifiers compare the bytes of names.
+    pub(super) has_printable_name: bool,
 }
 
 impl Certificate {
@@ -50,7 +55,15 @@ impl Certificate {
                 _ => {}
             }
         }
+        let key_id = parsed.extensions().iter().find_map(|one| match one.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+            _ => None,
+        });
+        let name = parsed.subject().iter_common_name().next();
         Ok(Self {
+            key_id,
+            has_printable_name: name
+                .is_some_and(|name| name.attr_value().tag() == Tag::PrintableString),
             subject: parsed.subject().to_string(),
             issuer: parsed.issuer().to_string(),
             serial: parsed.serial.clone(),

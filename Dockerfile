@@ -1,4 +1,5 @@
-# A static executable on an empty image. docs/operate/deploy.md says how to run it.
+# A static executable on an empty image. The targets are `server` (the default) and `router`.
+# docs/operate/containers.md says how to run them.
 ARG BUILD_IMAGE=rust:1-slim-bookworm
 
 FROM ${BUILD_IMAGE} AS source
@@ -17,19 +18,22 @@ FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 # With a target of its own, the flags do not reach programs that run during the build.
 ENV RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=true
+# Empty, or `rocksdb`.
+ARG FEATURES=
+RUN if [ -n "$FEATURES" ] && ! dpkg --status g++ libclang-dev >/dev/null 2>&1; then \
+      apt-get update && apt-get install --yes --no-install-recommends g++ libclang-dev; \
+    fi
 COPY --from=source /src .
-RUN cargo build --release --locked --target "$(rustc --print host-tuple)" --package ringfort --bin ringfort
+RUN cargo build --release --locked --target "$(rustc --print host-tuple)" --package ringfort --bin ringfort --features "$FEATURES"
 COPY . .
 ARG RINGFORT_REVISION=unknown
 RUN find . -name '*.rs' -exec touch {} + \
  && target="$(rustc --print host-tuple)" \
- && cargo build --release --locked --target "$target" --package ringfort --bin ringfort \
- && mkdir /image \
- && cp "target/$target/release/ringfort" /image/ \
- && ln -s ringfort /image/ringfort-router \
- && mkdir -m 1777 /image/data /image/authority /image/certificates
+ && cargo build --release --locked --target "$target" --package ringfort --bin ringfort --features "$FEATURES" \
+ && sh deploy/image/assemble.sh "target/$target/release/ringfort" /image
 
-FROM scratch
+# `cargo xtask release` uses the stages from here on, with a stage `build` of its own.
+FROM scratch AS base
 ARG RINGFORT_REVISION=unknown
 LABEL org.opencontainers.image.title="Ringfort" \
       org.opencontainers.image.description="Distributed key-value store" \
@@ -38,10 +42,17 @@ LABEL org.opencontainers.image.title="Ringfort" \
 COPY --from=build /image/ /
 # Any other user works, too: /data is writable for all until a node has its files there.
 USER 10001:10001
+ENV RINGFORT_CONTAINER=1
+STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 CMD ["/ringfort", "health", "--local"]
+
+FROM base AS router
+EXPOSE 7500
+ENTRYPOINT ["/ringfort-router"]
+
+FROM base AS server
 ENV RINGFORT_NODE__DATA_DIR=/data
 VOLUME /data
 EXPOSE 7400 7401 7500
-STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 CMD ["/ringfort", "health"]
 ENTRYPOINT ["/ringfort"]
 CMD ["server"]

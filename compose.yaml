@@ -1,5 +1,7 @@
-# Three nodes on this machine. `docker compose up --detach --build`, then: curl -X PUT -d hello http://127.0.0.1:7400/v1/kv/greeting
-# docs/operate/deploy.md explains it.
+# Three nodes and a router on this machine. docs/operate/containers.md explains it.
+#
+#   docker compose up --detach --build --wait
+#   curl -X PUT -d hello http://127.0.0.1:7500/v1/kv/greeting
 
 x-node: &node
   image: ringfort
@@ -9,6 +11,9 @@ x-node: &node
   read_only: true
   # A stop hands leadership over and answers what has arrived.
   stop_grace_period: 60s
+  # An upgrade that waits for it stops no node before the previous one has caught up. A router only has to be ready.
+  healthcheck:
+    test: ["CMD", "/ringfort", "health", "--local", "--caught-up"]
   depends_on:
     certificates:
       condition: service_completed_successfully
@@ -23,14 +28,14 @@ x-settings: &settings
   RINGFORT_SECURITY__PEER_CA: /certificates/ca.pem
 
 services:
-  # Creates the certificates with which the nodes prove their identity. Later runs keep them.
+  # Creates the certificates with which nodes and router prove their identity. Later runs keep them.
   certificates:
     image: ringfort
     build:
       context: .
       args:
         RINGFORT_REVISION: ${RINGFORT_REVISION:-unknown}
-    command: certs init node1 node2 node3 --dir /certificates --ca-key /authority/ca.key
+    command: certs init node1 node2 node3 --router router --dir /certificates --ca-key /authority/ca.key
     healthcheck:
       disable: true
     volumes:
@@ -81,6 +86,17 @@ services:
     volumes:
       - data3:/data
       - certificates:/certificates:ro
+
+  router:
+    <<: *node
+    command: router
+    ports: ["127.0.0.1:7500:7500"]
+    environment:
+      RINGFORT_SECURITY__INSECURE: "true"
+      RINGFORT_LISTEN__CLIENT: 0.0.0.0:7500
+      RINGFORT_ROUTER__NODES: http://node1:7400,http://node2:7400,http://node3:7400
+      # The shard map has the addresses for clients on this machine.
+      RINGFORT_ROUTER__NODE_ADDRESS: "{id}:7400"
 
 volumes:
   authority:

@@ -18,12 +18,22 @@ cargo xtask COMMAND
                            the committed code
   dist                     build the release executable target/dist/ringfort with a profile of
                            three nodes under load
-  slow-tests [--parts campaign,upgrade,containers,rocksdb] [--seeds N]
+  release [--repository NAME] [--tag vVERSION] [--rocksdb] [--no-profile]
+                           build executables, packages, images named NAME, the chart and checksums
+                           into target/artifacts; --rocksdb: also the image with that engine
+  chart [--check]          lint the Helm chart, check what it renders, and write the plain manifests;
+                           --check: only compare them with the committed ones
+  slow-tests [--parts campaign,upgrade,containers,chart,package,rocksdb] [--seeds N]
                            run what CI cannot afford: N new seeds of the simulator, upgrade-test,
-                           deploy-test, and the tests with RocksDB
-  deploy-test [--build-image NAME] [--no-build]
-                           build the Docker image, run compose.yaml, and replace its containers under
-                           load (needs a Docker daemon); --no-build: take the image that is there
+                           deploy-test, chart-test, package-test, and the tests with RocksDB
+  deploy-test [--build-image NAME] [--no-build] [--rocksdb]
+                           build the images, run Compose, and replace its containers under load
+                           (needs a Docker daemon); --no-build: take the images that are there
+  chart-test [--parts defaults,manifests,secrets,single]
+                           install, upgrade and scale the chart under load, in the cluster of
+                           KUBECONFIG, which must have the image ringfort:VERSION
+  package-test [--executable PATH]
+                           install, upgrade and remove the Debian package under systemd (needs root)
   upgrade-test [--from COMMIT] [--old-binary PATH] [--new-binary PATH]
                            upgrade three nodes of an earlier commit under load, by default of each
                            release; hold the upgrade, go back, and finish it
@@ -69,6 +79,10 @@ fn main() -> ExitCode {
         "proto" => proto::run(&root, rest),
         "dist" => lab::dist(&root, rest),
         "slow-tests" => lab::slow_tests(&root, rest),
+        "release" => lab::release(&root, rest),
+        "chart" => lab::chart(&root, rest),
+        "chart-test" => lab::chart_test(&root, rest),
+        "package-test" => lab::package_test(&root, rest),
         "deploy-test" => lab::deploy_test(&root, rest),
         "upgrade-test" => lab::upgrade_test(&root, rest),
         "peers" => lab::peers(rest),

@@ -24,25 +24,74 @@ const TRAINING: [(&str, u64, u64); 5] =
 /// Runs the command.
 pub(crate) fn dist(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
     Options::new(arguments).finish()?;
-    let profdata = llvm_profdata(root)?;
-    let target = target_directory(root);
-    let home = target.join("dist");
-    let (raw, profile) = (home.join("profiles"), home.join("profile"));
-
-    let instrumented = build(root, &home.join("instrumented"), "profile-generate", &raw)?;
-    // Build scripts have written profiles too.
-    remove(&raw)?;
-    train(&instrumented, &LabDirectory::new(&target)?)?;
-    let mut merge = Command::new(&profdata);
-    run(merge.arg("merge").arg("--output").arg(&profile).arg(&raw))?;
-    remove(&raw)?;
-
-    let built = build(root, &home.join("release"), "profile-use", &profile)?;
+    let home = target_directory(root).join("dist");
     let executable = home.join("ringfort");
+    let built = Build { root, home, architecture: None, features: "" }.with_profile()?;
     fs::copy(&built, &executable)
         .with_context(|| format!("cannot write {}", executable.display()))?;
     println!("{}", executable.display());
     Ok(ExitCode::SUCCESS)
+}
+
+/// A release build of the executable, in a directory of its own.
+pub(super) struct Build<'a> {
+    root: &'a Path,
+    home: PathBuf,
+    /// `None`: for this machine, with its shared libraries and with symbols.
+    architecture: Option<&'a str>,
+    features: &'a str,
+}
+
+impl<'a> Build<'a> {
+    /// A static and stripped executable.
+    pub(super) fn released(root: &'a Path, architecture: &'a str, features: &'a str) -> Self {
+        let home = target_directory(root).join(format!("dist-{architecture}{features}"));
+        Self { root, home, architecture: Some(architecture), features }
+    }
+
+    pub(super) fn plain(&self) -> anyhow::Result<PathBuf> {
+        self.compile("release", None)
+    }
+
+    /// Builds twice, and runs the first executable under load in between.
+    pub(super) fn with_profile(&self) -> anyhow::Result<PathBuf> {
+        let profdata = llvm_profdata(self.root)?;
+        let (raw, profile) = (self.home.join("profiles"), self.home.join("profile"));
+        let instrumented = self.compile("instrumented", Some(("profile-generate", &raw)))?;
+        // Build scripts have written profiles too.
+        remove(&raw)?;
+        train(&instrumented, &LabDirectory::new(&target_directory(self.root))?)?;
+        let mut merge = Command::new(&profdata);
+        run(merge.arg("merge").arg("--output").arg(&profile).arg(&raw))?;
+        remove(&raw)?;
+        self.compile("release", Some(("profile-use", &profile)))
+    }
+
+    /// `option` is one of code generation, with a path as its value.
+    fn compile(&self, name: &str, option: Option<(&str, &Path)>) -> anyhow::Result<PathBuf> {
+        const SEPARATOR: &str = "\u{1f}";
+        let given = std::env::var("RUSTFLAGS").unwrap_or_default();
+        let mut flags: Vec<_> = given.split_whitespace().map(str::to_owned).collect();
+        if let Some((option, path)) = option {
+            let path = path.to_str().context("the target directory is not UTF-8")?;
+            flags.push(format!("-C{option}={path}"));
+        }
+        let mut directory = self.home.join(name);
+        let mut cargo = Command::new("cargo");
+        cargo.args("build --release --locked --package ringfort --bin ringfort".split(' '));
+        cargo.args(["--features", self.features, "--target-dir"]).arg(&directory);
+        if let Some(architecture) = self.architecture {
+            let target = format!("{architecture}-unknown-linux-gnu");
+            cargo.args(["--target", &target]).env("CARGO_PROFILE_RELEASE_STRIP", "true");
+            flags.push("-Ctarget-feature=+crt-static".to_owned());
+            if architecture != std::env::consts::ARCH {
+                flags.push(format!("-Clinker={architecture}-linux-gnu-gcc"));
+            }
+            directory.push(target);
+        }
+        run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join(SEPARATOR)).current_dir(self.root))?;
+        Ok(directory.join("release/ringfort"))
+    }
 }
 
 /// Runs three nodes under each training load. A process writes its profile when it exits.
@@ -56,20 +105,6 @@ fn train(executable: &Path, directory: &LabDirectory) -> anyhow::Result<()> {
         load.run(executable, &cluster.target())?;
     }
     cluster.terminate(STOP_PATIENCE)
-}
-
-/// Builds the release executable with a code generation option whose value is a path.
-fn build(root: &Path, target: &Path, option: &str, path: &Path) -> anyhow::Result<PathBuf> {
-    const SEPARATOR: &str = "\u{1f}";
-    let path = path.to_str().context("the target directory is not UTF-8")?;
-    let given = std::env::var("RUSTFLAGS").unwrap_or_default();
-    let mut flags: Vec<&str> = given.split_whitespace().collect();
-    let option = format!("-C{option}={path}");
-    flags.push(&option);
-    let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--release", "--package", "ringfort", "--target-dir"]).arg(target);
-    run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join(SEPARATOR)).current_dir(root))?;
-    Ok(target.join("release/ringfort"))
 }
 
 /// The program that merges profiles, in the version that matches the compiler.

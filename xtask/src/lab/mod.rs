@@ -1,4 +1,4 @@
-//! Benchmarks on this machine. They start servers, load them over loopback, and always stop them again.
+//! Benchmarks, slow tests and releases on this machine. They start servers, load them over loopback, and always stop them again.
 
 mod builds;
 mod cluster;
@@ -25,7 +25,7 @@ mod upgrade;
 pub(crate) use builds::compare_builds;
 pub(crate) use cluster::compare_cluster;
 pub(crate) use compare::compare;
-pub(crate) use deploy::deploy_test;
+pub(crate) use deploy::{chart, chart_test, deploy_test, package_test, release};
 pub(crate) use dist::dist;
 pub(crate) use engines::engines;
 pub(crate) use failover::failover;

@@ -9,15 +9,17 @@ use anyhow::{Context, ensure};
 use super::options::Options;
 use super::process::run;
 use super::servers::target_directory;
-use super::{deploy_test, upgrade_test};
+use super::{chart_test, deploy_test, package_test, upgrade_test};
 
 /// A part gets the root of the workspace and the number of seeds.
 type Part = (&'static str, fn(&Path, u64) -> anyhow::Result<()>);
 
-const PARTS: [Part; 4] = [
+const PARTS: [Part; 6] = [
     ("campaign", campaign),
     ("upgrade", |root, _| succeeded(upgrade_test(root, &[])?)),
     ("containers", |root, _| succeeded(deploy_test(root, &[])?)),
+    ("chart", |root, _| succeeded(chart_test(root, &[])?)),
+    ("package", |root, _| succeeded(package_test(root, &[])?)),
     ("rocksdb", |root, _| rocksdb(root)),
 ];
 
@@ -99,6 +101,6 @@ mod tests {
         assert_eq!(names(Some("rocksdb,upgrade")).unwrap(), ["rocksdb", "upgrade"]);
         assert_eq!(names(None).unwrap().len(), PARTS.len());
         let error = names(Some("upgrade,docker")).unwrap_err().to_string();
-        assert_eq!(error, "--parts takes campaign, upgrade, containers, rocksdb");
+        assert_eq!(error, "--parts takes campaign, upgrade, containers, chart, package, rocksdb");
     }
 }

@@ -1,0 +1,55 @@
+{{/* A StatefulSet with a longer name cannot label its pods. */}}
+{{- define "ringfort.name" -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-ringfort") (contains "ringfort" .Release.Name) -}}
+{{- if gt (len $name) 52 -}}
+{{- $name = print (trunc 43 $name) "-" (sha256sum $name | trunc 8) -}}
+{{- end -}}
+{{- replace "." "-" $name -}}
+{{- end -}}
+
+{{/* The name of the headless Service in DNS. A node is POD.DOMAIN. */}}
+{{- define "ringfort.domain" -}}
+{{ include "ringfort.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The full name of the Service for clients. */}}
+{{- define "ringfort.host" -}}
+{{ include "ringfort.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* All its names, as a list in JSON. */}}
+{{- define "ringfort.hosts" -}}
+{{- $name := include "ringfort.name" . -}}
+{{- $inNamespace := print $name "." .Release.Namespace -}}
+{{- concat (list $name $inNamespace (print $inNamespace ".svc") (include "ringfort.host" .)) .Values.tls.extraHosts | toJson -}}
+{{- end -}}
+
+{{/* The names of the pods that form the cluster, as a list in JSON. Scaling from three upwards does not change it. */}}
+{{- define "ringfort.founders" -}}
+{{- $founders := list -}}
+{{- range until (ternary 1 3 (eq (int .Values.nodes.replicas) 1)) -}}
+{{- $founders = append $founders (printf "%s-%d.%s" (include "ringfort.name" $) . (include "ringfort.domain" $)) -}}
+{{- end -}}
+{{- toJson $founders -}}
+{{- end -}}
+
+{{- define "ringfort.scheme" -}}
+{{ ternary "http" "https" (eq .Values.tls.mode "none") }}
+{{- end -}}
+
+{{- define "ringfort.passwordSecret" -}}
+{{ .Values.auth.rootPasswordSecret | default (print (include "ringfort.name" .) "-root") }}
+{{- end -}}
+
+{{- define "ringfort.authoritySecret" -}}
+{{ .Values.tls.authoritySecret | default (print (include "ringfort.name" .) "-authority") }}
+{{- end -}}
+
+{{/* Takes the root and a component, which may be empty. Selectors cannot change, so these contain no version. */}}
+{{- define "ringfort.selector" -}}
+app.kubernetes.io/name: ringfort
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+{{- with last . }}
+app.kubernetes.io/component: {{ . }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,115 @@
+{{- define "ringfort.nodeConfig" -}}
+apiVersion: v1
+kind: ConfigMap
+data:
+  ringfort.toml: {{ include "ringfort.nodeSettings" . | toJson }}
+{{- end -}}
+
+{{- define "ringfort.nodeService" -}}
+apiVersion: v1
+kind: Service
+spec:
+  clusterIP: None
+  # A node is not ready before it has found the others.
+  publishNotReadyAddresses: true
+  selector: {{- include "ringfort.selector" (list . "node") | nindent 4 }}
+  ports:
+    - {name: client, port: 7400, appProtocol: tcp}
+    - {name: peer, port: 7401, appProtocol: tcp}
+    - {name: health, port: 7402}
+{{- end -}}
+
+{{- define "ringfort.statefulSet" -}}
+{{- $name := include "ringfort.name" . -}}
+{{- $nodes := .Values.nodes -}}
+{{- $address := print "$(POD_NAME)." (include "ringfort.domain" .) -}}
+{{- $hosts := ternary (list) (include "ringfort.hosts" . | fromJsonArray) .Values.router.enabled -}}
+apiVersion: apps/v1
+kind: StatefulSet
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ int $nodes.replicas }}
+  # The first pod is not ready without the others.
+  podManagementPolicy: Parallel
+  # Time for routers and caches of DNS to find a restarted node, before the next one stops.
+  minReadySeconds: 10
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+  selector:
+    matchLabels: {{- include "ringfort.selector" (list . "node") | nindent 6 }}
+  # These cannot change, so they have no labels with a version.
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ quote $nodes.storage.size }}}}
+        {{- with $nodes.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+  template:
+    metadata:
+      labels: {{- include "ringfort.selector" (list . "node") | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "ringfort.nodeSettings" . | sha256sum | quote }}
+        kubectl.kubernetes.io/default-container: ringfort
+    spec:
+      {{- include "ringfort.pod" (list . $nodes) | nindent 6 }}
+      {{- include "ringfort.spread" (list . "node" (eq $nodes.spread "required")) | nindent 6 }}
+      {{- include "ringfort.issue" (list . $nodes "$(POD_NAME)" (prepend $hosts $address)) | nindent 6 }}
+      containers:
+        - name: ringfort
+          {{- include "ringfort.container" (list . $nodes) | nindent 10 }}
+          args:
+            - server
+            - --config=/config/ringfort.toml
+            {{- if and $nodes.zoneFromKubernetes (not (dig "node" "zone" "" $nodes.config)) }}
+            - --zone=$(ZONE)
+            {{- end }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            - {name: RINGFORT_NODE__ID, value: $(POD_NAME)}
+            # The volume itself belongs to root, so the node could not give it mode 0700.
+            - {name: RINGFORT_NODE__DATA_DIR, value: /data/node}
+            - {name: RINGFORT_LISTEN__ADVERTISE_CLIENT, value: "{{ $address }}:7400"}
+            - {name: RINGFORT_LISTEN__ADVERTISE_PEER, value: "{{ $address }}:7401"}
+            {{- if ne .Values.tls.mode "none" }}
+            {{- $files := ternary (list "$(POD_NAME).pem" "$(POD_NAME).key") (list "tls.crt" "tls.key") (eq .Values.tls.mode "authority") }}
+            {{- range list "PEER" "CLIENT" }}
+            - {name: RINGFORT_SECURITY__{{ . }}_CERT, value: "/tls/{{ first $files }}"}
+            - {name: RINGFORT_SECURITY__{{ . }}_KEY, value: "/tls/{{ last $files }}"}
+            {{- end }}
+            {{- end }}
+            {{- include "ringfort.commandVariables" (list . (print $address ":7400")) | nindent 12 }}
+          ports:
+            - {name: client, containerPort: 7400}
+            - {name: peer, containerPort: 7401}
+            - {name: health, containerPort: 7402}
+          {{- include "ringfort.probes" "/readyz?caught_up=true" | nindent 10 }}
+          # A Service still sends connections for a moment after the stop has begun.
+          lifecycle: {preStop: {sleep: {seconds: 3}}}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /config, readOnly: true}
+            {{- include "ringfort.mounts" (list . "node") | nindent 12 }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}-node}}
+        {{- include "ringfort.volumes" (list . "node") | nindent 8 }}
+{{- end -}}
+
+{{- define "ringfort.nodeBudget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "ringfort.selector" (list . "node") | nindent 6 }}
+{{- end -}}
+
+{{- include "ringfort.manifest" (list . "nodeConfig" "-node") }}
+{{- include "ringfort.manifest" (list . "nodeService" "-nodes") }}
+{{- include "ringfort.manifest" (list . "statefulSet" "") }}
+{{- if .Values.disruptionBudget.enabled }}
+{{- include "ringfort.manifest" (list . "nodeBudget" "-node") }}
+{{- end }}

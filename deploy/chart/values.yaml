@@ -1,0 +1,130 @@
+# The manual explains the tasks: docs/operate/kubernetes.md.
+
+image:
+  repository: ringfort
+  # Empty: the chart's appVersion. It may end in @sha256:DIGEST.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+clusterDomain: cluster.local
+
+nodes:
+  # 1 for a trial, or 3 to 64. 0 stops all and keeps the data. Drain nodes before you lower it.
+  replicas: 3
+  # Sections and settings as in docs/reference/configuration.md, such as {storage: {engine: lsm}}.
+  config: {}
+  # A node refuses puts before it reaches the limit of its memory.
+  resources:
+    requests: {cpu: 250m, memory: 2Gi}
+    limits: {memory: 2Gi}
+  # Kubernetes lets none of these change after the installation.
+  storage:
+    size: 10Gi
+    # Empty: the default class.
+    className: ""
+  # preferred, or required: at most one node on a machine, and equally many in each zone.
+  spread: preferred
+  # Takes node.zone from the pod's label topology.kubernetes.io/zone, which Kubernetes sets from version 1.35 on.
+  zoneFromKubernetes: true
+  nodeSelector: {}
+  tolerations: []
+
+router:
+  # Without routers, the Service leads to the nodes.
+  enabled: true
+  # With the autoscaler, the minimum.
+  replicas: 2
+  autoscaler:
+    enabled: true
+    maxReplicas: 10
+    # Percent of the requested CPU.
+    targetCPU: 70
+  config: {}
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  nodeSelector: {}
+  tolerations: []
+
+# The address for clients, with HTTP and gRPC.
+service:
+  type: ClusterIP
+  port: 7500
+  annotations: {}
+
+tls:
+  # authority:   each pod gets its own certificate when it starts, from a CA in a Secret
+  # secrets:     nodeSecret and routerSecret have the certificates
+  # certManager: cert-manager issues them
+  # none:        no TLS, and no authentication
+  mode: authority
+  # A Secret with the CA, as tls.crt and tls.key. Empty: the chart creates one, once.
+  authoritySecret: ""
+  # Secrets with tls.crt, tls.key and ca.crt.
+  nodeSecret: ""
+  routerSecret: ""
+  # For cert-manager, such as {name: ringfort-ca, kind: Issuer}.
+  issuerRef: {}
+  # Further DNS names at which clients reach the Service.
+  extraHosts: []
+  # A Secret with revocation lists as ca.crl.
+  crlSecret: ""
+
+auth:
+  # Counts when the cluster is formed.
+  enabled: true
+  # A Secret with the password of root as password. Empty: the chart creates one, once.
+  rootPasswordSecret: ""
+
+# On OpenShift, set the user and the groups to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# Lets one node and one router be evicted at a time.
+disruptionBudget:
+  enabled: true
+
+serviceMonitor:
+  enabled: false
+  labels: {}
+
+# Limits incoming connections. The lists have the form of `from` in a NetworkPolicy; an empty one admits none.
+networkPolicy:
+  enabled: false
+  # The default is the pods of the namespace.
+  clients:
+    - podSelector: {}
+  # These may read /metrics without credentials.
+  monitors: []
+
+# Routes of the Gateway API. A host name cannot be used for both.
+gateway:
+  parentRefs: []
+  http:
+    enabled: false
+    hostnames: []
+  grpc:
+    enabled: false
+    hostnames: []
+  # A ConfigMap with ca.crt, by which the gateway verifies the Service. Empty: that of the CA which the chart creates.
+  caConfigMap: ""
+
+# Merged into the manifests, by the names that values.schema.json lists. Items of a list with a `name` are merged by it, other lists are
+# replaced, and {$patch: delete} removes an entry or an item:
+#
+#   statefulSet:
+#     spec:
+#       template:
+#         spec:
+#           priorityClassName: databases
+#           containers:
+#             - name: ringfort
+#               livenessProbe: {$patch: delete}
+patches: {}

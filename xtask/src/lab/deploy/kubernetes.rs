@@ -1,0 +1,180 @@
+//! `cargo xtask chart-test`: installs the chart in the cluster of `KUBECONFIG`, and changes it as the manual says while a client writes.
+//!
+//! The cluster needs the image `ringfort:VERSION`, twelve volumes, and a node whose ports this machine reaches. The test keeps to namespaces
+//! of its own, and deletes them.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+
+use super::release::version;
+use super::shell::{Shell, step};
+use super::variants;
+use super::writer::{Failures, Writer};
+use crate::lab::options::Options;
+use crate::lab::process::LabDirectory;
+use crate::lab::servers::target_directory;
+
+const FUNCTIONS: &str = r#"
+kubectl() { command kubectl --namespace $NAMESPACE "$@"; }
+helm() { command helm --namespace $NAMESPACE "$@"; }
+ringfort() { kubectl exec ringfort-${ON:-0} -- /ringfort "$@"; }
+upgrade() { helm upgrade ringfort "$CHART" --reset-then-reuse-values --wait --timeout 10m "$@"; }
+nodes() { kubectl get pods --selector app.kubernetes.io/component=node "$@"; }
+secret() { kubectl get secret $1 -o "go-template={{index .data \"$2\" | base64decode}}"; }
+client() { curl --silent --config "$FILES/curl" "$@"; }
+URL=https://ringfort.$NAMESPACE.svc:7500
+"#;
+/// Lets curl reach the routers. A forwarded port would lead to one pod only.
+const CONNECT: &str = r#"
+kubectl expose service ringfort --name outside --type NodePort --port 7500 --target-port client
+kubectl get configmap ringfort-ca -o 'jsonpath={.data.ca\.crt}' > "$FILES/ca.pem"
+address=$(kubectl get nodes -o 'jsonpath={.items[0].status.addresses[?(@.type=="InternalIP")].address}')
+cat > "$FILES/curl" <<END
+connect-to = "::${address%% *}:$(kubectl get service outside -o 'jsonpath={.spec.ports[0].nodePort}')"
+noproxy = "*"
+cacert = "$FILES/ca.pem"
+user = "root:$(secret ringfort-root password)"
+END
+"#;
+const SECRETS: &str = "secret ringfort-root password; secret ringfort-authority tls.key";
+const PODS: &str = "nodes -o 'jsonpath={.items[*].metadata.uid}'";
+
+type Part = (&'static str, fn(&Shell) -> anyhow::Result<()>);
+
+const PARTS: [Part; 4] = [
+    ("defaults", defaults),
+    ("manifests", variants::manifests),
+    ("secrets", variants::given_certificates),
+    ("single", variants::single_node),
+];
+
+/// Runs the command.
+pub(crate) fn chart_test(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
+    let mut options = Options::new(arguments);
+    let names = PARTS.map(|(name, _)| name).join(",");
+    let chosen: Vec<_> = options.text("--parts")?.unwrap_or(&names).split(',').collect();
+    options.finish()?;
+    let is_known = |name: &&str| PARTS.iter().any(|(known, _)| known == name);
+    ensure!(chosen.iter().all(is_known), "--parts takes {names}");
+    // The default of kubectl may be a cluster in production.
+    ensure!(std::env::var_os("KUBECONFIG").is_some(), "set KUBECONFIG to a cluster for tests");
+    let directory = LabDirectory::new(&target_directory(root))?;
+    let shell = Shell::new(root).with("VERSION", version(root)?).with("CHART", "deploy/chart");
+    shell.require("kubectl helm curl openssl")?;
+    for (name, part) in PARTS.into_iter().filter(|(name, _)| chosen.contains(name)) {
+        let shell = shell.with("NAMESPACE", format!("ringfort-test-{name}")).defining(FUNCTIONS);
+        let shell = shell.with("FILES", directory.fresh(name)?);
+        shell.run(
+            "kubectl create namespace $NAMESPACE
+             kubectl label namespace $NAMESPACE pod-security.kubernetes.io/enforce=restricted",
+        )?;
+        let checked = part(&shell);
+        if checked.is_err() {
+            let state = "kubectl get pods,pvc; kubectl logs --selector app.kubernetes.io/name --prefix --tail 25";
+            eprintln!("{}", shell.run(state).unwrap_or_else(|error| format!("{error:#}")));
+        }
+        shell.run("kubectl delete namespace $NAMESPACE")?;
+        checked?;
+    }
+    println!("chart-test: everything holds");
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Waits until so many nodes are members, and their pods are ready.
+pub(super) fn await_healthy(shell: &Shell, nodes: u32) -> anyhow::Result<()> {
+    let healthy = format!("healthy: {nodes} of {nodes} nodes are active");
+    shell.wait_for("ringfort cluster status", &healthy)?;
+    let ready =
+        "nodes -o 'jsonpath={.items[*].status.containerStatuses[0].ready}' | sed 's/.*/(&)/'";
+    shell.wait_for(ready, &format!("({})", vec!["true"; nodes as usize].join(" ")))
+}
+
+fn defaults(shell: &Shell) -> anyhow::Result<()> {
+    step("install with the default values");
+    shell.run("helm install ringfort $CHART --wait --timeout 10m; helm test ringfort")?;
+    await_healthy(shell, 3)?;
+    shell.run(CONNECT)?;
+    shell.wait_for("client -X PUT -d v -w '%{http_code}' $URL/v1/kv/k", "200")?;
+    shell.expect("client --user root:wrong -w '%{http_code}' $URL/v1/kv/k", "401")?;
+    ensure!(!shell.run("kubectl logs ringfort-0")?.contains("mode 0700"));
+    let identity = format!("{SECRETS}; ringfort cluster status -o json | grep cluster_id");
+    let before = shell.run(&identity)?;
+
+    let writer = &mut Writer::new(shell.clone());
+    upgrade(shell, writer)?;
+    lose_pods(shell, writer)?;
+    scale(shell, writer)?;
+    writer.during("uninstall, and install again", Failures::Allowed, || {
+        shell.run("helm uninstall ringfort --wait --cascade foreground")?;
+        shell.run("helm install ringfort $CHART --wait --timeout 10m")?;
+        await_healthy(shell, 3)
+    })?;
+    ensure!(shell.run(&identity)? == before, "the password, the CA or the cluster has changed");
+    Ok(())
+}
+
+fn upgrade(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
+    let pods = shell.run(PODS)?;
+    writer.during("upgrade to another version of the chart and another engine", Failures::None, || {
+        shell.run(
+            r#"helm package $CHART --version 99.0.0 --app-version 99.0.0 --destination "$FILES"
+               CHART=$FILES/ringfort-99.0.0.tgz upgrade --set image.tag=$VERSION \
+                 --set nodes.config.storage.engine=lsm --set router.config.limits.connections=5000"#,
+        )?;
+        await_healthy(shell, 3)
+    })?;
+    let now = shell.run(PODS)?;
+    ensure!(pods.split(' ').all(|pod| !now.contains(pod)), "not all pods were replaced");
+    Ok(())
+}
+
+fn lose_pods(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
+    writer.during("delete a pod", Failures::None, || {
+        shell.run("kubectl delete pod ringfort-1")?;
+        await_healthy(shell, 3)
+    })?;
+    writer.during("delete all pods", Failures::Allowed, || {
+        shell.run("kubectl delete pods --all --grace-period 1")?;
+        await_healthy(shell, 3)?;
+        shell.run("kubectl rollout status deployment ringfort-router").map(drop)
+    })?;
+    writer.during("lose the volume of the first pod", Failures::None, || {
+        shell.run(
+            "kubectl delete pvc data-ringfort-0 --wait=false; kubectl delete pod ringfort-0",
+        )?;
+        // It neither founds a cluster nor takes its old place by itself.
+        shell.wait_for("kubectl logs ringfort-0", "--replace")?;
+        shell.expect("ringfort health || true", "the cluster is not formed yet")?;
+        shell.wait_for("ON=1 ringfort cluster remove ringfort-0 --yes", "")?;
+        await_healthy(shell, 3)
+    })
+}
+
+fn scale(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
+    let pods = shell.run(PODS)?;
+    writer.during("scale from 3 to 5", Failures::None, || {
+        shell.run("upgrade --set nodes.replicas=5")?;
+        await_healthy(shell, 5)
+    })?;
+    writer.during("scale down without a drain, and up again", Failures::Allowed, || {
+        shell
+            .run("helm upgrade ringfort $CHART --reset-then-reuse-values --set nodes.replicas=3")?;
+        shell.wait_for("nodes --no-headers | wc -l", "3")?;
+        shell.run("upgrade --set nodes.replicas=5")?;
+        await_healthy(shell, 5)
+    })?;
+    writer.during("drain, and scale from 5 to 3", Failures::None, || {
+        shell.run(
+            "ringfort cluster drain ringfort-4 --yes --wait; ringfort cluster drain ringfort-3 --yes --wait
+             upgrade --set nodes.replicas=3",
+        )?;
+        shell.wait_for("ringfort cluster remove ringfort-4 --yes", "")?;
+        shell.wait_for("ringfort cluster remove ringfort-3 --yes", "")?;
+        shell.run("kubectl delete pvc data-ringfort-3 data-ringfort-4")?;
+        await_healthy(shell, 3)
+    })?;
+    ensure!(shell.run(PODS)? == pods, "scaling has restarted the first pods");
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! `cargo xtask release`: builds everything that a release publishes into `target/artifacts`. It publishes nothing.
+//!
+//! Each architecture has one static executable, which goes into its archive, its package and its images.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+
+use super::shell::{Shell, step};
+use super::{chart, package};
+use crate::lab::dist::Build;
+use crate::lab::options::Options;
+use crate::lab::process::LabDirectory;
+use crate::lab::servers::{is_installed, target_directory};
+
+/// As Rust and the C compilers name them, and as Debian and Docker do.
+const ARCHITECTURES: [(&str, &str); 2] = [("x86_64", "amd64"), ("aarch64", "arm64")];
+
+const ARCHIVE: &str = r#"
+name=ringfort-$VERSION-linux-$ARCHITECTURE
+mkdir "$SCRATCH/$name"
+cp "$EXECUTABLE" LICENSE CHANGELOG.md crates/ringfort/*.example.toml deploy/systemd/*.service "$SCRATCH/$name/"
+ln -s ringfort "$SCRATCH/$name/ringfort-router"
+tar -C "$SCRATCH" --owner 0 --group 0 -czf "$OUTPUT/$name.tar.gz" $name
+"#;
+/// Builds the last stages of the Dockerfile around `$EXECUTABLE`. No step runs in them, so they need no emulator.
+const IMAGES: &str = r#"
+context=$(mktemp -d -p "$SCRATCH")
+sh deploy/image/assemble.sh "$EXECUTABLE" "$context/image"
+{ printf 'FROM scratch AS build\nCOPY image /image\n'; sed -n '/^FROM scratch AS base/,$p' Dockerfile; } > "$context/Dockerfile"
+images=()
+for target in $TARGETS; do
+  image=$REPOSITORY-$target
+  image=${image%-server}:$VERSION$VARIANT
+  docker build --platform linux/$ARCHITECTURE --build-arg RINGFORT_REVISION="$(git rev-parse --short HEAD)" \
+    --target $target --tag $image-$ARCHITECTURE "$context"
+  [ "$(docker image inspect --format '{{.Architecture}}' $image-$ARCHITECTURE)" = $ARCHITECTURE ]
+  # The name that the chart uses, for a machine that loads this file.
+  docker tag $image-$ARCHITECTURE $image
+  images+=($image-$ARCHITECTURE $image)
+done
+docker save "${images[@]}" | gzip > "$OUTPUT/ringfort-$VERSION$VARIANT-images-$ARCHITECTURE.tar.gz"
+"#;
+const CHART: &str = r#"
+cp -a deploy/chart "$CHART"
+sed -i "s|^  repository: .*|  repository: $REPOSITORY|" "$CHART/values.yaml"
+helm package "$CHART" --destination "$OUTPUT"
+"#;
+
+/// The version of the executable.
+pub(super) fn version(root: &Path) -> anyhow::Result<String> {
+    let manifest: toml::Table =
+        std::fs::read_to_string(root.join("crates/ringfort/Cargo.toml"))?.parse()?;
+    let version = manifest.get("package").and_then(|package| package.get("version")?.as_str());
+    Ok(version.context("the executable has no version")?.to_owned())
+}
+
+/// Runs the command.
+pub(crate) fn release(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
+    let mut options = Options::new(arguments);
+    let repository = options.text("--repository")?.unwrap_or("ringfort");
+    let (tag, version) = (options.text("--tag")?, version(root)?);
+    let (has_profile, has_rocksdb) = (!options.flag("--no-profile"), options.flag("--rocksdb"));
+    options.finish()?;
+    ensure!(tag.is_none_or(|tag| tag == format!("v{version}")), "the tag must be v{version}");
+    let is_plain =
+        |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':');
+    ensure!(repository.bytes().all(is_plain), "--repository is an image's name in lower case");
+    let (scratch, output) =
+        (LabDirectory::new(&target_directory(root))?, target_directory(root).join("artifacts"));
+    let shell = Shell::new(root)
+        .with("VERSION", &version)
+        .with("REPOSITORY", repository)
+        .with("OUTPUT", &output)
+        .with("SCRATCH", scratch.fresh("files")?)
+        .with("COMPLETIONS", scratch.fresh("completions")?);
+    shell.require("docker helm dpkg-deb git")?;
+    shell.run(r#"docker version; rm -rf "$OUTPUT"; mkdir "$OUTPUT""#)?;
+
+    let executables = executables(root, &shell, has_profile)?;
+    // This machine's comes last, so that the images without an architecture in their name run here.
+    let (native, own_architecture) =
+        executables.last().context("this architecture is not released")?;
+    package::write_completions(&shell, native)?;
+    for (executable, architecture) in &executables {
+        step(&format!("archive, package and images for {architecture}"));
+        let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", architecture);
+        shell.run(ARCHIVE)?;
+        package::build(&shell, &output.join(format!("ringfort_{version}_{architecture}.deb")))?;
+        shell.with("TARGETS", "server router").with("VARIANT", "").run(IMAGES)?;
+    }
+    if has_rocksdb {
+        let executable = Build::released(root, std::env::consts::ARCH, "rocksdb").plain()?;
+        let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", own_architecture);
+        shell.with("TARGETS", "server").with("VARIANT", "-rocksdb").run(IMAGES)?;
+    }
+    step("chart, manifests and checksums");
+    let shell = shell.with("CHART", scratch.file("chart"));
+    shell.run(CHART)?;
+    let manifests = output.join(format!("ringfort-{version}-kubernetes.yaml"));
+    std::fs::write(manifests, chart::manifests(&shell)?)?;
+    println!("{}", shell.run(r#"cd "$OUTPUT"; pwd; sha256sum ringfort* | tee SHA256SUMS"#)?);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Builds for this machine, and for each other architecture that has a toolchain. This machine's is the last.
+fn executables(
+    root: &Path,
+    shell: &Shell,
+    has_profile: bool,
+) -> anyhow::Result<Vec<(PathBuf, &'static str)>> {
+    let own = ARCHITECTURES.into_iter().find(|(name, _)| *name == std::env::consts::ARCH);
+    let own = own.context("only x86_64 and aarch64 are released")?;
+    let build = Build::released(root, own.0, "");
+    let mut built = vec![(if has_profile { build.with_profile()? } else { build.plain()? }, own.1)];
+    for (name, architecture) in ARCHITECTURES.into_iter().filter(|other| *other != own) {
+        let target = format!("{name}-unknown-linux-gnu");
+        let library = shell.run(&format!("rustc --print target-libdir --target {target}"))?;
+        if Path::new(&library).is_dir() && is_installed(&format!("{name}-linux-gnu-gcc")) {
+            built.insert(0, (Build::released(root, name, "").plain()?, architecture));
+        } else {
+            println!(
+                "not built for {architecture}: it needs `rustup target add {target}` and {name}-linux-gnu-gcc"
+            );
+        }
+    }
+    Ok(built)
+}

@@ -145,9 +145,7 @@ impl Server {
         let log_thread = log_thread.start().map_err(system("a thread"))?;
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
-        phase.send_replace(Phase::Electing);
-        await_serving(&workers_done, workers.len())?;
-        phase.send_replace(Phase::Serving);
+        await_serving(&phase, &workers_done, workers.len())?;
         tracing::info!(address = %listeners.clients.address(), "serving clients");
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
         Ok(Self {
@@ -250,9 +248,17 @@ fn await_openings(
     Ok(created)
 }
 
-/// Waits for one signal of each worker, and for the one that says that other nodes were asked about recoveries.
-fn await_serving(done: &Receiver<()>, workers: usize) -> Result<(), StartError> {
-    (0..=workers).try_for_each(|_| receive(done))
+/// Lets the workers elect, and then serve. In between it waits for one signal of each, and for the one that says that other nodes were asked
+/// about recoveries.
+fn await_serving(
+    phase: &watch::Sender<Phase>,
+    done: &Receiver<()>,
+    workers: usize,
+) -> Result<(), StartError> {
+    phase.send_replace(Phase::Electing);
+    (0..=workers).try_for_each(|_| receive(done))?;
+    phase.send_replace(Phase::Serving);
+    Ok(())
 }
 
 /// The next message of a thread. A thread that ends without one has logged the reason, or panicked.

@@ -81,10 +81,6 @@ const SLEEPS: &[(&str, &str)] = &[
     ("xtask/src/lab/cluster/idle.rs", "what idle nodes use is measured over a time"),
     ("xtask/src/lab/failover/lanes.rs", "an open loop begins its writes at fixed times"),
     ("xtask/src/lab/process.rs", "as testkit's wait"),
-    (
-        "xtask/src/lab/deploy.rs",
-        "containers announce nothing: their state is looked at again and again",
-    ),
     ("xtask/src/lab/still.rs", "a thread that wakes up late was held up"),
     ("xtask/src/lab/upgrade/clients.rs", "the pause before a retry"),
     ("xtask/src/lab/router/overload.rs", "samples memory during a load of a given length"),

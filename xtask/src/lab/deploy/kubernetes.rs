@@ -99,7 +99,8 @@ fn defaults(shell: &Shell) -> anyhow::Result<()> {
     shell.wait_for("client -X PUT -d v -w '%{http_code}' $URL/v1/kv/k", "200")?;
     shell.expect("client --user root:wrong -w '%{http_code}' $URL/v1/kv/k", "401")?;
     ensure!(!shell.run("kubectl logs ringfort-0")?.contains("mode 0700"));
-    let identity = format!("{SECRETS}; ringfort cluster status -o json | grep cluster_id");
+    let identity =
+        format!(r#"{SECRETS}; client $URL/v1/cluster/map | grep -o '"cluster_id":"[^"]*'"#);
     let before = shell.run(&identity)?;
 
     let writer = &mut Writer::new(shell.clone());

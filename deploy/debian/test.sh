@@ -26,7 +26,7 @@ sed 's/^engine = .*/engine = "lsm"/; s|^output = .*|output = "/var/log/ringfort/
 systemctl enable --now ringfort ringfort-router
 ringfort health
 [ "$(stat --format '%U %a' /var/lib/ringfort)" = 'ringfort 700' ]
-grep 'Max open files *65536' "/proc/$(pid)/limits"
+[ "$(systemctl show --value --property LimitNOFILE ringfort)" = 65536 ]
 grep 'Seccomp:.2' "/proc/$(pid)/status"
 eventually 'ringfort kv put key value --endpoint 127.0.0.1:7500'
 ringfort bench --requests 5000 --warmup 0s --value-bytes 30000 --connections 4

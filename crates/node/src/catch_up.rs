@@ -4,7 +4,8 @@
 //! leaves their shards without a working majority.
 //!
 //! A replica is *current* if it has, durably, what its leader had committed one look ago. A follower that waits for its turn to get a
-//! snapshot hears no commit index, so the word of the leaders ([`Laggards`](crate::Laggards)) counts too.
+//! snapshot hears no commit index, so the word of the leaders ([`Laggards`](crate::Laggards)) counts too. While a group has no
+//! leader, its replica stays what it was: the loss of some shards must not take all remaining nodes out of service.
 
 use std::collections::BTreeMap;
 
@@ -44,13 +45,15 @@ impl CatchUp {
     ) {
         let before = self.0.entry(worker).or_default();
         let look = |(group, status): (GroupId, &Status)| {
-            let earlier = before.get(&group).and_then(|look| look.due);
-            // A heartbeat may have arrived before the last look, and the first append after it.
-            let earlier = earlier.map(|due| if due == Index(0) { status.announced } else { due });
-            let has = status.commit.min(status.durable);
-            let is_whole = !status.lost && status.staged.is_none();
+            let last = before.get(&group);
             let due = status.leader.map(|_| status.announced);
-            let is_current = is_whole && due.is_some() && earlier.is_some_and(|due| has >= due);
+            let has = status.commit.min(status.durable);
+            let is_level = match last.and_then(|look| look.due).zip(due) {
+                // A heartbeat may have arrived before the last look, and the first append after it.
+                Some((Index(0), due) | (due, _)) => has >= due,
+                None => last.is_some_and(|look| look.is_current),
+            };
+            let is_current = is_level && !status.lost && status.staged.is_none();
             (group, Look { due, is_current })
         };
         *before = groups.map(look).collect();
@@ -71,7 +74,9 @@ impl CatchUp {
         let lacking = if map.member(me).is_none_or(|member| member.is_joining) {
             Some("the node has not received its share of the data yet".to_owned())
         } else if behind > 0 {
-            Some(format!("{behind} of {all} replicas are behind, damaged, or without a leader"))
+            Some(format!(
+                "{behind} of {all} replicas are behind, damaged, or have not heard a leader"
+            ))
         } else {
             match reputation {
                 Reputation::Current => None,
@@ -131,9 +136,11 @@ mod tests {
         assert!(!is_current_after(&[follower(5, 0), follower(400, 950)]));
         assert!(!is_current_after(&[follower(5, 900), follower(400, 950)]));
         assert!(is_current_after(&[follower(400, 950), follower(990, 1000)]), "a busy group");
+        let alone = Status { leader: None, ..follower(9, 9) };
+        assert!(!is_current_after(&[alone.clone(), alone.clone(), follower(9, 9)]));
+        assert!(is_current_after(&[follower(9, 9), follower(9, 9), alone, follower(9, 9)]));
         for last in [
             Status { durable: Index(8), ..follower(9, 9) },
-            Status { leader: None, ..follower(9, 9) },
             Status { staged: Some(0), ..follower(9, 9) },
             Status { lost: true, ..follower(9, 9) },
         ] {

@@ -302,5 +302,7 @@ fn impossible_changes_are_refused_with_the_remedy() -> Result<()> {
     cluster.spawn(node)?;
     let told = || Ok(cluster.node(node).log_text().contains("--replace n1").then_some(()));
     wait_until("the new node to say why it is refused", PROGRESS_DEADLINE, told)?;
-    Ok(())
+    let readiness =
+        || Ok(cluster.node(node).client().get("/readyz")?.text().find("cluster remove n1"));
+    wait_until("/readyz to say it too", PROGRESS_DEADLINE, readiness).map(drop)
 }

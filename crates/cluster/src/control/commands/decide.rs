@@ -289,7 +289,7 @@ impl Situation<'_> {
             .filter(|same| Some(same.number) != replaced.map(|replaced| replaced.number))
         {
             return Err(conflict(format!(
-                "the node id {id} belongs to the node at {}, which has another data directory. If that one is lost for good, start this node with `--replace {id}`; otherwise give it another node.id",
+                "the node id {id} belongs to the node at {}, which has another data directory. If that one is lost for good, start this node with `--replace {id}`, or run `ringfort cluster remove {id}`; otherwise give it another node.id",
                 same.recorded
             )));
         }

@@ -204,6 +204,8 @@ pub struct Formation {
     is_init_requested: bool,
     /// Describes a known cluster that does not contain this node.
     other_cluster: Option<String>,
+    /// Why that cluster last refused to admit this node.
+    refusal: Option<String>,
     /// When the current state began. `None` before the first input.
     since: Option<Monotonic>,
     /// The latest time.
@@ -244,6 +246,7 @@ impl Formation {
             last_before_grant: RequestId::default(),
             is_init_requested: false,
             other_cluster: None,
+            refusal: None,
             since: None,
             now: Monotonic::default(),
             random,

@@ -91,6 +91,9 @@ impl Formation {
         self.contacts.note_refusal(&from.node.name, self.now);
         let (id, peer) = (&from.node.name.id, &from.node.peer);
         let warning = format!("Node {id} at {peer} refused this node: {}", refusal.reason);
+        if refusal.code == RefusalCode::NotAdmitted {
+            self.refusal = Some(warning.clone());
+        }
         match refusal.code {
             // The node is to take the place of another, which may have its id.
             RefusalCode::OtherIncarnation if self.config.replaces.is_some() => {

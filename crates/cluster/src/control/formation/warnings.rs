@@ -20,7 +20,7 @@ impl Formation {
             return String::new();
         }
         if let Some(cluster) = &self.other_cluster {
-            return cluster.clone();
+            return self.refusal.as_ref().unwrap_or(cluster).clone();
         }
         match &self.state.grant {
             Some(grant) if !self.is_own(grant) => format!(

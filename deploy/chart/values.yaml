@@ -73,7 +73,7 @@ tls:
   crlSecret: ""
 
 auth:
-  # Counts when the cluster is formed.
+  # true turns authentication on, also in a running cluster that has never had it. false does not turn it off.
   enabled: true
   # A Secret with the password of root as password. Empty: the chart creates one, once.
   rootPasswordSecret: ""

@@ -39,19 +39,7 @@ spec:
 ---
 apiVersion: v1
 data:
-  ringfort.toml: |
-    [cluster]
-    bootstrap_expect = 3
-    seeds = ["ringfort-0.ringfort-nodes.ringfort.svc.cluster.local:7401","ringfort-1.ringfort-nodes.ringfort.svc.cluster.local:7401","ringfort-2.ringfort-nodes.ringfort.svc.cluster.local:7401","dns+a://ringfort-nodes.ringfort.svc.cluster.local:7401"]
-    [listen]
-    client = "0.0.0.0:7400"
-    health = "0.0.0.0:7402"
-    peer = "0.0.0.0:7401"
-    [security]
-    health_tls = false
-    insecure = false
-    peer_ca = "/ca/ca.pem"
-    root_password_file = "/password/password"
+  bootstrap_expect: "3"
 kind: ConfigMap
 metadata:
   labels:
@@ -59,34 +47,7 @@ metadata:
     app.kubernetes.io/name: ringfort
     app.kubernetes.io/version: 0.2.0
     helm.sh/chart: ringfort-0.2.0
-  name: ringfort-node
-  namespace: ringfort
----
-apiVersion: v1
-data:
-  router.toml: |
-    [listen]
-    client = "0.0.0.0:7500"
-    health = "0.0.0.0:7402"
-    [router]
-    nodes = ["https://ringfort-0.ringfort-nodes.ringfort.svc.cluster.local:7400","https://ringfort-1.ringfort-nodes.ringfort.svc.cluster.local:7400","https://ringfort-2.ringfort-nodes.ringfort.svc.cluster.local:7400"]
-    stop_delay = "5s"
-    [security]
-    client_cert = "/tls/routers/router.pem"
-    client_key = "/tls/routers/router.key"
-    health_tls = false
-    insecure = false
-    peer_ca = "/ca/ca.pem"
-    peer_cert = "/tls/routers/router.pem"
-    peer_key = "/tls/routers/router.key"
-kind: ConfigMap
-metadata:
-  labels:
-    app.kubernetes.io/instance: ringfort
-    app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
-  name: ringfort-router
+  name: ringfort-formation
   namespace: ringfort
 ---
 apiVersion: v1
@@ -161,8 +122,22 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: b23b60491a33837766bd6a9a7190d72338e3a6bcfc6a230aacc9f742998229b7
         kubectl.kubernetes.io/default-container: ringfort
+        ringfort/config: |
+          [listen]
+          client = "0.0.0.0:7500"
+          health = "0.0.0.0:7402"
+          [router]
+          nodes = ["https://ringfort-0.ringfort-nodes.ringfort.svc.cluster.local:7400","https://ringfort-1.ringfort-nodes.ringfort.svc.cluster.local:7400","https://ringfort-2.ringfort-nodes.ringfort.svc.cluster.local:7400"]
+          stop_delay = "5s"
+          [security]
+          client_cert = "/tls/routers/router.pem"
+          client_key = "/tls/routers/router.key"
+          health_tls = false
+          insecure = false
+          peer_ca = "/ca/ca.pem"
+          peer_cert = "/tls/routers/router.pem"
+          peer_key = "/tls/routers/router.key"
       labels:
         app.kubernetes.io/component: router
         app.kubernetes.io/instance: ringfort
@@ -183,7 +158,7 @@ spec:
       containers:
       - args:
         - router
-        - --config=/config/router.toml
+        - --config=/config/ringfort.toml
         image: ringfort:0.2.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
@@ -205,6 +180,7 @@ spec:
             path: /readyz
             port: health
           periodSeconds: 2
+          successThreshold: 1
           timeoutSeconds: 2
         resources:
           limits:
@@ -291,8 +267,11 @@ spec:
         topologyKey: topology.kubernetes.io/zone
         whenUnsatisfiable: ScheduleAnyway
       volumes:
-      - configMap:
-          name: ringfort-router
+      - downwardAPI:
+          items:
+          - fieldRef:
+              fieldPath: metadata.annotations['ringfort/config']
+            path: ringfort.toml
         name: config
       - name: ca
         secret:
@@ -343,7 +322,6 @@ metadata:
   name: ringfort
   namespace: ringfort
 spec:
-  minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -358,8 +336,19 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 1d8acaf722f6e845c9b6f8d969aa50fbbb2ba9d68d6c30e6526fd6781446d93a
         kubectl.kubernetes.io/default-container: ringfort
+        ringfort/config: |
+          [cluster]
+          seeds = ["ringfort-0.ringfort-nodes.ringfort.svc.cluster.local:7401","ringfort-1.ringfort-nodes.ringfort.svc.cluster.local:7401","ringfort-2.ringfort-nodes.ringfort.svc.cluster.local:7401","dns+a://ringfort-nodes.ringfort.svc.cluster.local:7401"]
+          [listen]
+          client = "0.0.0.0:7400"
+          health = "0.0.0.0:7402"
+          peer = "0.0.0.0:7401"
+          [security]
+          health_tls = false
+          insecure = false
+          peer_ca = "/ca/ca.pem"
+          root_password_file = "/password/password"
       labels:
         app.kubernetes.io/component: node
         app.kubernetes.io/instance: ringfort
@@ -395,6 +384,11 @@ spec:
           value: $(POD_NAME)
         - name: RINGFORT_NODE__DATA_DIR
           value: /data/node
+        - name: RINGFORT_CLUSTER__BOOTSTRAP_EXPECT
+          valueFrom:
+            configMapKeyRef:
+              key: bootstrap_expect
+              name: ringfort-formation
         - name: RINGFORT_LISTEN__ADVERTISE_CLIENT
           value: $(POD_NAME).ringfort-nodes.ringfort.svc.cluster.local:7400
         - name: RINGFORT_LISTEN__ADVERTISE_PEER
@@ -442,6 +436,7 @@ spec:
             path: /readyz?caught_up=true
             port: health
           periodSeconds: 2
+          successThreshold: 5
           timeoutSeconds: 2
         resources:
           limits:
@@ -530,8 +525,11 @@ spec:
         topologyKey: topology.kubernetes.io/zone
         whenUnsatisfiable: ScheduleAnyway
       volumes:
-      - configMap:
-          name: ringfort-node
+      - downwardAPI:
+          items:
+          - fieldRef:
+              fieldPath: metadata.annotations['ringfort/config']
+            path: ringfort.toml
         name: config
       - name: ca
         secret:

@@ -24,10 +24,14 @@
 {{- concat (list $name $inNamespace (print $inNamespace ".svc") (include "ringfort.host" .)) .Values.tls.extraHosts | toJson -}}
 {{- end -}}
 
-{{/* The names of the pods that form the cluster, as a list in JSON. Scaling from three upwards does not change it. */}}
+{{/* The names of the first three pods, as a list in JSON. Only the first, if there has never been another. */}}
 {{- define "ringfort.founders" -}}
 {{- $founders := list -}}
-{{- range until (ternary 1 3 (eq (int .Values.nodes.replicas) 1)) -}}
+{{- $count := 3 -}}
+{{- if eq (int .Values.nodes.replicas) 1 -}}
+{{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" (include "ringfort.name" .))) }}{{ $count = 1 }}{{ end -}}
+{{- end -}}
+{{- range until $count -}}
 {{- $founders = append $founders (printf "%s-%d.%s" (include "ringfort.name" $) . (include "ringfort.domain" $)) -}}
 {{- end -}}
 {{- toJson $founders -}}

@@ -38,10 +38,11 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
-{{/* Takes the path that says when a pod is ready. /livez is answered during a start too, so there is no startup probe. */}}
+{{/* Takes the path that says when a pod is ready, and how often. /livez is answered during a start too, so there is no startup probe. */}}
 {{- define "ringfort.probes" -}}
 readinessProbe:
-  httpGet: {path: {{ quote . }}, port: health}
+  httpGet: {path: {{ first . | quote }}, port: health}
+  successThreshold: {{ last . }}
   periodSeconds: 2
   timeoutSeconds: 2
   failureThreshold: 5
@@ -110,6 +111,11 @@ tls: {secret: {secretName: {{ quote $secret }}}}
 {{- if and $tls.crlSecret (ne $tls.mode "none") (ne $component "test") }}
 crl: {secret: {secretName: {{ quote $tls.crlSecret }}}}
 {{- end }}
+{{- end -}}
+
+{{/* The configuration is a part of each pod. In a ConfigMap, a wrong one would also reach the pods that an upgrade has not replaced yet. */}}
+{{- define "ringfort.configVolume" -}}
+- {name: config, downwardAPI: {items: [{path: ringfort.toml, fieldRef: {fieldPath: "metadata.annotations['ringfort/config']"}}]}}
 {{- end -}}
 
 {{/* Items of `volumes`. Takes the root and the component. */}}

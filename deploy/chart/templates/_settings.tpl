@@ -2,8 +2,7 @@
 {{- define "ringfort.nodeSettings" -}}
 {{- $seeds := list -}}
 {{- range include "ringfort.founders" . | fromJsonArray }}{{ $seeds = append $seeds (print . ":7401") }}{{ end -}}
-{{- /* A cluster is formed only if every founder answers and has none. So no value says whether the cluster is new. */ -}}
-{{- $cluster := dict "bootstrap_expect" (len $seeds) "seeds" (append $seeds (printf "dns+a://%s:7401" (include "ringfort.domain" .))) -}}
+{{- $cluster := dict "seeds" (append $seeds (printf "dns+a://%s:7401" (include "ringfort.domain" .))) -}}
 {{- $listen := dict "client" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "health" "0.0.0.0:7402" -}}
 {{- $security := include "ringfort.security" . | fromYaml -}}
 {{- if .Values.auth.enabled }}{{ $_ := set $security "root_password_file" "/password/password" }}{{ end -}}

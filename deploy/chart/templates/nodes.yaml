@@ -1,8 +1,12 @@
-{{- define "ringfort.nodeConfig" -}}
+{{/*
+A cluster is formed only if all pods answer and none has one, so no value says whether the cluster is new. The number is not in the pods'
+template, because scaling would then restart them.
+*/}}
+{{- define "ringfort.formation" -}}
 apiVersion: v1
 kind: ConfigMap
 data:
-  ringfort.toml: {{ include "ringfort.nodeSettings" . | toJson }}
+  bootstrap_expect: {{ max .Values.nodes.replicas (include "ringfort.founders" . | fromJsonArray | len) | quote }}
 {{- end -}}
 
 {{- define "ringfort.nodeService" -}}
@@ -31,8 +35,6 @@ spec:
   replicas: {{ int $nodes.replicas }}
   # The first pod is not ready without the others.
   podManagementPolicy: Parallel
-  # Time for routers and caches of DNS to find a restarted node, before the next one stops.
-  minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {{- include "ringfort.selector" (list . "node") | nindent 6 }}
@@ -51,7 +53,7 @@ spec:
     metadata:
       labels: {{- include "ringfort.selector" (list . "node") | nindent 8 }}
       annotations:
-        checksum/config: {{ include "ringfort.nodeSettings" . | sha256sum | quote }}
+        ringfort/config: {{ include "ringfort.nodeSettings" . | toJson }}
         kubectl.kubernetes.io/default-container: ringfort
     spec:
       {{- include "ringfort.pod" (list . $nodes) | nindent 6 }}
@@ -72,6 +74,8 @@ spec:
             - {name: RINGFORT_NODE__ID, value: $(POD_NAME)}
             # The volume itself belongs to root, so the node could not give it mode 0700.
             - {name: RINGFORT_NODE__DATA_DIR, value: /data/node}
+            - name: RINGFORT_CLUSTER__BOOTSTRAP_EXPECT
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-formation, key: bootstrap_expect}}
             - {name: RINGFORT_LISTEN__ADVERTISE_CLIENT, value: "{{ $address }}:7400"}
             - {name: RINGFORT_LISTEN__ADVERTISE_PEER, value: "{{ $address }}:7401"}
             {{- if ne .Values.tls.mode "none" }}
@@ -86,7 +90,8 @@ spec:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
             - {name: health, containerPort: 7402}
-          {{- include "ringfort.probes" "/readyz?caught_up=true" | nindent 10 }}
+          # Five answers give routers and caches of DNS time to find a restarted node. Older Kubernetes ignores minReadySeconds here.
+          {{- include "ringfort.probes" (list "/readyz?caught_up=true" 5) | nindent 10 }}
           # A Service still sends connections for a moment after the stop has begun.
           lifecycle: {preStop: {sleep: {seconds: 3}}}
           volumeMounts:
@@ -94,7 +99,7 @@ spec:
             - {name: config, mountPath: /config, readOnly: true}
             {{- include "ringfort.mounts" (list . "node") | nindent 12 }}
       volumes:
-        - {name: config, configMap: {name: {{ $name }}-node}}
+        {{- include "ringfort.configVolume" . | nindent 8 }}
         {{- include "ringfort.volumes" (list . "node") | nindent 8 }}
 {{- end -}}
 
@@ -107,7 +112,7 @@ spec:
     matchLabels: {{- include "ringfort.selector" (list . "node") | nindent 6 }}
 {{- end -}}
 
-{{- include "ringfort.manifest" (list . "nodeConfig" "-node") }}
+{{- include "ringfort.manifest" (list . "formation" "-formation") }}
 {{- include "ringfort.manifest" (list . "nodeService" "-nodes") }}
 {{- include "ringfort.manifest" (list . "statefulSet" "") }}
 {{- if .Values.disruptionBudget.enabled }}

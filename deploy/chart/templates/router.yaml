@@ -1,10 +1,3 @@
-{{- define "ringfort.routerConfig" -}}
-apiVersion: v1
-kind: ConfigMap
-data:
-  router.toml: {{ include "ringfort.routerSettings" . | toJson }}
-{{- end -}}
-
 {{- define "ringfort.deployment" -}}
 {{- $router := .Values.router -}}
 apiVersion: apps/v1
@@ -20,7 +13,7 @@ spec:
     metadata:
       labels: {{- include "ringfort.selector" (list . "router") | nindent 8 }}
       annotations:
-        checksum/config: {{ include "ringfort.routerSettings" . | sha256sum | quote }}
+        ringfort/config: {{ include "ringfort.routerSettings" . | toJson }}
         kubectl.kubernetes.io/default-container: ringfort
     spec:
       {{- include "ringfort.pod" (list . $router) | nindent 6 }}
@@ -29,16 +22,16 @@ spec:
       containers:
         - name: ringfort
           {{- include "ringfort.container" (list . $router) | nindent 10 }}
-          args: [router, --config=/config/router.toml]
+          args: [router, --config=/config/ringfort.toml]
           ports:
             - {name: client, containerPort: 7500}
             - {name: health, containerPort: 7402}
-          {{- include "ringfort.probes" "/readyz" | nindent 10 }}
+          {{- include "ringfort.probes" (list "/readyz" 1) | nindent 10 }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
             {{- include "ringfort.mounts" (list . "router") | nindent 12 }}
       volumes:
-        - {name: config, configMap: {name: {{ include "ringfort.name" . }}-router}}
+        {{- include "ringfort.configVolume" . | nindent 8 }}
         {{- include "ringfort.volumes" (list . "router") | nindent 8 }}
 {{- end -}}
 
@@ -67,7 +60,6 @@ spec:
 {{- end -}}
 
 {{- if .Values.router.enabled }}
-{{- include "ringfort.manifest" (list . "routerConfig" "-router") }}
 {{- include "ringfort.manifest" (list . "deployment" "-router") }}
 {{- if .Values.router.autoscaler.enabled }}
 {{- include "ringfort.manifest" (list . "autoscaler" "-router") }}

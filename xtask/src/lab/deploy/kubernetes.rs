@@ -105,6 +105,7 @@ fn defaults(shell: &Shell) -> anyhow::Result<()> {
 
     let writer = &mut Writer::new(shell.clone());
     upgrade(shell, writer)?;
+    roll_back(shell, writer)?;
     lose_pods(shell, writer)?;
     scale(shell, writer)?;
     writer.during("uninstall, and install again", Failures::Allowed, || {
@@ -131,6 +132,33 @@ fn upgrade(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn roll_back(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
+    // A timeout of 20 s is valid, and one of 10 s is not: the upgrade passes the last pod, and stalls at the second.
+    const STALL: &str = r#"
+helm upgrade ringfort $CHART --reset-then-reuse-values --set-json 'patches.statefulSet.spec.template.spec.containers=[{"name": "ringfort", "env": [
+  {"name": "INDEX", "valueFrom": {"fieldRef": {"fieldPath": "metadata.labels['\''apps.kubernetes.io/pod-index'\'']"}}},
+  {"name": "RINGFORT_LIMITS__IDLE_TIMEOUT", "value": "$(INDEX)0s"}]}]'
+"#;
+    const GO_BACK: &str = r#"
+partition() { kubectl patch statefulset ringfort --patch "{\"spec\": {\"updateStrategy\": {\"rollingUpdate\": {\"partition\": $1}}}}"; }
+partition 64
+kubectl delete pod ringfort-1
+kubectl wait --for=create pod/ringfort-1
+kubectl wait --for=condition=Ready pod/ringfort-1 --timeout 5m
+helm rollback ringfort
+partition 0
+kubectl rollout status statefulset ringfort --timeout 5m
+"#;
+    writer.during("go back from an upgrade that stalls half way", Failures::None, || {
+        shell.run(STALL)?;
+        shell.wait_for("kubectl logs ringfort-1", "limits.idle_timeout")?;
+        shell.run(GO_BACK)?;
+        await_healthy(shell, 3)
+    })?;
+    ensure!(!shell.run("nodes -o yaml")?.contains("IDLE_TIMEOUT"), "a pod has not gone back");
+    Ok(())
+}
+
 fn lose_pods(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
     writer.during("delete a pod", Failures::None, || {
         shell.run("kubectl delete pod ringfort-1")?;
@@ -146,8 +174,7 @@ fn lose_pods(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
             "kubectl delete pvc data-ringfort-0 --wait=false; kubectl delete pod ringfort-0",
         )?;
         // It neither founds a cluster nor takes its old place by itself.
-        shell.wait_for("kubectl logs ringfort-0", "--replace")?;
-        shell.expect("ringfort health || true", "the cluster is not formed yet")?;
+        shell.wait_for("ringfort health || true", "`ringfort cluster remove ringfort-0`")?;
         shell.wait_for("ON=1 ringfort cluster remove ringfort-0 --yes", "")?;
         await_healthy(shell, 3)
     })

@@ -15,7 +15,7 @@ const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled
                          --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
-const RENDERED: [(&str, &str); 10] = [
+const RENDERED: [(&str, &str); 11] = [
     ("--set nodes.config.cluster.shards=256", "shards = 256\n"),
     (
         "--set-json 'nodes.config.limits={\"inflight_bytes\": 300000000}'",
@@ -24,6 +24,7 @@ const RENDERED: [(&str, &str); 10] = [
     ("--set nodes.replicas=1", "bootstrap_expect: \"1\""),
     ("--set nodes.replicas=0", "bootstrap_expect: \"3\""),
     ("--set nodes.replicas=7", "bootstrap_expect: \"7\""),
+    ("--show-only templates/nodes.yaml", "path: /readyz?caught_up=true\n"),
     ("--set image.tag=7", "image: ringfort:7\n"),
     ("--set nodes.spread=required", "whenUnsatisfiable: DoNotSchedule"),
     ("--set tls.crlSecret=lists", "peer_crl = \"/crl/ca.crl\""),

@@ -38,6 +38,8 @@ services:
     command: certs init node1 node2 node3 --router router --dir /certificates --ca-key /authority/ca.key
     healthcheck:
       disable: true
+    # Otherwise the image would get a volume that it does not use.
+    tmpfs: /data
     volumes:
       - authority:/authority
       - certificates:/certificates
@@ -90,6 +92,7 @@ services:
   router:
     <<: *node
     command: router
+    tmpfs: /data
     ports: ["127.0.0.1:7500:7500"]
     environment:
       RINGFORT_SECURITY__INSECURE: "true"

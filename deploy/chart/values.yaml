@@ -11,8 +11,10 @@ image:
 clusterDomain: cluster.local
 
 nodes:
-  # 1 for a trial, or 3 to 64. 0 stops all and keeps the data. Drain nodes before you lower it.
+  # 1 for a trial, or 3 to 64. 0 stops all and keeps the data.
   replicas: 3
+  # Allows fewer replicas than there are volumes. Give it to one upgrade, after you have drained the other nodes.
+  drained: false
   # Sections and settings as in docs/reference/configuration.md, such as {storage: {engine: lsm}}.
   config: {}
   # A node refuses puts before it reaches the limit of its memory.

@@ -1,6 +1,8 @@
 {{/* A StatefulSet with a longer name cannot label its pods. */}}
 {{- define "ringfort.name" -}}
 {{- $name := ternary .Release.Name (print .Release.Name "-ringfort") (contains "ringfort" .Release.Name) -}}
+{{- /* The name of a Service begins with a letter. */ -}}
+{{- if regexMatch "^[0-9]" $name }}{{ $name = print "ringfort-" .Release.Name }}{{ end -}}
 {{- if gt (len $name) 52 -}}
 {{- $name = print (trunc 43 $name) "-" (sha256sum $name | trunc 8) -}}
 {{- end -}}

@@ -32,13 +32,17 @@ data:
 {{- if and .Values.auth.enabled (not .Values.auth.rootPasswordSecret) }}
 {{- include "ringfort.manifest" (list . "password" "-root") }}
 {{- end }}
-{{- if and (eq .Values.tls.mode "authority") (not .Values.tls.authoritySecret) }}
+{{- if eq .Values.tls.mode "authority" }}
 {{- $authority := (lookup "v1" "Secret" .Release.Namespace (include "ringfort.authoritySecret" .)).data }}
-{{- if not $authority }}
+{{- if not (or $authority .Values.tls.authoritySecret) }}
 {{- $created := genCA (print "Ringfort CA " (randAlphaNum 8)) 3650 }}
 {{- $authority = dict "tls.crt" (b64enc $created.Cert) "tls.key" (b64enc $created.Key) }}
 {{- end }}
 {{- $root := dict "Values" .Values "Release" .Release "Chart" .Chart "authority" $authority }}
+{{- if not .Values.tls.authoritySecret }}
 {{- include "ringfort.manifest" (list $root "authority" "-authority") }}
+{{- end }}
+{{- if $authority }}
 {{- include "ringfort.manifest" (list $root "caConfig" "-ca") }}
+{{- end }}
 {{- end }}

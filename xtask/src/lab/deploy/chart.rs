@@ -10,7 +10,7 @@ use super::shell::Shell;
 use crate::lab::options::Options;
 
 const MANIFESTS: &str = "deploy/kubernetes/ringfort.yaml";
-const FUNCTIONS: &str = r#"render() { helm template ringfort "${CHART:-deploy/chart}" --namespace ringfort --kube-version 1.30.0 "$@"; }"#;
+const FUNCTIONS: &str = r#"render() { helm template "${RELEASE:-ringfort}" "${CHART:-deploy/chart}" --namespace ringfort --kube-version 1.30.0 "$@"; }"#;
 const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled=true,gateway.http.enabled=true,gateway.grpc.enabled=true \
                          --set 'gateway.parentRefs[0].name=edge'";
 
@@ -34,7 +34,7 @@ const RENDERED: [(&str, &str); 11] = [
 
 /// Flags of Helm, and a text in the error.
 const REFUSED: [(&str, &str); 7] = [
-    ("--set nodes.replicas=2", "replicas"),
+    ("--set nodes.replicas=2", "less available than one"),
     ("--set nodes.replica=5", "replica"),
     ("--set nodes.config.cluster.replace=ringfort-0", "replace"),
     ("--set patches.statefulset.spec.replicas=1", "statefulset"),
@@ -61,6 +61,7 @@ pub(crate) fn chart(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCod
     for (flags, text) in REFUSED {
         shell.expect(&format!("! render {flags} 2>&1"), text)?;
     }
+    shell.expect("RELEASE=1db render", "serviceName: ringfort-1db-nodes\n")?;
     check_rules(&shell)?;
     check_patches(root, &shell)?;
     let (manifests, path) = (manifests(&shell)?, root.join(MANIFESTS));

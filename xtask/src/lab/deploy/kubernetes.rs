@@ -114,6 +114,10 @@ fn defaults(shell: &Shell) -> anyhow::Result<()> {
         await_healthy(shell, 3)
     })?;
     ensure!(shell.run(&identity)? == before, "the password, the CA or the cluster has changed");
+    step("clients keep their copy of the CA when the operator names it");
+    shell.run(
+        "upgrade --set tls.authoritySecret=ringfort-authority; kubectl get configmap ringfort-ca",
+    )?;
     Ok(())
 }
 
@@ -187,16 +191,16 @@ fn scale(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
         await_healthy(shell, 5)
     })?;
     writer.during("scale down without a drain, and up again", Failures::Allowed, || {
-        shell
-            .run("helm upgrade ringfort $CHART --reset-then-reuse-values --set nodes.replicas=3")?;
+        shell.expect("! upgrade --set nodes.replicas=3 2>&1", "leaves out ringfort-3")?;
+        shell.run("helm upgrade ringfort $CHART --reset-then-reuse-values --set nodes.replicas=3,nodes.drained=true")?;
         shell.wait_for("nodes --no-headers | wc -l", "3")?;
-        shell.run("upgrade --set nodes.replicas=5")?;
+        shell.run("upgrade --set nodes.replicas=5,nodes.drained=false")?;
         await_healthy(shell, 5)
     })?;
     writer.during("drain, and scale from 5 to 3", Failures::None, || {
         shell.run(
             "ringfort cluster drain ringfort-4 --yes --wait; ringfort cluster drain ringfort-3 --yes --wait
-             upgrade --set nodes.replicas=3",
+             upgrade --set nodes.replicas=3,nodes.drained=true",
         )?;
         shell.wait_for("ringfort cluster remove ringfort-4 --yes", "")?;
         shell.wait_for("ringfort cluster remove ringfort-3 --yes", "")?;

@@ -5,6 +5,8 @@
 
 x-security: &security
   RINGFORT_SECURITY__INSECURE: "false"
+  # For Prometheus. That port is not published.
+  RINGFORT_SECURITY__HEALTH_TLS: "false"
   RINGFORT_SECURITY__PEER_CRL: /certificates/ca.crl
   RINGFORT_SECURITY__CLIENT_CA: /certificates/ca.pem
   RINGFORT_SECURITY__CLIENT_CRL: /certificates/ca.crl

@@ -23,6 +23,7 @@ x-settings: &settings
   RINGFORT_SECURITY__INSECURE: "true"
   RINGFORT_LISTEN__CLIENT: 0.0.0.0:7400
   RINGFORT_LISTEN__PEER: 0.0.0.0:7401
+  RINGFORT_LISTEN__HEALTH: 0.0.0.0:7402
   RINGFORT_CLUSTER__SEEDS: node1:7401,node2:7401,node3:7401
   RINGFORT_CLUSTER__BOOTSTRAP_EXPECT: "3"
   RINGFORT_SECURITY__PEER_CA: /certificates/ca.pem
@@ -97,11 +98,39 @@ services:
     environment:
       RINGFORT_SECURITY__INSECURE: "true"
       RINGFORT_LISTEN__CLIENT: 0.0.0.0:7500
+      RINGFORT_LISTEN__HEALTH: 0.0.0.0:7402
       RINGFORT_ROUTER__NODES: http://node1:7400,http://node2:7400,http://node3:7400
       # The shard map has the addresses for clients on this machine.
       RINGFORT_ROUTER__NODE_ADDRESS: "{id}:7400"
 
+  # docker compose --profile observe up --detach
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    profiles: [observe]
+    restart: unless-stopped
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./deploy/observe/prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ./deploy/chart/files:/etc/ringfort:ro
+      - metrics:/prometheus
+
+  grafana:
+    image: grafana/grafana:12.1.0
+    profiles: [observe]
+    restart: unless-stopped
+    ports: ["127.0.0.1:3000:3000"]
+    environment:
+      # Viewers need no login. The password of admin is admin, until you change it.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/ringfort/dashboard.json
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+    volumes:
+      - ./deploy/observe/grafana:/etc/grafana/provisioning:ro
+      - ./deploy/chart/files:/etc/ringfort:ro
+
 volumes:
+  metrics:
   authority:
   certificates:
   data1:

@@ -97,6 +97,14 @@ serviceMonitor:
   enabled: false
   labels: {}
 
+# A PrometheusRule, and a ConfigMap for Grafana's sidecar. Both cover all clusters, so enable them in one release only.
+alerts:
+  enabled: false
+  labels: {}
+dashboard:
+  enabled: false
+  labels: {grafana_dashboard: "1"}
+
 # Limits incoming connections. The lists have the form of `from` in a NetworkPolicy; an empty one admits none.
 networkPolicy:
   enabled: false

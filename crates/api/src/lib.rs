@@ -4,6 +4,7 @@
 mod access;
 mod backend;
 mod grpc;
+pub mod health;
 mod http;
 mod reader;
 mod report;

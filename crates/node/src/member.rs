@@ -174,6 +174,12 @@ impl Member {
         self.gossiper.stats
     }
 
+    /// How long the latest probe of another node took.
+    #[must_use]
+    pub fn round_trip(&self, node: NodeNumber) -> Option<Duration> {
+        self.gossiper.round_trips.of(node)
+    }
+
     /// Sets the wall clock, in milliseconds of Unix time. It is compared with those of other nodes, and shown with the states of nodes.
     pub fn set_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
         self.control.set_wall_clock(now, unix_ms);

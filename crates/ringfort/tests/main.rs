@@ -13,6 +13,7 @@ mod dev;
 mod guide;
 mod kv;
 mod library;
+mod monitoring;
 mod offline;
 mod reference;
 mod router;

@@ -7,9 +7,10 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_api::BuildInfo;
 use ringfort_client::Health;
 use ringfort_listener::metrics::credentials::CredentialMetrics;
-use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_listener::metrics::encoding::{Encoded, build_info, counter, gauge};
 use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
 
@@ -29,6 +30,7 @@ pub(crate) struct RouterMetrics {
     /// By address.
     nodes: BTreeMap<String, NodeFigures>,
     credentials: CredentialMetrics,
+    build: BuildInfo,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +47,7 @@ impl RouterMetrics {
                 &shared.certificates,
                 &shared.accounts.authenticator,
             ),
+            build: shared.options.listen.http.build.clone(),
             ..Self::default()
         };
         for worker in &shared.workers {
@@ -98,7 +101,12 @@ impl RouterMetrics {
             MetricType::Gauge,
         )?)?;
         counter(encoder, "ringfort_router_requests_shed", "Requests refused for load", self.shed)?;
-        counter(encoder, "ringfort_router_retries", "Attempts after the first", self.retries)?;
+        counter(
+            encoder,
+            "ringfort_router_retries",
+            "Attempts that the router repeated at a node",
+            self.retries,
+        )?;
         gauge(encoder, "ringfort_router_epoch", "Epoch of the map; 0 without one", self.epoch)?;
         let (name, help) =
             ("ringfort_router_node_up", "1 if all workers consider the node healthy");
@@ -122,6 +130,7 @@ impl Collector for RouterMetrics {
         }
         self.encode_routing(&mut encoder)?;
         self.credentials.encode(&mut encoder)?;
+        build_info(&mut encoder, &self.build)?;
         ProcessMetrics::read().encode(encoder)
     }
 }

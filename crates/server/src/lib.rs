@@ -73,3 +73,13 @@ pub use storage::memory::memory_limit;
 
 /// The version of the executable, which nodes and routers report. A test of the package `ringfort` compares it with its own.
 pub const VERSION: &str = "0.2.0";
+
+/// What `/version` and the metrics say about the executable.
+fn build_info() -> ringfort_api::BuildInfo {
+    ringfort_api::BuildInfo {
+        version: VERSION.to_owned(),
+        // Both from build.rs.
+        revision: env!("RINGFORT_REVISION").to_owned(),
+        target: env!("RINGFORT_TARGET").to_owned(),
+    }
+}

@@ -3,6 +3,7 @@
 //! Names follow the conventions of Prometheus: base units, `_total` for counters, and one name for one thing with labels
 //! for its kinds. The text is in the format of Prometheus, or of OpenMetrics if the request asks for it.
 
+mod cluster;
 mod disk;
 mod engine;
 mod forwards;
@@ -16,6 +17,7 @@ mod stages;
 mod streams;
 mod tasks;
 
+pub(crate) use self::cluster::ClusterMetrics;
 pub(crate) use self::gossip::GossipMetrics;
 pub(crate) use self::log::{LogFigures, PublishedLogStats};
 pub(crate) use self::node::NodeMetrics;

@@ -30,7 +30,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
     ("client", &["request", "tls", "retry", "dial", "proto"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
     ("bench", &["client", "proto"]),
-    ("ringfort", &["server", "auth", "tls", "router", "client", "bench"]),
+    ("ringfort", &["api", "server", "auth", "tls", "router", "client", "bench"]),
     ("check", &[]),
     ("sim", ANY),
     ("testkit", &["client", "check"]),

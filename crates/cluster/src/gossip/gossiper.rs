@@ -8,6 +8,7 @@ use ringfort_proto::peer;
 use ringfort_types::{BootId, FeatureLevel, Monotonic, NodeNumber};
 
 use super::detector::Detector;
+use super::round_trips::RoundTrips;
 use super::status::{OwnStatus, decode_status, printable};
 use crate::control::{ControlPlane, Verdict};
 use crate::health::{Health, Monitor, SlowNodes};
@@ -46,6 +47,8 @@ pub struct Gossiper {
     reported: Health,
     /// Counters for metrics.
     pub stats: GossipStats,
+    /// For metrics, too.
+    pub round_trips: RoundTrips,
     /// For the operator.
     pub messages: VecDeque<String>,
 }
@@ -64,6 +67,7 @@ impl Gossiper {
             slow_nodes: SlowNodes::default(),
             reported: Health::default(),
             stats: GossipStats::default(),
+            round_trips: RoundTrips::default(),
             messages: VecDeque::new(),
         }
     }
@@ -122,6 +126,7 @@ impl Gossiper {
         control: &mut ControlPlane,
     ) -> u64 {
         let mut malformed = 0;
+        self.round_trips.handle_received(now, from, &status.packet);
         if status.unix_ms != 0 {
             self.monitor.handle_clock(now, from, status.unix_ms);
         }
@@ -210,6 +215,7 @@ impl Gossiper {
     ) -> Option<(NodeNumber, peer::Gossip)> {
         let answer = self.to_answer.pop().map(|to| (to, bytes::Bytes::new()));
         let (to, packet) = answer.or_else(|| self.detector.as_mut()?.poll_packet())?;
+        self.round_trips.handle_sent(now, to, &packet);
         Some((to, peer::Gossip { packet, ..self.status(now, to, control) }))
     }
 
@@ -227,6 +233,7 @@ impl Gossiper {
             (Some((Verdict::Down, _)), Verdict::Down) => {}
             (_, Verdict::Down) => {
                 self.stats.failures += 1;
+                self.round_trips.handle_down(node);
                 self.messages.push_back(format!("node {id} is down: it answers no probes"));
             }
             (Some((Verdict::Down, _)), Verdict::Alive) => {

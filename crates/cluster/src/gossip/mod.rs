@@ -30,6 +30,7 @@ mod codec;
 mod detector;
 mod gossiper;
 mod process;
+mod round_trips;
 mod rumors;
 mod runtime;
 mod status;

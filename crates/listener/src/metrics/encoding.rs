@@ -6,7 +6,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-use ringfort_api::MetricsFormat;
+use ringfort_api::{BuildInfo, MetricsFormat};
 
 use super::text;
 
@@ -44,4 +44,13 @@ pub fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, valu
 /// Writes a gauge without labels.
 pub fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> Encoded {
     ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+}
+
+/// Writes the version of the executable.
+pub fn build_info(encoder: &mut DescriptorEncoder<'_>, build: &BuildInfo) -> Encoded {
+    let help = "1, with the version and the revision of the executable";
+    let mut metric =
+        encoder.encode_descriptor("ringfort_build_info", help, None, MetricType::Gauge)?;
+    let labels = [("version", &*build.version), ("revision", &*build.revision)];
+    ConstGauge::new(1_u64).encode(metric.encode_family(&labels)?)
 }

@@ -7,7 +7,7 @@ use ringfort_testkit::{Router, Server, manual};
 
 use crate::support::{Target, executable};
 
-/// The names of metrics with their lines on the page. They keep the order of `/metrics`, because some refer to the one before.
+/// The names of metrics with their lines on the page. They keep the order of `/metrics`.
 type Rows = Vec<(String, String)>;
 
 fn has(rows: &Rows, name: &str) -> bool {
@@ -63,14 +63,16 @@ fn the_page_has_every_metric() {
 #[test]
 fn the_metrics_that_operators_are_told_about_exist() {
     let pages = std::fs::read_dir(workspace_dir().unwrap().join("docs/operate")).unwrap();
-    let text: String =
-        pages.map(|page| std::fs::read_to_string(page.unwrap().path()).unwrap()).collect();
+    let rules = workspace_dir().unwrap().join("deploy/chart/files/alerts.yaml");
+    let files = pages.map(|page| page.unwrap().path()).chain([rules]);
+    let text: String = files.map(|file| std::fs::read_to_string(file).unwrap()).collect();
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let mut named: BTreeSet<_> = words
         .filter(|word| word.starts_with("ringfort_") || word.starts_with("process_"))
+        .map(|word| word.strip_suffix("_bucket").unwrap_or(word))
         .collect();
     assert!(named.len() >= 10, "{named:?}");
     let (node, router) = served();
     named.retain(|name| !has(&node, name) && !has(&router, name));
-    assert!(named.is_empty(), "docs/operate names {named:?}");
+    assert!(named.is_empty(), "docs/operate or the alerts name {named:?}");
 }

@@ -71,10 +71,10 @@ impl EngineMetrics {
                 "Bytes written to tables by flushes and compactions",
                 tables.written_bytes,
             ),
-            ("ringfort_engine_compactions", "Compactions that ended well", tables.compactions),
+            ("ringfort_engine_compactions", "Completed compactions of tables", tables.compactions),
             (
                 "ringfort_engine_compactions_failed",
-                "Compactions given up",
+                "Failed compactions of tables",
                 sum(|s| s.compactions_failed),
             ),
             (

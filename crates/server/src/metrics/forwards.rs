@@ -8,20 +8,42 @@ type Of = fn(&ForwardStats) -> u64;
 
 const COUNTERS: [(&str, &str, Of); 9] = [
     ("ringfort_forward_requests", "Requests for shards that other nodes lead", |s| s.begun),
-    ("ringfort_forward_requests_refused", "Of those, refused by admission", |s| s.refused),
-    ("ringfort_forward_requests_timed_out", "Of those, whose deadline passed", |s| s.timeouts),
-    ("ringfort_forward_attempts", "Attempts sent to other nodes", |s| s.sent),
-    ("ringfort_forward_attempts_lost", "Attempts whose connection broke", |s| s.lost),
-    ("ringfort_forward_not_leader", "Answers that a node does not lead", |s| s.not_leader),
-    ("ringfort_forward_stale_maps", "Of those, from a node with a newer map", |s| s.stale_maps),
+    (
+        "ringfort_forward_requests_refused",
+        "Requests for shards that other nodes lead, refused for load",
+        |s| s.refused,
+    ),
+    (
+        "ringfort_forward_requests_timed_out",
+        "Requests for shards that other nodes lead, whose deadline passed",
+        |s| s.timeouts,
+    ),
+    ("ringfort_forward_attempts", "Attempts to forward a request to another node", |s| s.sent),
+    (
+        "ringfort_forward_attempts_lost",
+        "Attempts to forward a request whose connection broke",
+        |s| s.lost,
+    ),
+    (
+        "ringfort_forward_not_leader",
+        "Forwarded requests that reached a node which does not lead their shard",
+        |s| s.not_leader,
+    ),
+    (
+        "ringfort_forward_stale_maps",
+        "Forwarded requests that a node with a newer map sent back",
+        |s| s.stale_maps,
+    ),
     (
         "ringfort_forward_stale_maps_corrected",
-        "Requests that these sent back, and that were then served",
+        "Forwarded requests that were served after a node with a newer map had sent them back",
         |s| s.stale_maps_corrected,
     ),
-    ("ringfort_forward_late_answers", "Answers that came after their request had ended", |s| {
-        s.late_answers
-    }),
+    (
+        "ringfort_forward_late_answers",
+        "Answers of other nodes that came after their forwarded request had ended",
+        |s| s.late_answers,
+    ),
 ];
 
 /// The counters of all workers.

@@ -1,5 +1,7 @@
 //! Metrics of gossip: the states of the nodes as this one sees them, and its own health.
 
+use std::time::Duration;
+
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -7,6 +9,8 @@ use prometheus_client::registry::Unit;
 use ringfort_cluster::{GossipStats, Health};
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_types::NodeCondition;
+
+use super::cluster::ClusterMetrics;
 
 /// The states of members.
 const STATES: [&str; 5] = ["joining", "active", "suspect", "down", "draining"];
@@ -18,10 +22,24 @@ pub(crate) struct GossipMetrics {
     pub(crate) health: Health,
     pub(crate) stats: GossipStats,
     pub(crate) feature_level: u8,
+    /// By the id of the other node.
+    pub(crate) round_trips: Vec<(String, Duration)>,
+    /// `None`: the node is stopping.
+    pub(crate) cluster: Option<ClusterMetrics>,
 }
 
 impl GossipMetrics {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        if let Some(cluster) = &self.cluster {
+            cluster.encode(encoder)?;
+        }
+        let help = "Time of the latest probe to another node and back, by `peer`";
+        let (name, unit) = ("ringfort_peer_round_trip", Some(&Unit::Seconds));
+        let mut trips = encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?;
+        for (peer, time) in &self.round_trips {
+            ConstGauge::new(time.as_secs_f64())
+                .encode(trips.encode_family(&[("peer", peer.as_str())])?)?;
+        }
         let help = "The feature level of the cluster. Versions that lack it cannot return";
         gauge(encoder, "ringfort_cluster_feature_level", help, self.feature_level.into())?;
         let help = "Members of the cluster, by their state as this node sees it";

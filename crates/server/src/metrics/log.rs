@@ -96,31 +96,42 @@ fn encode_batches(
     let (name, help) = ("ringfort_log_sync_duration", "Time that a sync of the log took");
     let unit = Some(&Unit::Seconds);
     figures.syncs.encode(encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?)?;
-    counter(encoder, "ringfort_log_batches", "Batches made durable", log.batches)?;
-    let (name, help) = ("ringfort_log_batch_bytes", "Bytes of a batch, padding included");
+    counter(encoder, "ringfort_log_batches", "Batches written to the log and synced", log.batches)?;
+    let (name, help) =
+        ("ringfort_log_batch_bytes", "Bytes of a batch in the log, padding included");
     let family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
     figures.batch_bytes.encode(family)?;
-    let (name, help) = ("ringfort_log_batch_records", "Records of a batch");
+    let (name, help) = ("ringfort_log_batch_records", "Records of a batch in the log");
     let family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
     figures.batch_records.encode(family)?;
-    counter(encoder, "ringfort_log_records", "Records made durable", log.records)?;
-    counter(encoder, "ringfort_log_written_bytes", "Bytes of batches, padding included", log.bytes)
+    counter(encoder, "ringfort_log_records", "Records written to the log and synced", log.records)?;
+    counter(
+        encoder,
+        "ringfort_log_written_bytes",
+        "Bytes written to the log, padding included",
+        log.bytes,
+    )
 }
 
 fn encode_segments(log: &LogStats, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     counter(
         encoder,
         "ringfort_log_segments_recycled",
-        "Segments used again",
+        "Segment files of the log that were used again",
         log.segments_recycled,
     )?;
     counter(
         encoder,
         "ringfort_log_stragglers_rewritten",
-        "Entries rewritten forward",
+        "Old entries written to the log again, so that their segment could be freed",
         log.entries_rewritten,
     )?;
-    gauge(encoder, "ringfort_log_segments", "Segment files, prepared ones included", log.segments)?;
+    gauge(
+        encoder,
+        "ringfort_log_segments",
+        "Segment files of the log, prepared ones included",
+        log.segments,
+    )?;
     gauge(
         encoder,
         "ringfort_log_live_bytes",

@@ -6,7 +6,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_api::TaskView;
 use ringfort_listener::metrics::credentials::CredentialMetrics;
-use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_listener::metrics::encoding::{Encoded, build_info, counter, gauge};
 use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
 use ringfort_node::host::{LogStats, Status};
@@ -64,6 +64,7 @@ impl Collector for NodeMetrics {
         self.credentials.encode(&mut encoder)?;
         tasks::encode(&self.tasks, &mut encoder)?;
         self.gossip.encode(&mut encoder)?;
+        build_info(&mut encoder, &crate::build_info())?;
         self.process.encode(encoder)
     }
 }
@@ -92,7 +93,7 @@ impl NodeMetrics {
         counter(
             encoder,
             "ringfort_log_writes_submitted",
-            "Writes of groups handed to the log",
+            "Writes that Raft groups handed to the log",
             sum(|s| s.entries),
         )?;
         counter(
@@ -104,7 +105,7 @@ impl NodeMetrics {
         counter(
             encoder,
             "ringfort_requests_refused",
-            "Requests refused by admission",
+            "Requests that this node refused for load",
             sum(|s| s.refused),
         )?;
         counter(
@@ -129,11 +130,16 @@ impl NodeMetrics {
         }
         let help = "Keys removed before their deadline to make room, in shards that this node led";
         counter(encoder, "ringfort_keys_evicted", help, self.keys_evicted)?;
-        counter(encoder, "ringfort_engine_flushes", "Flushes that ended well", sum(|s| s.flushes))?;
+        counter(
+            encoder,
+            "ringfort_engine_flushes",
+            "Completed flushes of shards to disk",
+            sum(|s| s.flushes),
+        )?;
         counter(
             encoder,
             "ringfort_engine_flushes_failed",
-            "Flushes given up",
+            "Failed flushes of shards to disk",
             sum(|s| s.flushes_failed),
         )?;
         counter(

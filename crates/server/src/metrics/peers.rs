@@ -63,12 +63,16 @@ pub(crate) struct AcceptedMetrics {
 type Of = fn(&LinkMetrics) -> u64;
 
 const COUNTERS: [(&str, &str, Of); 8] = [
-    ("ringfort_peer_frames_sent", "Frames sent", |link| link.frames_sent),
-    ("ringfort_peer_sent_bytes", "Bytes of frames sent", |link| link.bytes_sent),
-    ("ringfort_peer_writes", "Writes that carried frames", |link| link.writes),
-    ("ringfort_peer_connects", "Connections made", |link| link.connects),
-    ("ringfort_peer_dials_failed", "Dials that failed", |link| link.dials_failed),
-    ("ringfort_peer_dials_refused", "Dials that the other node refused", |link| link.refused),
+    ("ringfort_peer_frames_sent", "Frames sent to another node", |link| link.frames_sent),
+    ("ringfort_peer_sent_bytes", "Bytes of frames sent to another node", |link| link.bytes_sent),
+    ("ringfort_peer_writes", "Writes to the socket of a link to another node", |link| link.writes),
+    ("ringfort_peer_connects", "Connections made to another node", |link| link.connects),
+    ("ringfort_peer_dials_failed", "Failed attempts to connect to another node", |link| {
+        link.dials_failed
+    }),
+    ("ringfort_peer_dials_refused", "Attempts to connect that another node refused", |link| {
+        link.refused
+    }),
     ("ringfort_peer_frames_unsent", "Frames not taken: queue full or node unreachable", |link| {
         link.unsent
     }),
@@ -76,9 +80,13 @@ const COUNTERS: [(&str, &str, Of); 8] = [
 ];
 
 const GAUGES: [(&str, &str, Of); 3] = [
-    ("ringfort_peer_links_up", "Links that are connected", |link| link.up),
-    ("ringfort_peer_queue_frames", "Frames that wait to be sent", |link| link.queued_frames),
-    ("ringfort_peer_queue_bytes", "Bytes of frames that wait to be sent", |link| link.queued_bytes),
+    ("ringfort_peer_links_up", "Links to another node that are connected", |link| link.up),
+    ("ringfort_peer_queue_frames", "Frames that wait to be sent to another node", |link| {
+        link.queued_frames
+    }),
+    ("ringfort_peer_queue_bytes", "Bytes of frames that wait to be sent to another node", |link| {
+        link.queued_bytes
+    }),
 ];
 
 impl PeerMetrics {
@@ -124,8 +132,16 @@ impl PeerMetrics {
         let help = "Connections of other nodes that carry frames";
         gauge(encoder, "ringfort_peer_connections", help, accepted.connections)?;
         for (name, help, value) in [
-            ("ringfort_peer_frames_received", "Frames received", accepted.frames_received),
-            ("ringfort_peer_received_bytes", "Bytes of frames received", accepted.bytes_received),
+            (
+                "ringfort_peer_frames_received",
+                "Frames received from other nodes",
+                accepted.frames_received,
+            ),
+            (
+                "ringfort_peer_received_bytes",
+                "Bytes of frames received from other nodes",
+                accepted.bytes_received,
+            ),
             (
                 "ringfort_peer_handshakes_failed",
                 "Connections of others that were refused, malformed or too slow",
@@ -133,7 +149,7 @@ impl PeerMetrics {
             ),
             (
                 "ringfort_peer_connections_malformed",
-                "Connections closed because of what they carried",
+                "Connections of other nodes that were closed because of malformed frames",
                 accepted.malformed,
             ),
         ] {

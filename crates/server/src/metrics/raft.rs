@@ -52,7 +52,11 @@ impl RaftTotals {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
         let counters = &self.counters;
         for (name, help, value) in [
-            ("ringfort_raft_pre_votes", "Elections sounded out", counters.pre_votes),
+            (
+                "ringfort_raft_pre_votes",
+                "Pre-votes that replicas here began, to find out whether they could win an election",
+                counters.pre_votes,
+            ),
             ("ringfort_raft_elections", "Elections begun by replicas here", counters.elections),
             ("ringfort_raft_terms_led", "Elections won by replicas here", counters.terms_led),
             ("ringfort_raft_proposals", "Entries proposed by leaders here", counters.proposals),
@@ -91,18 +95,33 @@ impl RaftTotals {
             counter(encoder, name, help, value)?;
         }
         let reads = [("lease", counters.reads_by_lease), ("round", counters.reads_by_round)];
-        by_label(encoder, "ringfort_raft_reads", "Reads confirmed, by what", "by", &reads)?;
+        by_label(
+            encoder,
+            "ringfort_raft_reads",
+            "Linearizable reads that leaders here confirmed, by the method",
+            "by",
+            &reads,
+        )?;
         let dropped = [
             ("misaddressed", counters.dropped_misaddressed),
             ("stale", counters.dropped_stale),
             ("unknown", counters.dropped_unknown),
             ("impossible", counters.dropped_impossible),
         ];
-        let (name, help) = ("ringfort_raft_messages_dropped", "Messages dropped, by why");
+        let (name, help) =
+            ("ringfort_raft_messages_dropped", "Raft messages dropped, by the reason");
         by_label(encoder, name, help, "reason", &dropped)?;
         for (name, help, value) in [
-            ("ringfort_raft_leaderless", "Groups here that know no leader", self.leaderless),
-            ("ringfort_raft_asleep", "Groups here that sleep", self.asleep),
+            (
+                "ringfort_raft_leaderless",
+                "Raft groups with a replica on this node that know no leader",
+                self.leaderless,
+            ),
+            (
+                "ringfort_raft_asleep",
+                "Raft groups with a replica on this node that are idle and send no heartbeats",
+                self.asleep,
+            ),
             ("ringfort_raft_term_max", "The highest term of a group here", self.term_max),
             (
                 "ringfort_raft_commit_lag_entries_max",

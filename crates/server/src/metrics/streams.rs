@@ -13,8 +13,14 @@ const GAUGES: [(&str, &str, Of); 3] = [
 ];
 
 const COUNTERS: [(&str, &str, Of); 3] = [
-    ("ringfort_stream_items_received", "Items from other nodes", |s| s.items_received),
-    ("ringfort_stream_takeovers", "Parts that another node did not continue", |s| s.taken_over),
+    ("ringfort_stream_items_received", "Items of streams received from other nodes", |s| {
+        s.items_received
+    }),
+    (
+        "ringfort_stream_takeovers",
+        "Parts of streams that this node took over because another node did not continue them",
+        |s| s.taken_over,
+    ),
     ("ringfort_stream_rests", "Times that a slow reader lost what was read ahead", |s| s.rests),
 ];
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringfort_api::{BuildInfo, HttpOptions};
+use ringfort_api::HttpOptions;
 use ringfort_listener::accept::SharedListener;
 use ringfort_listener::certificates::Certificates;
 use ringfort_listener::listeners::{self, ClientListeners, ListenerOptions};
@@ -18,12 +18,7 @@ impl ServerOptions {
     #[must_use]
     pub fn for_clients(&self) -> ListenerOptions {
         let http = HttpOptions {
-            build: BuildInfo {
-                version: crate::VERSION.to_owned(),
-                // Both from build.rs.
-                revision: env!("RINGFORT_REVISION").to_owned(),
-                target: env!("RINGFORT_TARGET").to_owned(),
-            },
+            build: crate::build_info(),
             allowed_origins: self.auth.allowed_origins.clone(),
             idle_timeout: self.limits.idle_timeout,
             ..HttpOptions::default()

@@ -1,17 +1,20 @@
 //! Gathers the metrics of all threads when `/metrics` is requested.
 
-use ringfort_api::MetricsFormat;
+use std::time::Duration;
+
+use ringfort_api::{ClusterReport, MetricsFormat};
 use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_node::host::EngineStats;
 use ringfort_node::{ForwardStats, StreamStats, WorkerStats};
 use ringfort_types::GroupId;
 
-use crate::cluster::view;
+use crate::cluster::{recovery, view};
 use crate::metrics::{
-    self, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
+    self, ClusterMetrics, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
 };
 use crate::peers::PeerStats;
 use crate::worker::host::Host;
+use crate::worker::readiness;
 
 /// The metrics of one worker's thread.
 struct WorkerMetrics {
@@ -76,7 +79,9 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     let (health, stats) = host.on_host(0, own).await.ok().flatten().unwrap_or_default();
     let conditions = view::conditions(host).await.unwrap_or_default();
     let feature_level = host.shared.map().settings().feature_level.0;
-    all.gossip = GossipMetrics { conditions, health, stats, feature_level };
+    let round_trips = host.on_host(0, round_trips).await.unwrap_or_default();
+    let cluster = cluster(host).await;
+    all.gossip = GossipMetrics { conditions, health, stats, feature_level, round_trips, cluster };
     all.shards = view::summaries(host).await.unwrap_or_default();
     let catalog = |host: &Host| host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
     all.catalog = host.on_host(0, catalog).await.unwrap_or_default();
@@ -88,4 +93,22 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     all.credentials =
         CredentialMetrics::of(&host.shared.certificates, &host.shared.accounts.authenticator);
     metrics::write(all, format)
+}
+
+/// Runs on the first worker's thread.
+fn round_trips(host: &Host) -> Vec<(String, Duration)> {
+    let map = host.shared.map();
+    let time = |node| host.with_driver(|driver| driver.member()?.round_trip(node));
+    map.members()
+        .filter_map(|member| Some((member.info.name.id.to_string(), time(member.number)?)))
+        .collect()
+}
+
+/// `None`: a worker has stopped.
+async fn cluster(host: &Host) -> Option<ClusterMetrics> {
+    let recoveries = host.on_host(0, recovery::view::recoveries).await.ok()?;
+    let report = ClusterReport { recoveries, ..view::cluster(host).await.ok()? };
+    let checks = readiness::checks(host).await;
+    let failed = checks.iter().find(|check| check.decides() && !check.ok);
+    Some(ClusterMetrics { report, not_ready: failed.map(|check| check.name) })
 }

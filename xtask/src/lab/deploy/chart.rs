@@ -12,7 +12,7 @@ use crate::lab::options::Options;
 const MANIFESTS: &str = "deploy/kubernetes/ringfort.yaml";
 const FUNCTIONS: &str = r#"render() { helm template "${RELEASE:-ringfort}" "${CHART:-deploy/chart}" --namespace ringfort --kube-version 1.30.0 "$@"; }"#;
 const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled=true,gateway.http.enabled=true,gateway.grpc.enabled=true \
-                         --set 'gateway.parentRefs[0].name=edge'";
+                         --set alerts.enabled=true,dashboard.enabled=true --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
 const RENDERED: [(&str, &str); 11] = [
@@ -87,7 +87,9 @@ pub(super) fn manifests(shell: &Shell) -> anyhow::Result<String> {
 /// What would break an upgrade or lose data.
 fn check_rules(shell: &Shell) -> anyhow::Result<()> {
     let all = shell.run(&format!("render {ALL_PARTS} --skip-tests"))?;
-    for text in ["helm.sh/hook", "kind: Job", "replace", "drain", ": Delete"] {
+    for text in
+        ["helm.sh/hook", "kind: Job", "--replace", "replace =", "REPLACE", "drain", ": Delete"]
+    {
         ensure!(!all.contains(text), "the chart renders {text:?}");
     }
     let claims =

@@ -1,129 +1,55 @@
-//! The health of a cluster, with its reasons: the first line of `cluster status`.
-//!
-//! ```text
-//!   unavailable   the catalog has no leader, or no shard is served
-//!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
-//!                 a node still catches up; or one more failure would stop a cluster that is meant to survive one
-//!   healthy       nothing is
-//! ```
-//!
-//! Draining and joining nodes, older epochs, other warnings, and other copies that a cluster of so few nodes cannot have are no
-//! reasons: they are shown beside it.
+//! Judges the health of a cluster by the rules of the nodes ([`ringfort_api::health`]), which also holds for nodes of earlier versions.
 
-use std::fmt;
+use ringfort_api::health::Health;
+use ringfort_api::{ClusterReport, NodeView, RecoveryView, ReplicaView, ShardView};
+use ringfort_client::{
+    Cluster, ClusterOverview, ClusterRecovery, NodeStatus, Readiness, ReplicaStatus, ShardStatus,
+};
 
-use ringfort_client::{Cluster, ClusterOverview, Readiness, ReplicaStatus};
-use ringfort_types::{FullDisk, FullMemory, Lagging};
-use serde_json::json;
-
-use super::copies;
-
-/// More nodes than these are counted, not named.
-const NAMED_MAX: usize = 4;
-
-/// The beginning of the only sign in an answer that the catalog lacks a replica.
-const CATALOG_QUARANTINED: &str = "the catalog's replica on ";
-
-/// The word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
-    Healthy,
-    Degraded,
-    Unavailable,
+/// Judges a cluster by what one node says.
+pub(super) fn of(overview: &ClusterOverview, readiness: &Readiness) -> Health {
+    let recovery = |recovery: &ClusterRecovery| RecoveryView {
+        lost_nodes: recovery.lost_nodes.clone(),
+        rebuilt_shards: recovery.rebuilt_shards.clone(),
+        emptied_shards: recovery.emptied_shards.clone(),
+        ..RecoveryView::default()
+    };
+    let recoveries = overview.recoveries.iter().map(recovery).collect();
+    let not_ready = (!readiness.ready).then(|| failed(readiness));
+    Health::of(&ClusterReport { recoveries, ..report(&overview.cluster) }, not_ready.as_deref())
 }
 
-impl State {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Degraded => "degraded",
-            Self::Unavailable => "unavailable",
-        }
+/// The states and roles in a cluster, without addresses and figures.
+pub(super) fn report(cluster: &Cluster) -> ClusterReport {
+    let node = |node: &NodeStatus| NodeView {
+        id: node.id.clone(),
+        state: node.state.clone(),
+        ..NodeView::default()
+    };
+    ClusterReport {
+        replication_factor: cluster.replication_factor,
+        answered_by: cluster.answered_by.clone(),
+        quorum: cluster.quorum,
+        nodes: cluster.nodes.iter().map(node).collect(),
+        shards: cluster.shards.iter().map(shard).collect(),
+        warnings: cluster.warnings.clone(),
+        ..ClusterReport::default()
     }
 }
 
-/// The word and why.
-#[derive(Clone, Debug)]
-pub(super) struct Health {
-    pub(super) state: State,
-    /// The worst first; none where all is well.
-    pub(super) reasons: Vec<String>,
-    /// What is there, which is all there is to say of a healthy one.
-    there: String,
-}
-
-impl Health {
-    /// Judges a cluster by what one node says.
-    pub(super) fn of(overview: &ClusterOverview, readiness: &Readiness) -> Self {
-        let cluster = &overview.cluster;
-        let mut reasons = Vec::new();
-        let shards = cluster.shards.len();
-        let in_state = |state| cluster.shards.iter().filter(|shard| shard.state == state).count();
-        let (leaderless, closed) = (in_state("no_leader"), in_state("closed"));
-        let no_quorum = cluster.quorum == Some(false);
-        if no_quorum {
-            let node = &cluster.answered_by;
-            reasons.push(format!("no quorum: {node} hears no leader of the catalog"));
-        }
-        if leaderless > 0 {
-            let have = if leaderless == 1 { "has" } else { "have" };
-            reasons.push(format!("{leaderless} of {shards} shards {have} no leader"));
-        }
-        if closed > 0 {
-            reasons.push(format!("{closed} of {shards} shards {} closed", are(closed)));
-        }
-        reasons.extend(full_disks(cluster));
-        reasons.extend(full_memory(cluster));
-        reasons
-            .extend(["down", "suspect"].into_iter().filter_map(|state| nodes_in(cluster, state)));
-        let short =
-            cluster.shards.iter().filter(|shard| copies::are_missing(cluster, shard)).count();
-        if short > 0 {
-            reasons.push(format!("{short} of {shards} shards {} under-replicated", are(short)));
-        }
-        reasons.extend(lagging(cluster));
-        let quarantined = replicas(cluster).filter(|replica| replica.role == "quarantined").count();
-        if quarantined > 0 {
-            let all = replicas(cluster).count();
-            reasons
-                .push(format!("{quarantined} of {all} replicas {} quarantined", are(quarantined)));
-        }
-        if cluster.warnings.iter().any(|warning| warning.starts_with(CATALOG_QUARANTINED)) {
-            reasons.push("a replica of the catalog is quarantined".into());
-        }
-        reasons.extend(copies::fragility(overview));
-        if !readiness.ready {
-            reasons.push(format!("{} is not ready ({})", cluster.answered_by, failed(readiness)));
-        }
-        let nothing_served = shards > 0 && leaderless + closed == shards;
-        let state = match reasons.is_empty() {
-            true => State::Healthy,
-            false if no_quorum || nothing_served => State::Unavailable,
-            false => State::Degraded,
-        };
-        let active = cluster.nodes.iter().filter(|node| node.state == "active").count();
-        let there = format!(
-            "{active} of {} nodes are active, {} of {shards} shards are served",
-            cluster.nodes.len(),
-            in_state("serving")
-        );
-        Self { state, reasons, there }
+/// The same for a shard.
+pub(super) fn shard(shard: &ShardStatus) -> ShardView {
+    let replica = |replica: &ReplicaStatus| ReplicaView {
+        node: replica.node.clone(),
+        role: replica.role.clone(),
+        ..ReplicaView::default()
+    };
+    ShardView {
+        state: shard.state.clone(),
+        under_replicated: shard.under_replicated,
+        replicas: shard.replicas.iter().map(replica).collect(),
+        ..ShardView::default()
     }
-
-    pub(super) fn document(&self) -> serde_json::Value {
-        json!({ "state": self.state.as_str(), "reasons": self.reasons })
-    }
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = if self.reasons.is_empty() { &self.there } else { &self.reasons.join("; ") };
-        write!(f, "{}: {why}", self.state.as_str())
-    }
-}
-
-fn are(count: usize) -> &'static str {
-    if count == 1 { "is" } else { "are" }
 }
 
 /// The checks that do not hold, and why.
@@ -131,56 +57,4 @@ pub(super) fn failed(readiness: &Readiness) -> String {
     let failed = readiness.checks.iter().filter(|check| !check.ok);
     let failed: Vec<_> = failed.map(|check| format!("{}: {}", check.name, check.detail)).collect();
     failed.join("; ")
-}
-
-fn nodes_in(cluster: &Cluster, state: &str) -> Option<String> {
-    let nodes = cluster.nodes.iter().filter(|node| node.state == state);
-    let names: Vec<_> = nodes.map(|node| node.id.as_str()).collect();
-    let are = are(names.len());
-    Some(format!("{} {are} {state}", named(cluster, &names)?))
-}
-
-/// Nodes whose disk is full, and what helps.
-fn full_disks(cluster: &Cluster) -> Option<String> {
-    let full = cluster.warnings.iter().filter_map(|warning| FullDisk::parse(warning));
-    let names: Vec<_> = full.map(|full| full.node).collect();
-    let disks = if names.len() == 1 { "disk is" } else { "disks are" };
-    let nodes = named(cluster, &names)?;
-    let remedy = match cluster.nodes.iter().any(|node| node.state == "down") {
-        true => {
-            "free space there, or start the nodes that are down; until then deletes and reads may fail too"
-        }
-        false => "free space there, enlarge the disk, or delete keys",
-    };
-    Some(format!("puts are refused if they need {nodes}, whose {disks} full: {remedy}"))
-}
-
-/// Nodes whose memory is full, and what helps.
-fn full_memory(cluster: &Cluster) -> Option<String> {
-    let full = cluster.warnings.iter().filter_map(|warning| FullMemory::parse(warning));
-    let nodes = named(cluster, &full.map(|full| full.node).collect::<Vec<_>>())?;
-    Some(format!(
-        "puts are refused because the memory of {nodes} is full: delete keys, or give more memory"
-    ))
-}
-
-/// Nodes whose replicas wait for snapshots.
-fn lagging(cluster: &Cluster) -> Option<String> {
-    let lagging = cluster.warnings.iter().filter_map(|warning| Lagging::parse(warning));
-    let names: Vec<_> = lagging.map(|lagging| lagging.node).collect();
-    Some(format!("{} {} still catching up", named(cluster, &names)?, are(names.len())))
-}
-
-/// `node a`, `nodes a, b`, or how many they are.
-fn named(cluster: &Cluster, names: &[&str]) -> Option<String> {
-    match names {
-        [] => None,
-        [only] => Some(format!("node {only}")),
-        _ if names.len() <= NAMED_MAX => Some(format!("nodes {}", names.join(", "))),
-        _ => Some(format!("{} of {} nodes", names.len(), cluster.nodes.len())),
-    }
-}
-
-fn replicas(cluster: &Cluster) -> impl Iterator<Item = &ReplicaStatus> {
-    cluster.shards.iter().flat_map(|shard| &shard.replicas)
 }

@@ -2,7 +2,6 @@
 
 mod change;
 mod conditions;
-mod copies;
 mod health;
 mod lift_refusal;
 mod recover;
@@ -19,11 +18,11 @@ mod wait;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use ringfort_api::health::State;
 use ringfort_client::{Client, Cluster, Endpoint, Error};
 use ringfort_types::{Code, Key};
 use serde_json::json;
 
-use self::health::{Health, State};
 use super::confirm::{Decision, decide};
 use crate::arguments::{ChangeArguments, ClusterArguments, ClusterCommand, UpgradeCommand};
 use crate::exit::{Exit, Failure};
@@ -96,7 +95,7 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
             output::print(output::with_coloured_state(&text).as_bytes())?;
         }
     }
-    Ok(match Health::of(&overview, &readiness).state {
+    Ok(match health::of(&overview, &readiness).state {
         State::Healthy | State::Degraded => Exit::Done,
         State::Unavailable => Exit::NotDone,
     })

@@ -4,7 +4,7 @@ use ringfort_client::{Cluster, ReplicaStatus, Route};
 use ringfort_types::Key;
 
 use super::tables::{self, Roles};
-use super::{copies, status};
+use super::{health, status};
 use crate::output;
 
 const NAME_COLUMNS: usize = 10;
@@ -29,7 +29,7 @@ pub(super) fn text(key: &[u8], route: &Route, cluster: &Cluster) -> String {
             rows.push(("advice", advice(route, cluster)));
         }
     }
-    if copies::are_missing(cluster, shard) && shard.leader.is_some() {
+    if health::report(cluster).lacks_copies(&health::shard(shard)) && shard.leader.is_some() {
         let wanted = cluster.replication_factor;
         rows.push((
             "warning",

@@ -17,9 +17,8 @@ use ringfort_client::{
 };
 use serde_json::json;
 
-use super::health::Health;
 use super::tables::{self, Roles};
-use super::{conditions, copies, tasks};
+use super::{conditions, health, tasks};
 use crate::output;
 
 const SHARDS_SHOWN: usize = 10;
@@ -34,8 +33,9 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         *states.entry(shard.state.as_str()).or_default() += 1;
     }
     let short = cluster.shards.iter().filter(|shard| shard.under_replicated).count();
+    let health = health::of(overview, readiness);
     json!({
-        "health": Health::of(overview, readiness).document(),
+        "health": { "state": health.state.as_str(), "reasons": health.reasons },
         "cluster_id": cluster.cluster_id,
         "epoch": cluster.epoch,
         "answered_by": cluster.answered_by,
@@ -63,7 +63,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
 pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: bool) -> String {
     let cluster = &overview.cluster;
     let mut text =
-        format!("{}\n{}", Health::of(overview, readiness), tasks::text(overview, has_bars));
+        format!("{}\n{}", health::of(overview, readiness), tasks::text(overview, has_bars));
     text += &format!(
         "cluster {} at epoch {}, seen from {}: {} shards, replication factor {}; {}\n",
         cluster.cluster_id,
@@ -73,7 +73,8 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
         cluster.replication_factor,
         totals_text(cluster),
     );
-    if let Some(copies) = copies::text(cluster) {
+    let report = health::report(cluster);
+    if let Some(copies) = report.few_copies() {
         text += &format!("{copies}\n");
     }
     text.extend(overview.upgrade.as_ref().map(super::upgrade::text));
@@ -88,8 +89,8 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
     if !conditions.is_empty() {
         text += &format!("\n{conditions}");
     }
-    let shown = |shard| Some((Problem::of(cluster, shard)?, shard));
-    let mut wrong: Vec<_> = cluster.shards.iter().filter_map(shown).collect();
+    let shown = |(shard, view)| Some((Problem::of(shard, report.lacks_copies(view))?, shard));
+    let mut wrong: Vec<_> = cluster.shards.iter().zip(&report.shards).filter_map(shown).collect();
     // A stable sort: by shard among those that are equally bad.
     wrong.sort_by_key(|(problem, _)| *problem);
     if !wrong.is_empty() {
@@ -210,12 +211,12 @@ enum Problem {
 }
 
 impl Problem {
-    fn of(cluster: &Cluster, shard: &ShardStatus) -> Option<Self> {
+    fn of(shard: &ShardStatus, lacks_copies: bool) -> Option<Self> {
         match shard.state.as_str() {
             "closed" => Some(Self::Closed),
             "no_leader" => Some(Self::NoLeader),
             _ if damaged(shard).is_some() => Some(Self::Quarantined),
-            _ => copies::are_missing(cluster, shard).then_some(Self::UnderReplicated),
+            _ => lacks_copies.then_some(Self::UnderReplicated),
         }
     }
 

@@ -3,7 +3,7 @@
 //! A shard has at most one replica on each node. A cluster of fewer nodes than the replication factor has all the copies that
 //! it can have. A copy that is missing although a node is there for it is a fault.
 
-use ringfort_client::{Cluster, ClusterOverview, ClusterRecovery, ShardStatus};
+use crate::report::{ClusterReport, RecoveryView, ShardView};
 
 /// The fewest copies of which a majority is left after a failure.
 const TOLERANT_MIN: usize = 3;
@@ -16,7 +16,7 @@ struct Copies {
 }
 
 impl Copies {
-    fn of(cluster: &Cluster, shard: &ShardStatus) -> Self {
+    fn of(cluster: &ClusterReport, shard: &ShardView) -> Self {
         let mut copies = Self { stored: 0, working: 0 };
         for replica in &shard.replicas {
             let node = cluster.nodes.iter().find(|node| node.id == replica.node);
@@ -29,8 +29,21 @@ impl Copies {
     }
 }
 
-/// Whether a shard has fewer working copies than its cluster has nodes for.
-pub(super) fn are_missing(cluster: &Cluster, shard: &ShardStatus) -> bool {
+impl ClusterReport {
+    /// Whether a shard has fewer working copies than its cluster has nodes for.
+    #[must_use]
+    pub fn lacks_copies(&self, shard: &ShardView) -> bool {
+        are_missing(self, shard)
+    }
+
+    /// A sentence with the fewest copies that a shard has, if the cluster has fewer nodes than configured copies.
+    #[must_use]
+    pub fn few_copies(&self) -> Option<String> {
+        text(self)
+    }
+}
+
+fn are_missing(cluster: &ClusterReport, shard: &ShardView) -> bool {
     let (members, wanted) = (members(cluster), configured(cluster));
     if !shard.under_replicated || members >= wanted {
         return shard.under_replicated;
@@ -42,29 +55,27 @@ pub(super) fn are_missing(cluster: &Cluster, shard: &ShardStatus) -> bool {
 
 /// Says that a cluster which is meant to survive a failure has too few nodes for that, and what helps. One that has only ever had one
 /// copy is not meant to. With enough nodes, copies that do not work [are missing](are_missing).
-pub(super) fn fragility(
-    ClusterOverview { cluster, recoveries, .. }: &ClusterOverview,
-) -> Option<String> {
+pub(super) fn fragility(cluster: &ClusterReport) -> Option<String> {
     let members = members(cluster);
     if configured(cluster) < TOLERANT_MIN || members >= TOLERANT_MIN {
         return None;
     }
     // Only a recovery leaves one copy of several without a change of the replication factor.
-    let lost_copies = |recovery: &ClusterRecovery| {
+    let lost_copies = |recovery: &RecoveryView| {
         !recovery.lost_nodes.is_empty()
             && recovery.rebuilt_shards.len() + recovery.emptied_shards.len() > 0
     };
     let has_several = cluster.shards.iter().any(|shard| Copies::of(cluster, shard).stored > 1);
     // No node can join a cluster that has stopped already.
-    if cluster.quorum == Some(false) || !has_several && !recoveries.iter().any(lost_copies) {
+    if cluster.quorum == Some(false) || !has_several && !cluster.recoveries.iter().any(lost_copies)
+    {
         return None;
     }
     let add = if members == 2 { "a node" } else { "two nodes" };
     Some(format!("one more failure would stop the cluster: add {add}"))
 }
 
-/// The fewest copies that a shard has, if the cluster has fewer nodes than configured copies.
-pub(super) fn text(cluster: &Cluster) -> Option<String> {
+fn text(cluster: &ClusterReport) -> Option<String> {
     let wanted = configured(cluster);
     let all = || cluster.shards.iter().map(|shard| Copies::of(cluster, shard));
     let Copies { stored, working } = all().min_by_key(|copies| (copies.stored, copies.working))?;
@@ -85,10 +96,10 @@ pub(super) fn text(cluster: &Cluster) -> Option<String> {
 }
 
 /// The nodes that can hold a copy.
-fn members(cluster: &Cluster) -> usize {
+fn members(cluster: &ClusterReport) -> usize {
     cluster.nodes.iter().filter(|node| !matches!(&*node.state, "left" | "draining")).count()
 }
 
-fn configured(cluster: &Cluster) -> usize {
+fn configured(cluster: &ClusterReport) -> usize {
     usize::try_from(cluster.replication_factor).unwrap_or(usize::MAX)
 }

@@ -1,0 +1,77 @@
+//! Metrics of the whole cluster, as this node sees it. They say what `ringfort cluster status` says.
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_api::health::{Health, State};
+use ringfort_api::{ClusterReport, ShardView};
+use ringfort_listener::metrics::encoding::{Encoded, gauge};
+
+/// What this node knows about the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterMetrics {
+    pub(crate) report: ClusterReport,
+    /// A check that keeps this node from being ready.
+    pub(crate) not_ready: Option<&'static str>,
+}
+
+impl ClusterMetrics {
+    pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        let report = &self.report;
+        let help = "1 if this node is ready, as /readyz says, otherwise 0";
+        gauge(encoder, "ringfort_node_ready", help, self.not_ready.is_none().into())?;
+
+        let present = Health::of(report, self.not_ready).state;
+        let help =
+            "1 for the state of the cluster as this node sees it, and 0 for the other states";
+        let states =
+            State::ALL.map(|state| ([("state", state.as_str())], (state == present).into()));
+        family(encoder, "ringfort_cluster_state", help, states)?;
+
+        let count = |has: &dyn Fn(&ShardView) -> bool| {
+            report.shards.iter().filter(|shard| has(shard)).count() as u64
+        };
+        let help = "Shards of the cluster, by their state as this node sees it";
+        let states = ["serving", "no_leader", "closed"];
+        let states = states.map(|state| ([("state", state)], count(&|shard| shard.state == state)));
+        family(encoder, "ringfort_cluster_shards", help, states)?;
+        let help =
+            "Shards with fewer working copies than the cluster is configured and has nodes for";
+        let short = count(&|shard| report.lacks_copies(shard));
+        gauge(encoder, "ringfort_cluster_shards_under_replicated", help, short)?;
+        let help = "Warnings that `ringfort cluster status` shows";
+        gauge(encoder, "ringfort_cluster_warnings", help, report.warnings.len() as u64)?;
+
+        let help = "1 for each member of the cluster, with its state, zone and version as this node knows them";
+        let nodes = report.nodes.iter().map(|node| {
+            let labels = [
+                ("node", &node.id),
+                ("state", &node.state),
+                ("zone", &node.zone),
+                ("version", &node.version),
+            ];
+            (labels.map(|(name, value)| (name, value.as_str())), 1)
+        });
+        family(encoder, "ringfort_cluster_node_info", help, nodes)?;
+        let help = "1 for each problem that a member has announced, by `node` and `problem`";
+        let problems = report.conditions.iter().flat_map(|node| {
+            node.problems
+                .iter()
+                .map(|problem| ([("node", &*node.node), ("problem", &*problem.kind)], 1))
+        });
+        family(encoder, "ringfort_cluster_node_problem", help, problems)
+    }
+}
+
+fn family<'a, const N: usize>(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    series: impl IntoIterator<Item = ([(&'a str, &'a str); N], u64)>,
+) -> Encoded {
+    let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for (labels, value) in series {
+        ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
+    }
+    Ok(())
+}

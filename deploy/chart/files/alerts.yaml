@@ -1,0 +1,158 @@
+# Alert rules for Prometheus. Labels `job` and `namespace` tell clusters apart. deploy/observe/alerts.test.yaml tests each rule.
+groups:
+  - name: ringfort
+    rules:
+      - alert: RingfortUnavailable
+        expr: 'min by (job, namespace) (ringfort_cluster_state{state="unavailable"}) == 1'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No node of the cluster can serve keys'
+          runbook: docs/operate/alerts.md#ringfortunavailable
+      - alert: RingfortShardsWithoutLeader
+        expr: 'min by (job, namespace) (ringfort_cluster_shards{state="no_leader"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Shards have no leader, so their keys get 503'
+          runbook: docs/operate/alerts.md#ringfortshardswithoutleader
+      - alert: RingfortShardClosed
+        expr: 'ringfort_shards{state="closed"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A shard is closed on {{ $labels.instance }}'
+          runbook: docs/operate/alerts.md#ringfortshardclosed
+      - alert: RingfortNodeDown
+        expr: 'max by (job, namespace, node) (ringfort_cluster_node_info{state="down"}) == 1'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Node {{ $labels.node }} is down'
+          runbook: docs/operate/alerts.md#ringfortnodedown
+      - alert: RingfortNotScraped
+        expr: 'up == 0 and on (job, instance) max_over_time(ringfort_build_info[1h])'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The metrics of {{ $labels.instance }} cannot be read'
+          runbook: docs/operate/alerts.md#ringfortnotscraped
+      - alert: RingfortNodeNotReady
+        expr: 'ringfort_node_ready == 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} runs, but is not ready'
+          runbook: docs/operate/alerts.md#ringfortnodenotready
+      - alert: RingfortUnderReplicated
+        expr: 'max by (job, namespace) (ringfort_cluster_shards_under_replicated) > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Shards lack copies, so they may not survive another failure'
+          runbook: docs/operate/alerts.md#ringfortunderreplicated
+      - alert: RingfortNodeProblem
+        expr: 'max by (job, namespace, node, problem) (ringfort_cluster_node_problem) == 1'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Node {{ $labels.node }} has the problem {{ $labels.problem }}'
+          runbook: docs/operate/alerts.md#ringfortnodeproblem
+      - alert: RingfortDiskFull
+        expr: 'ringfort_disk_full == 1'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} is full'
+          runbook: docs/operate/alerts.md#ringfortdiskfull
+      - alert: RingfortDiskAlmostFull
+        expr: 'ringfort_disk_free_bytes < 4 * ringfort_disk_reserve_bytes'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} is almost full'
+          runbook: docs/operate/alerts.md#ringfortdiskalmostfull
+      - alert: RingfortMemoryFull
+        expr: 'ringfort_memory_full == 1'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The memory of {{ $labels.instance }} is full'
+          runbook: docs/operate/alerts.md#ringfortmemoryfull
+      - alert: RingfortMemoryAlmostFull
+        expr: '(ringfort_memory_limit_bytes > 0) - ringfort_memory_used_bytes < 2 * ringfort_memory_reserve_bytes'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The memory of {{ $labels.instance }} is almost full'
+          runbook: docs/operate/alerts.md#ringfortmemoryalmostfull
+      - alert: RingfortRequestsFailing
+        expr: 'sum by (job, namespace) (rate(ringfort_requests_total{status=~"429|5..",operation!="other"}[5m])) / sum by (job, namespace) (rate(ringfort_requests_total{operation!="other"}[5m])) > 0.01'
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'More than 1% of the requests fail'
+          runbook: docs/operate/alerts.md#ringfortrequestsfailing
+      - alert: RingfortRequestsSlow
+        expr: 'histogram_quantile(0.99, sum by (job, namespace, le) (rate(ringfort_request_duration_seconds_bucket{operation=~"get|put|delete"}[5m]))) > 0.5'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'More than 1% of the requests for one key take over 500 ms'
+          runbook: docs/operate/alerts.md#ringfortrequestsslow
+      - alert: RingfortCompactionsFailing
+        expr: 'increase(ringfort_engine_compactions_failed_total[5m]) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Compactions fail on {{ $labels.instance }}'
+          runbook: docs/operate/alerts.md#ringfortcompactionsfailing
+      - alert: RingfortCertificateExpiring
+        expr: 'ringfort_certificate_expiry_days < 14'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.setting }} of {{ $labels.instance }} expires within two weeks'
+          runbook: docs/operate/alerts.md#ringfortcertificateexpiring
+      - alert: RingfortCertificateProblem
+        expr: 'ringfort_certificate_warnings > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} warns about its certificates'
+          runbook: docs/operate/alerts.md#ringfortcertificateproblem
+      - alert: RingfortIdentityProviderFailing
+        expr: 'ringfort_jwks_unreadable + ringfort_jwks_unusable_keys > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot use keys of the identity provider'
+          runbook: docs/operate/alerts.md#ringfortidentityproviderfailing
+      - alert: RingfortLoginsFailing
+        expr: 'sum by (job, namespace) (rate(ringfort_auth_refusals_total[5m])) > 0.1'
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: 'Requests are refused for their credentials or rights'
+          runbook: docs/operate/alerts.md#ringfortloginsfailing
+      - alert: RingfortMixedVersions
+        expr: 'count by (job, namespace) (count by (job, namespace, version) (ringfort_build_info)) > 1'
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: 'Different versions run side by side'
+          runbook: docs/operate/alerts.md#ringfortmixedversions
+      - alert: RingfortRouterSaturated
+        expr: 'ringfort_router_saturation > 0.9'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The router {{ $labels.instance }} is at its limit'
+          runbook: docs/operate/alerts.md#ringfortroutersaturated
+      - alert: RingfortLogLinesLost
+        expr: 'increase(ringfort_logging_lines_lost_total[10m]) > 0'
+        for: 5m
+        labels: {severity: info}
+        annotations:
+          summary: 'The log of {{ $labels.instance }} is incomplete'
+          runbook: docs/operate/alerts.md#ringfortloglineslost

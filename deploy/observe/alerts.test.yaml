@@ -1,0 +1,169 @@
+# promtool test rules deploy/observe/alerts.test.yaml
+# All is well for 30 minutes, and then everything goes wrong.
+rule_files: [../chart/files/alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'ringfort_build_info{version="1",instance="a:7402"}', values: '1x200'}
+      - {series: 'ringfort_disk_reserve_bytes{instance="a:7402"}', values: '100x200'}
+      - {series: 'ringfort_memory_limit_bytes{instance="a:7402"}', values: '1000x200'}
+      - {series: 'ringfort_memory_reserve_bytes{instance="a:7402"}', values: '100x200'}
+      - {series: 'ringfort_jwks_unusable_keys{instance="a:7402"}', values: '0x200'}
+      - {series: 'ringfort_requests_total{operation="put",status="200",instance="a:7402"}', values: '0+600x200'}
+      - {series: 'ringfort_request_duration_seconds_bucket{operation="put",le="2",instance="a:7402"}', values: '0+60x200'}
+      - {series: 'ringfort_request_duration_seconds_bucket{operation="put",le="+Inf",instance="a:7402"}', values: '0+60x200'}
+      - {series: 'ringfort_cluster_state{state="unavailable",instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_cluster_shards{state="no_leader",instance="a:7402"}', values: '0x30 3x170'}
+      - {series: 'ringfort_shards{state="closed",instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_cluster_node_info{node="b",state="down",instance="a:7402"}', values: '_x30 1x170'}
+      - {series: 'up{instance="a:7402"}', values: '1x30 0x170'}
+      - {series: 'ringfort_node_ready{instance="a:7402"}', values: '1x30 0x170'}
+      - {series: 'ringfort_cluster_shards_under_replicated{instance="a:7402"}', values: '0x30 5x170'}
+      - {series: 'ringfort_cluster_node_problem{node="b",problem="slow_disk",instance="a:7402"}', values: '_x30 1x170'}
+      - {series: 'ringfort_disk_full{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_disk_free_bytes{instance="a:7402"}', values: '900x30 300x170'}
+      - {series: 'ringfort_memory_full{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_memory_used_bytes{instance="a:7402"}', values: '100x30 900x170'}
+      - {series: 'ringfort_requests_total{operation="put",status="503",instance="a:7402"}', values: '0x30 0+60x170'}
+      - {series: 'ringfort_request_duration_seconds_bucket{operation="put",le="0.1",instance="a:7402"}', values: '0+60x30 1800+0x170'}
+      - {series: 'ringfort_engine_compactions_failed_total{instance="a:7402"}', values: '0x30 0+1x170'}
+      - {series: 'ringfort_certificate_expiry_days{setting="security.peer_cert",instance="a:7402"}', values: '200x30 9x170'}
+      - {series: 'ringfort_certificate_warnings{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_jwks_unreadable{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_auth_refusals_total{code="unauthenticated",instance="a:7402"}', values: '0x30 0+60x170'}
+      - {series: 'ringfort_build_info{version="9",instance="b:7402"}', values: '_x30 1x170'}
+      - {series: 'ringfort_router_saturation{instance="a:7402"}', values: '0.2x30 0.95x170'}
+      - {series: 'ringfort_logging_lines_lost_total{instance="a:7402"}', values: '0x30 0+5x170'}
+    alert_rule_test:
+      - {alertname: RingfortUnavailable, eval_time: 29m}
+      - alertname: RingfortUnavailable
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical"}
+            exp_annotations: {"summary": "No node of the cluster can serve keys", "runbook": "docs/operate/alerts.md#ringfortunavailable"}
+      - {alertname: RingfortShardsWithoutLeader, eval_time: 29m}
+      - alertname: RingfortShardsWithoutLeader
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical"}
+            exp_annotations: {"summary": "Shards have no leader, so their keys get 503", "runbook": "docs/operate/alerts.md#ringfortshardswithoutleader"}
+      - {alertname: RingfortShardClosed, eval_time: 29m}
+      - alertname: RingfortShardClosed
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical", "instance": "a:7402", "state": "closed"}
+            exp_annotations: {"summary": "A shard is closed on a:7402", "runbook": "docs/operate/alerts.md#ringfortshardclosed"}
+      - {alertname: RingfortNodeDown, eval_time: 29m}
+      - alertname: RingfortNodeDown
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "node": "b"}
+            exp_annotations: {"summary": "Node b is down", "runbook": "docs/operate/alerts.md#ringfortnodedown"}
+      - {alertname: RingfortNotScraped, eval_time: 29m}
+      - alertname: RingfortNotScraped
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "The metrics of a:7402 cannot be read", "runbook": "docs/operate/alerts.md#ringfortnotscraped"}
+      - {alertname: RingfortNodeNotReady, eval_time: 29m}
+      - alertname: RingfortNodeNotReady
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "a:7402 runs, but is not ready", "runbook": "docs/operate/alerts.md#ringfortnodenotready"}
+      - {alertname: RingfortUnderReplicated, eval_time: 29m}
+      - alertname: RingfortUnderReplicated
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "Shards lack copies, so they may not survive another failure", "runbook": "docs/operate/alerts.md#ringfortunderreplicated"}
+      - {alertname: RingfortNodeProblem, eval_time: 29m}
+      - alertname: RingfortNodeProblem
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "node": "b", "problem": "slow_disk"}
+            exp_annotations: {"summary": "Node b has the problem slow_disk", "runbook": "docs/operate/alerts.md#ringfortnodeproblem"}
+      - {alertname: RingfortDiskFull, eval_time: 29m}
+      - alertname: RingfortDiskFull
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical", "instance": "a:7402"}
+            exp_annotations: {"summary": "The disk of a:7402 is full", "runbook": "docs/operate/alerts.md#ringfortdiskfull"}
+      - {alertname: RingfortDiskAlmostFull, eval_time: 29m}
+      - alertname: RingfortDiskAlmostFull
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "The disk of a:7402 is almost full", "runbook": "docs/operate/alerts.md#ringfortdiskalmostfull"}
+      - {alertname: RingfortMemoryFull, eval_time: 29m}
+      - alertname: RingfortMemoryFull
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical", "instance": "a:7402"}
+            exp_annotations: {"summary": "The memory of a:7402 is full", "runbook": "docs/operate/alerts.md#ringfortmemoryfull"}
+      - {alertname: RingfortMemoryAlmostFull, eval_time: 29m}
+      - alertname: RingfortMemoryAlmostFull
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "The memory of a:7402 is almost full", "runbook": "docs/operate/alerts.md#ringfortmemoryalmostfull"}
+      - {alertname: RingfortRequestsFailing, eval_time: 29m}
+      - alertname: RingfortRequestsFailing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical"}
+            exp_annotations: {"summary": "More than 1% of the requests fail", "runbook": "docs/operate/alerts.md#ringfortrequestsfailing"}
+      - {alertname: RingfortRequestsSlow, eval_time: 29m}
+      - alertname: RingfortRequestsSlow
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "More than 1% of the requests for one key take over 500 ms", "runbook": "docs/operate/alerts.md#ringfortrequestsslow"}
+      - {alertname: RingfortCompactionsFailing, eval_time: 29m}
+      - alertname: RingfortCompactionsFailing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "Compactions fail on a:7402", "runbook": "docs/operate/alerts.md#ringfortcompactionsfailing"}
+      - {alertname: RingfortCertificateExpiring, eval_time: 29m}
+      - alertname: RingfortCertificateExpiring
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402", "setting": "security.peer_cert"}
+            exp_annotations: {"summary": "security.peer_cert of a:7402 expires within two weeks", "runbook": "docs/operate/alerts.md#ringfortcertificateexpiring"}
+      - {alertname: RingfortCertificateProblem, eval_time: 29m}
+      - alertname: RingfortCertificateProblem
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "a:7402 warns about its certificates", "runbook": "docs/operate/alerts.md#ringfortcertificateproblem"}
+      - {alertname: RingfortIdentityProviderFailing, eval_time: 29m}
+      - alertname: RingfortIdentityProviderFailing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "a:7402 cannot use keys of the identity provider", "runbook": "docs/operate/alerts.md#ringfortidentityproviderfailing"}
+      - {alertname: RingfortLoginsFailing, eval_time: 29m}
+      - alertname: RingfortLoginsFailing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "info"}
+            exp_annotations: {"summary": "Requests are refused for their credentials or rights", "runbook": "docs/operate/alerts.md#ringfortloginsfailing"}
+      - {alertname: RingfortMixedVersions, eval_time: 29m}
+      - alertname: RingfortMixedVersions
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "info"}
+            exp_annotations: {"summary": "Different versions run side by side", "runbook": "docs/operate/alerts.md#ringfortmixedversions"}
+      - {alertname: RingfortRouterSaturated, eval_time: 29m}
+      - alertname: RingfortRouterSaturated
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
+            exp_annotations: {"summary": "The router a:7402 is at its limit", "runbook": "docs/operate/alerts.md#ringfortroutersaturated"}
+      - {alertname: RingfortLogLinesLost, eval_time: 29m}
+      - alertname: RingfortLogLinesLost
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "info", "instance": "a:7402"}
+            exp_annotations: {"summary": "The log of a:7402 is incomplete", "runbook": "docs/operate/alerts.md#ringfortloglineslost"}

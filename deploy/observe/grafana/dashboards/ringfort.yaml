@@ -1,0 +1,3 @@
+apiVersion: 1
+providers:
+  - {name: Ringfort, type: file, options: {path: /etc/ringfort/dashboard.json}}

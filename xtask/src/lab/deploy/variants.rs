@@ -19,7 +19,7 @@ pub(super) fn manifests(shell: &Shell) -> anyhow::Result<()> {
     shell.wait_for("ringfort kv put k v --endpoint https://ringfort:7500", "")
 }
 
-/// Certificates as cert-manager would issue them, and their renewal without a restart.
+/// Certificates as cert-manager would issue them, and their renewal without a restart. A patch spares the volume.
 pub(super) fn given_certificates(shell: &Shell) -> anyhow::Result<()> {
     const ISSUE: &str = r#"
 cd "$FILES"
@@ -36,7 +36,8 @@ issue routers "URI:router:ringfort,DNS:ringfort.$NAMESPACE.svc.cluster.local"
     shell.run(ISSUE)?;
     shell.run(
         "helm install ringfort $CHART --wait --timeout 10m --set nodes.replicas=1,router.replicas=1,router.autoscaler.enabled=false \
-           --set tls.mode=secrets,tls.nodeSecret=nodes,tls.routerSecret=routers,networkPolicy.enabled=true
+           --set tls.mode=secrets,tls.nodeSecret=nodes,tls.routerSecret=routers,networkPolicy.enabled=true \
+           --set-json 'patches.statefulSet.spec={\"volumeClaimTemplates\": [], \"template\": {\"spec\": {\"volumes\": [{\"name\": \"data\", \"emptyDir\": {}}]}}}'
          helm test ringfort",
     )?;
     shell.run(ISSUE)?;

@@ -4,6 +4,8 @@ rule_files: [../chart/files/alerts.yaml]
 tests:
   - interval: 1m
     input_series:
+      - {series: 'ringfort_node_ready{instance="r:7402"}', values: '1x200'}
+      - {series: 'ringfort_cluster_node_info{node="r",state="down",instance="a:7402"}', values: '_x35 1x160'}
       - {series: 'ringfort_build_info{version="1",instance="a:7402"}', values: '1x200'}
       - {series: 'ringfort_disk_reserve_bytes{instance="a:7402"}', values: '100x200'}
       - {series: 'ringfort_memory_limit_bytes{instance="a:7402"}', values: '1000x200'}
@@ -12,16 +14,17 @@ tests:
       - {series: 'ringfort_requests_total{operation="put",status="200",instance="a:7402"}', values: '0+600x200'}
       - {series: 'ringfort_request_duration_seconds_bucket{operation="put",le="2",instance="a:7402"}', values: '0+60x200'}
       - {series: 'ringfort_request_duration_seconds_bucket{operation="put",le="+Inf",instance="a:7402"}', values: '0+60x200'}
+      - {series: 'ringfort_node_ready{job="gone",instance="g:7402"}', values: '1x30 _x170'}
       - {series: 'ringfort_cluster_state{state="unavailable",instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_cluster_shards{state="no_leader",instance="a:7402"}', values: '0x30 3x170'}
       - {series: 'ringfort_shards{state="closed",instance="a:7402"}', values: '0x30 1x170'}
-      - {series: 'ringfort_cluster_node_info{node="b",state="down",instance="a:7402"}', values: '_x30 1x170'}
+      - {series: 'ringfort_cluster_node_info{node="b",state="down",version="9",instance="r:7402"}', values: '_x30 1x170'}
       - {series: 'up{instance="a:7402"}', values: '1x30 0x170'}
       - {series: 'ringfort_node_ready{instance="a:7402"}', values: '1x30 0x170'}
-      - {series: 'ringfort_cluster_shards_under_replicated{instance="a:7402"}', values: '0x30 5x170'}
+      - {series: 'ringfort_cluster_shards_under_replicated{instance="r:7402"}', values: '0x30 5x170'}
       - {series: 'ringfort_cluster_node_problem{node="b",problem="slow_disk",instance="a:7402"}', values: '_x30 1x170'}
       - {series: 'ringfort_disk_full{instance="a:7402"}', values: '0x30 1x170'}
-      - {series: 'ringfort_disk_free_bytes{instance="a:7402"}', values: '900x30 300x170'}
+      - {series: 'ringfort_disk_free_bytes{instance="a:7402"}', values: '900x30 150x170'}
       - {series: 'ringfort_memory_full{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_memory_used_bytes{instance="a:7402"}', values: '100x30 900x170'}
       - {series: 'ringfort_requests_total{operation="put",status="503",instance="a:7402"}', values: '0x30 0+60x170'}
@@ -31,27 +34,33 @@ tests:
       - {series: 'ringfort_certificate_warnings{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_jwks_unreadable{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_auth_refusals_total{code="unauthenticated",instance="a:7402"}', values: '0x30 0+60x170'}
-      - {series: 'ringfort_build_info{version="9",instance="b:7402"}', values: '_x30 1x170'}
+      - {series: 'ringfort_cluster_node_info{node="r",state="active",version="1",instance="r:7402"}', values: '1x30 1x170'}
       - {series: 'ringfort_router_saturation{instance="a:7402"}', values: '0.2x30 0.95x170'}
       - {series: 'ringfort_logging_lines_lost_total{instance="a:7402"}', values: '0x30 0+5x170'}
     alert_rule_test:
+      - {alertname: RingfortNoNodeReady, eval_time: 29m}
+      - alertname: RingfortNoNodeReady
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical", "job": "gone"}
+            exp_annotations: {"summary": "No node of gone is ready", "runbook": "docs/operate/alerts.md#ringfortnonodeready"}
       - {alertname: RingfortUnavailable, eval_time: 29m}
       - alertname: RingfortUnavailable
         eval_time: 100m
         exp_alerts:
           - exp_labels: {"severity": "critical"}
-            exp_annotations: {"summary": "No node of the cluster can serve keys", "runbook": "docs/operate/alerts.md#ringfortunavailable"}
-      - {alertname: RingfortShardsWithoutLeader, eval_time: 29m}
-      - alertname: RingfortShardsWithoutLeader
+            exp_annotations: {"summary": "The cluster has lost its majority, or serves no shard", "runbook": "docs/operate/alerts.md#ringfortunavailable"}
+      - {alertname: RingfortShardsUnavailable, eval_time: 29m}
+      - alertname: RingfortShardsUnavailable
         eval_time: 100m
         exp_alerts:
-          - exp_labels: {"severity": "critical"}
-            exp_annotations: {"summary": "Shards have no leader, so their keys get 503", "runbook": "docs/operate/alerts.md#ringfortshardswithoutleader"}
+          - exp_labels: {"severity": "critical", "state": "no_leader"}
+            exp_annotations: {"summary": "Shards are in the state no_leader, so their keys get 503", "runbook": "docs/operate/alerts.md#ringfortshardsunavailable"}
       - {alertname: RingfortShardClosed, eval_time: 29m}
       - alertname: RingfortShardClosed
         eval_time: 100m
         exp_alerts:
-          - exp_labels: {"severity": "critical", "instance": "a:7402", "state": "closed"}
+          - exp_labels: {"severity": "warning", "instance": "a:7402", "state": "closed"}
             exp_annotations: {"summary": "A shard is closed on a:7402", "runbook": "docs/operate/alerts.md#ringfortshardclosed"}
       - {alertname: RingfortNodeDown, eval_time: 29m}
       - alertname: RingfortNodeDown
@@ -87,7 +96,7 @@ tests:
       - alertname: RingfortDiskFull
         eval_time: 100m
         exp_alerts:
-          - exp_labels: {"severity": "critical", "instance": "a:7402"}
+          - exp_labels: {"severity": "warning", "instance": "a:7402"}
             exp_annotations: {"summary": "The disk of a:7402 is full", "runbook": "docs/operate/alerts.md#ringfortdiskfull"}
       - {alertname: RingfortDiskAlmostFull, eval_time: 29m}
       - alertname: RingfortDiskAlmostFull
@@ -154,7 +163,7 @@ tests:
         eval_time: 100m
         exp_alerts:
           - exp_labels: {"severity": "info"}
-            exp_annotations: {"summary": "Different versions run side by side", "runbook": "docs/operate/alerts.md#ringfortmixedversions"}
+            exp_annotations: {"summary": "The nodes run different versions", "runbook": "docs/operate/alerts.md#ringfortmixedversions"}
       - {alertname: RingfortRouterSaturated, eval_time: 29m}
       - alertname: RingfortRouterSaturated
         eval_time: 100m

@@ -2,36 +2,43 @@
 groups:
   - name: ringfort
     rules:
+      - alert: RingfortNoNodeReady
+        expr: 'count by (job, namespace) (max_over_time(ringfort_node_ready[1d])) unless count by (job, namespace) (ringfort_node_ready == 1)'
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No node of {{ $labels.job }} is ready'
+          runbook: docs/operate/alerts.md#ringfortnonodeready
       - alert: RingfortUnavailable
         expr: 'min by (job, namespace) (ringfort_cluster_state{state="unavailable"}) == 1'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'No node of the cluster can serve keys'
+          summary: 'The cluster has lost its majority, or serves no shard'
           runbook: docs/operate/alerts.md#ringfortunavailable
-      - alert: RingfortShardsWithoutLeader
-        expr: 'min by (job, namespace) (ringfort_cluster_shards{state="no_leader"}) > 0'
+      - alert: RingfortShardsUnavailable
+        expr: 'min by (job, namespace, state) (ringfort_cluster_shards{state!="serving"}) > 0'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Shards have no leader, so their keys get 503'
-          runbook: docs/operate/alerts.md#ringfortshardswithoutleader
+          summary: 'Shards are in the state {{ $labels.state }}, so their keys get 503'
+          runbook: docs/operate/alerts.md#ringfortshardsunavailable
       - alert: RingfortShardClosed
         expr: 'ringfort_shards{state="closed"} > 0'
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: 'A shard is closed on {{ $labels.instance }}'
           runbook: docs/operate/alerts.md#ringfortshardclosed
       - alert: RingfortNodeDown
-        expr: 'max by (job, namespace, node) (ringfort_cluster_node_info{state="down"}) == 1'
+        expr: 'max by (job, namespace, node) (ringfort_cluster_node_info{state="down"} and on (job, namespace, instance) ringfort_node_ready == 1) == 1'
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: 'Node {{ $labels.node }} is down'
           runbook: docs/operate/alerts.md#ringfortnodedown
       - alert: RingfortNotScraped
-        expr: 'up == 0 and on (job, instance) max_over_time(ringfort_build_info[1h])'
+        expr: 'up == 0 and on (job, namespace, instance) max_over_time(ringfort_build_info[1d])'
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -45,7 +52,7 @@ groups:
           summary: '{{ $labels.instance }} runs, but is not ready'
           runbook: docs/operate/alerts.md#ringfortnodenotready
       - alert: RingfortUnderReplicated
-        expr: 'max by (job, namespace) (ringfort_cluster_shards_under_replicated) > 0'
+        expr: 'max by (job, namespace) (ringfort_cluster_shards_under_replicated and on (job, namespace, instance) ringfort_node_ready == 1) > 0'
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -61,12 +68,12 @@ groups:
       - alert: RingfortDiskFull
         expr: 'ringfort_disk_full == 1'
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: 'The disk of {{ $labels.instance }} is full'
           runbook: docs/operate/alerts.md#ringfortdiskfull
       - alert: RingfortDiskAlmostFull
-        expr: 'ringfort_disk_free_bytes < 4 * ringfort_disk_reserve_bytes'
+        expr: 'ringfort_disk_free_bytes < 2 * ringfort_disk_reserve_bytes'
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -136,11 +143,11 @@ groups:
           summary: 'Requests are refused for their credentials or rights'
           runbook: docs/operate/alerts.md#ringfortloginsfailing
       - alert: RingfortMixedVersions
-        expr: 'count by (job, namespace) (count by (job, namespace, version) (ringfort_build_info)) > 1'
+        expr: 'count by (job, namespace) (count by (job, namespace, version) (ringfort_cluster_node_info{version!=""})) > 1'
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: 'Different versions run side by side'
+          summary: 'The nodes run different versions'
           runbook: docs/operate/alerts.md#ringfortmixedversions
       - alert: RingfortRouterSaturated
         expr: 'ringfort_router_saturation > 0.9'

@@ -26,13 +26,23 @@
 {{- concat (list $name $inNamespace (print $inNamespace ".svc") (include "ringfort.host" .)) .Values.tls.extraHosts | toJson -}}
 {{- end -}}
 
+{{/* The highest number of a pod that has a claim, or -1. Without a cluster to ask, it is -1. */}}
+{{- define "ringfort.highestClaim" -}}
+{{- $prefix := printf "data-%s-" (include "ringfort.name" .) -}}
+{{- $highest := -1 -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- if regexMatch (print "^" $prefix "[0-9]+$") .metadata.name -}}
+{{- $highest = max $highest (trimPrefix $prefix .metadata.name | atoi) -}}
+{{- end -}}
+{{- end -}}
+{{- $highest -}}
+{{- end -}}
+
 {{/* The names of the first three pods, as a list in JSON. Only the first, if there has never been another. */}}
 {{- define "ringfort.founders" -}}
 {{- $founders := list -}}
 {{- $count := 3 -}}
-{{- if eq (int .Values.nodes.replicas) 1 -}}
-{{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" (include "ringfort.name" .))) }}{{ $count = 1 }}{{ end -}}
-{{- end -}}
+{{- if and (eq (int .Values.nodes.replicas) 1) (lt (include "ringfort.highestClaim" . | atoi) 1) }}{{ $count = 1 }}{{ end -}}
 {{- range until $count -}}
 {{- $founders = append $founders (printf "%s-%d.%s" (include "ringfort.name" $) . (include "ringfort.domain" $)) -}}
 {{- end -}}

@@ -117,9 +117,9 @@ spec:
 {{- fail "nodes.replicas: two nodes are less available than one. Choose 1, or 3 and more" }}
 {{- end }}
 {{- /* Old values return by accident: after a failed upgrade, or in a new installation. */}}
-{{- $next := printf "%s-%d" (include "ringfort.name" .) $replicas }}
-{{- if and $replicas (not .Values.nodes.drained) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print "data-" $next)) }}
-{{- fail (printf "nodes.replicas=%d leaves out %s, which has a volume. Raise it, or drain the higher nodes and add --set nodes.drained=true. If they are removed, delete their claims" $replicas $next) }}
+{{- $highest := include "ringfort.highestClaim" . | atoi }}
+{{- if and $replicas (not .Values.nodes.drained) (ge $highest $replicas) }}
+{{- fail (printf "nodes.replicas=%d leaves out %s-%d, which has a volume. Raise it, or drain the higher nodes and add --set nodes.drained=true. If they are removed, delete their claims" $replicas (include "ringfort.name" .) $highest) }}
 {{- end }}
 
 {{- include "ringfort.manifest" (list . "formation" "-formation") }}

@@ -31,7 +31,7 @@ pub enum State {
     Healthy,
     /// Something is missing, but keys are served.
     Degraded,
-    /// No key is served.
+    /// The catalog has no leader, or no shard is served.
     Unavailable,
 }
 

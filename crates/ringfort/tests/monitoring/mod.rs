@@ -108,8 +108,12 @@ fn a_real_prometheus_fills_the_dashboard_and_names_a_dead_node() {
     let queries = Vec::from_iter(panels.filter_map(|panel| panel["targets"].as_array()).flatten());
     assert!(queries.len() > 20);
     for query in queries {
-        let query =
-            query["expr"].as_str().unwrap().replace("$job", ".+").replace("$__rate_interval", "1m");
+        let query = query["expr"]
+            .as_str()
+            .unwrap()
+            .replace("$job", ".*")
+            .replace("$namespace", ".*")
+            .replace("$__rate_interval", "1m");
         // A put may meet an election. Only its traces in the metrics matter.
         prometheus.await_data(&query, || drop(client.put("key", b"value").unwrap()));
     }
@@ -138,7 +142,19 @@ fn a_real_prometheus_fills_the_dashboard_and_names_a_dead_node() {
         prometheus.await_data(&query, || {});
     }
     cluster.kill(1).unwrap();
-    for alert in ["Unavailable", "ShardsWithoutLeader", "NodeNotReady"] {
+    for alert in ["Unavailable", "ShardsUnavailable", "NodeNotReady", "NoNodeReady"] {
         prometheus.await_data(&is_raised(alert, ""), || {});
     }
+}
+
+#[test]
+fn a_node_without_a_cluster_says_that_it_is_not_ready() {
+    let mut cluster = Cluster::prepare(3, 3, |_, options| options.binary(executable())).unwrap();
+    cluster.spawn(0).unwrap();
+    let scrape = || Ok(cluster.node(0).client().get("/metrics").ok());
+    let text = wait_until("the node to listen", PATIENCE, scrape).unwrap().text();
+    assert!(
+        text.contains("\nringfort_node_ready 0\n") && text.contains("\nringfort_build_info{"),
+        "{text}"
+    );
 }

@@ -18,8 +18,7 @@ pub(crate) struct ClusterMetrics {
 impl ClusterMetrics {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
         let report = &self.report;
-        let help = "1 if this node is ready, as /readyz says, otherwise 0";
-        gauge(encoder, "ringfort_node_ready", help, self.not_ready.is_none().into())?;
+        ready(encoder, self.not_ready.is_none())?;
 
         let present = Health::of(report, self.not_ready).state;
         let help =
@@ -61,6 +60,11 @@ impl ClusterMetrics {
         });
         family(encoder, "ringfort_cluster_node_problem", help, problems)
     }
+}
+
+pub(super) fn ready(encoder: &mut DescriptorEncoder<'_>, is_ready: bool) -> Encoded {
+    let help = "1 if this node is ready, as /readyz says, otherwise 0";
+    gauge(encoder, "ringfort_node_ready", help, is_ready.into())
 }
 
 fn family<'a, const N: usize>(

@@ -44,7 +44,7 @@ use crate::accounts::AccountsCopy;
 use crate::cluster::formation::Init;
 use crate::cluster::formation_status::FormationStatus;
 use crate::fatal;
-use crate::metrics::{self, ProcessMetrics};
+use crate::metrics::{self, StartingMetrics};
 use crate::options::ServerOptions;
 use crate::phase::{Phase, reached};
 use crate::start::listeners::Listeners;
@@ -348,7 +348,7 @@ impl Serving for StartingBackend {
 
     /// Figures that are not known yet are left out: zero keys would look like a loss.
     async fn metrics(&self, format: MetricsFormat) -> String {
-        metrics::write(ProcessMetrics::read(), format)
+        metrics::write(StartingMetrics, format)
     }
 
     /// Admits nothing but the body of `POST /v1/cluster/init` while there is no cluster.

@@ -191,7 +191,7 @@ fn scale(shell: &Shell, writer: &mut Writer) -> anyhow::Result<()> {
         await_healthy(shell, 5)
     })?;
     writer.during("scale down without a drain, and up again", Failures::Allowed, || {
-        shell.expect("! upgrade --set nodes.replicas=3 2>&1", "leaves out ringfort-3")?;
+        shell.expect("! upgrade --set nodes.replicas=3 2>&1", "leaves out ringfort-4")?;
         shell.run("helm upgrade ringfort $CHART --reset-then-reuse-values --set nodes.replicas=3,nodes.drained=true")?;
         shell.wait_for("nodes --no-headers | wc -l", "3")?;
         shell.run("upgrade --set nodes.replicas=5,nodes.drained=false")?;

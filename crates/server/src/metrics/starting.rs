@@ -1,0 +1,20 @@
+//! Metrics of a node that waits for its cluster, or reads its data.
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use ringfort_listener::metrics::encoding::{Encoded, build_info};
+use ringfort_listener::metrics::process::ProcessMetrics;
+
+use super::cluster;
+
+/// What is known before the node serves.
+#[derive(Debug)]
+pub(crate) struct StartingMetrics;
+
+impl Collector for StartingMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Encoded {
+        cluster::ready(&mut encoder, false)?;
+        build_info(&mut encoder, &crate::build_info())?;
+        ProcessMetrics::read().encode(encoder)
+    }
+}

@@ -67,18 +67,20 @@ pub(crate) fn release(root: &Path, arguments: &[String]) -> anyhow::Result<ExitC
     let is_plain =
         |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':');
     ensure!(repository.bytes().all(is_plain), "--repository is an image's name in lower case");
-    let (scratch, output) =
-        (LabDirectory::new(&target_directory(root))?, target_directory(root).join("artifacts"));
+    let output = target_directory(root).join("artifacts");
     let shell = Shell::new(root)
         .with("VERSION", &version)
         .with("REPOSITORY", repository)
-        .with("OUTPUT", &output)
-        .with("SCRATCH", scratch.fresh("files")?)
-        .with("COMPLETIONS", scratch.fresh("completions")?);
+        .with("OUTPUT", &output);
     shell.require("docker helm dpkg-deb git")?;
-    shell.run(r#"docker version; rm -rf "$OUTPUT"; mkdir "$OUTPUT""#)?;
+    shell.run(r#"docker version; rm -rf "$OUTPUT"; mkdir -p "$OUTPUT""#)?;
 
     let executables = executables(root, &shell, has_profile)?;
+    // Not earlier: the training of the profile removes this process's directory.
+    let scratch = LabDirectory::new(&target_directory(root))?;
+    let shell = shell
+        .with("SCRATCH", scratch.fresh("files")?)
+        .with("COMPLETIONS", scratch.fresh("completions")?);
     // This machine's comes last, so that the images without an architecture in their name run here.
     let (native, own_architecture) =
         executables.last().context("this architecture is not released")?;

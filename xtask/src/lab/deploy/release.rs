@@ -33,7 +33,8 @@ images=()
 for target in $TARGETS; do
   image=$REPOSITORY-$target
   image=${image%-server}:$VERSION$VARIANT
-  docker build --platform linux/$ARCHITECTURE --build-arg RINGFORT_REVISION="$(git rev-parse --short HEAD)" \
+  # The earlier builder cannot name another architecture.
+  DOCKER_BUILDKIT=1 docker build --platform linux/$ARCHITECTURE --build-arg RINGFORT_REVISION="$(git rev-parse --short HEAD)" \
     --target $target --tag $image-$ARCHITECTURE "$context"
   [ "$(docker image inspect --format '{{.Architecture}}' $image-$ARCHITECTURE)" = $ARCHITECTURE ]
   # The name that the chart uses, for a machine that loads this file.

@@ -215,6 +215,7 @@ impl FormationHost {
                     }
                 }
                 Some(FormationEffect::Warning(finding)) => tracing::warn!("{finding}"),
+                Some(FormationEffect::Notice(step)) => tracing::info!("{step}"),
             }
         }
     }

@@ -63,6 +63,13 @@ pub(super) async fn serve_one(
                 serve_frames(&shared, connection, &hello, &start).await;
             }
             Ok(Err(Rejected::Silent)) => {}
+            Ok(Err(Rejected::Refused { who, refused }))
+                if refused.code == RefusalCode::UnknownNode.as_str()
+                    && shared.options.notes.may_be_new(Instant::now(), &who) =>
+            {
+                shared.count_accepted(|stats| stats.handshakes_failed += 1);
+                tracing::debug!(remote, "{who} was refused: {}", refused.reason);
+            }
             Ok(Err(rejected)) => reject(&shared, &remote, &rejected.to_string()),
             Err(_) => reject(&shared, &remote, "the handshake took too long"),
         }

@@ -20,6 +20,8 @@ struct Notes {
     /// When something was said about strangers, and how often it was not said since.
     strangers: Option<Instant>,
     suppressed: u64,
+    /// Nodes that the map lacks, and when each was first refused.
+    unknown: BTreeMap<String, Instant>,
 }
 
 /// What is wrong with a node is said once it has lasted for so long: nodes that start, restart or form a cluster do not reach each
@@ -27,6 +29,9 @@ struct Notes {
 const LASTS: Duration = Duration::from_secs(5);
 /// At most one line about strangers in this time.
 const PAUSE: Duration = Duration::from_secs(5);
+/// So many unknown nodes are remembered, for this long.
+const UNKNOWN_MAX: usize = 64;
+const UNKNOWN_KEPT: Duration = Duration::from_secs(600);
 
 impl PeerNotes {
     fn with<T>(&self, used: impl FnOnce(&mut Notes) -> T) -> T {
@@ -51,6 +56,20 @@ impl PeerNotes {
     /// Nothing is wrong with it any more. Gives whether a person read that something was.
     pub(super) fn is_over(&self, node: NodeNumber) -> bool {
         self.with(|notes| notes.wrong.remove(&node).is_some_and(|(_, said)| said.is_some()))
+    }
+
+    /// Whether a node that the map lacks may have joined a moment ago. It can connect before the new map arrives here.
+    pub(super) fn may_be_new(&self, now: Instant, node: &str) -> bool {
+        self.with(|notes| {
+            notes.unknown.retain(|_, first| now.saturating_duration_since(*first) < UNKNOWN_KEPT);
+            if notes.unknown.len() < UNKNOWN_MAX {
+                notes.unknown.entry(node.to_owned()).or_insert(now);
+            }
+            notes
+                .unknown
+                .get(node)
+                .is_some_and(|first| now.saturating_duration_since(*first) < LASTS)
+        })
     }
 
     /// Whether something may be said about strangers, and then how often it was not since the last time. Strangers do what
@@ -94,6 +113,13 @@ mod tests {
         assert!(!notes.is_due(start + LASTS / 2, node, "gone"));
         assert!(!notes.is_over(node), "it was not logged");
         assert!(!notes.is_due(start + LASTS * 2, node, "gone"), "this is another time");
+    }
+
+    #[test]
+    fn an_unknown_node_counts_as_new_only_for_a_moment() {
+        let (notes, start) = (PeerNotes::default(), Instant::now());
+        assert!(notes.may_be_new(start, "a") && notes.may_be_new(start + LASTS / 2, "a"));
+        assert!(!notes.may_be_new(start + LASTS, "a") && notes.may_be_new(start + LASTS, "b"));
     }
 
     #[test]

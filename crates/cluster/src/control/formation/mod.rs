@@ -163,6 +163,8 @@ pub enum FormationEffect {
     },
     /// A warning for the operator. Each warning is emitted once, or when it applies again.
     Warning(String),
+    /// Tell the operator about an ordinary step.
+    Notice(String),
 }
 
 /// Why `init` was refused.

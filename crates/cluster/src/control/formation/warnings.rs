@@ -67,9 +67,17 @@ impl Formation {
         self.other_cluster = Some(description);
     }
 
+    /// Stores that a cluster exists which this node asks to join. That is no reason to warn, unless it lasts.
+    fn note_cluster_to_join(&mut self, description: String) {
+        if self.other_cluster.is_none() {
+            self.effects.push_back(FormationEffect::Notice(description.clone()));
+        }
+        self.other_cluster = Some(description);
+    }
+
     /// Another node belongs to a cluster.
     pub(super) fn note_cluster_of(&mut self, node: &NodeInfo, cluster_id: ClusterId) {
-        self.note_other_cluster(format!(
+        self.note_cluster_to_join(format!(
             "Node {} at {} belongs to cluster {cluster_id}. This node forms no other cluster, and asks to join that one.",
             node.name.id, node.peer
         ));
@@ -78,14 +86,13 @@ impl Formation {
     /// Another node sent the record of a cluster that does not contain this node.
     pub(super) fn note_cluster_without_me(&mut self, record: &FormationRecord, sender: &NodeInfo) {
         let cluster_id = record.cluster_id;
-        let description = match record.founder(&self.me().id) {
-            Some(_) => other_incarnation(cluster_id, &self.config.me),
-            None => format!(
+        match record.founder(&self.me().id) {
+            Some(_) => self.note_other_cluster(other_incarnation(cluster_id, &self.config.me)),
+            None => self.note_cluster_to_join(format!(
                 "Cluster {cluster_id}, found at {}, was formed without this node, which asks to join it.",
                 sender.peer
-            ),
-        };
-        self.note_other_cluster(description);
+            )),
+        }
     }
 
     /// Two nodes belong to different clusters and contact each other.

@@ -215,7 +215,9 @@ impl Stage {
                 }
                 FormationEffect::SendResponse { response, .. } => self.answered.push(response.kind),
                 FormationEffect::Persist(state) => self.persist = Some(state),
-                FormationEffect::Warning(finding) => self.said.push(finding),
+                FormationEffect::Warning(finding) | FormationEffect::Notice(finding) => {
+                    self.said.push(finding)
+                }
                 FormationEffect::Admit { to, node, request } => {
                     self.admit.push((to, node, request));
                 }

@@ -54,6 +54,8 @@ cargo xtask COMMAND
                            docs/reference/benchmarks.md; --quick: a short run that only prints
   security [--rounds N] [--seconds S]
                            measure what TLS, tokens and passwords cost a single node
+  tracing [--rounds N] [--beside PATH]
+                           measure what traces add to the CPU time of a put
   router [--parts cost,overload] [--rounds N] [--seconds S] [--connections N]
                            compare a router with haproxy, and offer it twice its sustainable rate
                            over N connections for 4 x S seconds
@@ -93,6 +95,7 @@ fn main() -> ExitCode {
         "engines" => lab::engines(&root, rest),
         "router" => lab::router(&root, rest),
         "security" => lab::security(&root, rest),
+        "tracing" => lab::tracing(&root, rest),
         "restart" => lab::restart(&root, rest),
         "failover" => lab::failover(&root, rest),
         "help" | "--help" | "-h" => {

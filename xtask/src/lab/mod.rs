@@ -20,6 +20,7 @@ mod security;
 mod servers;
 mod slow;
 mod still;
+mod tracing;
 mod upgrade;
 
 pub(crate) use builds::compare_builds;
@@ -35,4 +36,5 @@ pub(crate) use restart::restart;
 pub(crate) use router::router;
 pub(crate) use security::security;
 pub(crate) use slow::slow_tests;
+pub(crate) use tracing::tracing;
 pub(crate) use upgrade::upgrade_test;

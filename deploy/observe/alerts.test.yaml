@@ -37,6 +37,9 @@ tests:
       - {series: 'ringfort_cluster_node_info{node="r",state="active",version="1",instance="r:7402"}', values: '1x30 1x170'}
       - {series: 'ringfort_router_saturation{instance="a:7402"}', values: '0.2x30 0.95x170'}
       - {series: 'ringfort_logging_lines_lost_total{instance="a:7402"}', values: '0x30 0+5x170'}
+      - {series: 'ringfort_traces_failing{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_key_operations_per_second{instance="a:7402"}', values: '2000x30 1000x170'}
+      - {series: 'ringfort_hot_key_operations_per_second{hash="1f",shard="7",leader="b",instance="a:7402"}', values: '300x200'}
     alert_rule_test:
       - {alertname: RingfortNoNodeReady, eval_time: 29m}
       - alertname: RingfortNoNodeReady
@@ -176,3 +179,15 @@ tests:
         exp_alerts:
           - exp_labels: {"severity": "info", "instance": "a:7402"}
             exp_annotations: {"summary": "The log of a:7402 is incomplete", "runbook": "docs/operate/alerts.md#ringfortloglineslost"}
+      - {alertname: RingfortHotKey, eval_time: 29m}
+      - alertname: RingfortHotKey
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "hash": "1f", "shard": "7", "leader": "b"}
+            exp_annotations: {"summary": "One key of shard 7, which b leads, gets over a quarter of all operations", "runbook": "docs/operate/alerts.md#ringforthotkey"}
+      - {alertname: RingfortTracesLost, eval_time: 29m}
+      - alertname: RingfortTracesLost
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "info", "instance": "a:7402"}
+            exp_annotations: {"summary": "a:7402 cannot export its traces", "runbook": "docs/operate/alerts.md#ringforttraceslost"}

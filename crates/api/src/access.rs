@@ -15,11 +15,12 @@ use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
 use ringfort_request::{
     Batch, BatchResults, Code, Context, Get, Got, List, Operation, OperationResult, Page,
-    Principal, Refusal, Write,
+    Principal, Refusal, Trace, Write,
 };
-use ringfort_types::{Monotonic, Outcome};
+use ringfort_types::{Key, Monotonic, Outcome};
 
-use crate::{Keys, Serving};
+use crate::notes::{Notes, Subject};
+use crate::{Keys, OperationKind, Serving};
 
 /// What a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,11 +40,17 @@ pub(crate) struct Access<'a> {
     connection: &'a Connection,
     authorization: Option<&'a [u8]>,
     admitted: RefCell<Option<(Rc<Caller>, Permission)>>,
+    /// `None` for an answer that outlasts the handler of its request.
+    notes: Option<&'a Notes<'a>>,
 }
 
 impl<'a> Access<'a> {
-    pub(crate) fn new(connection: &'a Connection, authorization: Option<&'a [u8]>) -> Self {
-        Self { connection, authorization, admitted: RefCell::default() }
+    pub(crate) fn new(
+        connection: &'a Connection,
+        authorization: Option<&'a [u8]>,
+        notes: &'a Notes<'a>,
+    ) -> Self {
+        Self { connection, authorization, admitted: RefCell::default(), notes: Some(notes) }
     }
 
     /// The same for an answer that outlasts the handler of its request. The caller has to be [confirmed](Self::confirm).
@@ -53,7 +60,12 @@ impl<'a> Access<'a> {
         caller: Rc<Caller>,
         permission: Permission,
     ) -> Self {
-        Self { connection, authorization, admitted: RefCell::new(Some((caller, permission))) }
+        Self {
+            connection,
+            authorization,
+            admitted: RefCell::new(Some((caller, permission))),
+            notes: None,
+        }
     }
 
     /// Finds the caller, and checks what its route requires.
@@ -145,6 +157,9 @@ impl<'a> Access<'a> {
     ) -> Result<Principal, Refusal> {
         let (caller, permission) = self.admitted()?;
         let now = backend.now();
+        if let Some(notes) = self.notes {
+            notes.handed_over.update(|first| first.or(Some(now)));
+        }
         if !backend.authenticator().is_current(now, self.connection, &caller) {
             self.admit(backend, permission, now, || deadline).await?;
         }
@@ -153,6 +168,40 @@ impl<'a> Access<'a> {
             Some(_) => caller.forwarded(self.connection.peer.address),
             None => caller.principal.clone(),
         })
+    }
+
+    /// The trace context for the backend. `is_given`: the request has a `traceparent`.
+    pub(crate) fn onward_trace(
+        &self,
+        backend: &impl Serving,
+        is_given: bool,
+        kind: OperationKind,
+    ) -> Trace {
+        let has_span = backend.upstream().is_some() && kind != OperationKind::Other;
+        self.notes.map(|notes| notes.onward_trace(is_given, has_span)).unwrap_or_default()
+    }
+
+    fn note_subject(&self, subject: Subject) {
+        if let Some(notes) = self.notes {
+            notes.subject.set(subject);
+        }
+    }
+
+    /// Checks the permission for an operation on a key, and counts it.
+    fn check(&self, backend: &impl Serving, verb: Verb, key: &Key) -> Result<(), Refusal> {
+        self.caller()?.check(verb, key.as_bytes())?;
+        if let Some(notes) = self.notes {
+            notes.count(backend, key);
+        }
+        Ok(())
+    }
+
+    /// Notes the stages of the backend's call that has just returned this result.
+    fn noted<T>(&self, backend: &impl Keys, result: T) -> T {
+        if let Some(notes) = self.notes {
+            notes.stages.set(backend.take_stages());
+        }
+        result
     }
 
     pub(crate) fn caller(&self) -> Result<Rc<Caller>, Refusal> {
@@ -170,12 +219,15 @@ impl<'a> Access<'a> {
         context: &Context,
         get: Get,
     ) -> Result<Got, Refusal> {
+        self.note_subject(Subject::Key(get.key.clone()));
         if backend.upstream().is_some() {
-            let call = async |context: &Context| backend.get(context, get.clone()).await;
+            let call = async |context: &Context| {
+                self.noted(backend, backend.get(context, get.clone()).await)
+            };
             return Box::pin(self.forward(backend, context, call)).await;
         }
-        self.caller()?.check(Verb::Read, get.key.as_bytes())?;
-        backend.get(context, get).await
+        self.check(backend, Verb::Read, &get.key)?;
+        self.noted(backend, backend.get(context, get).await)
     }
 
     pub(crate) async fn write<B: Keys>(
@@ -184,12 +236,15 @@ impl<'a> Access<'a> {
         context: &Context,
         write: Write,
     ) -> Result<OperationResult, Refusal> {
+        self.note_subject(Subject::Key(write.operation.key().clone()));
         if backend.upstream().is_some() {
-            let call = async |context: &Context| backend.write(context, write.clone()).await;
+            let call = async |context: &Context| {
+                self.noted(backend, backend.write(context, write.clone()).await)
+            };
             return Box::pin(self.forward(backend, context, call)).await;
         }
-        self.check(&write.operation)?;
-        backend.write(context, write).await
+        self.check(backend, verb_of(&write.operation), write.operation.key())?;
+        self.noted(backend, backend.write(context, write).await)
     }
 
     /// Executes a batch if all of its operations are allowed.
@@ -199,20 +254,29 @@ impl<'a> Access<'a> {
         context: &Context,
         batch: Batch,
     ) -> Result<BatchResults, Refusal> {
-        if backend.upstream().is_some() {
-            let call = async |context: &Context| backend.batch(context, batch.clone()).await;
-            return Box::pin(self.forward(backend, context, call)).await;
+        if let Some(first) = batch.operations.first() {
+            let size = u16::try_from(batch.operations.len()).unwrap_or(u16::MAX);
+            self.note_subject(Subject::Batch(first.key().clone(), size));
         }
-        for (position, operation) in batch.operations.iter().enumerate() {
-            self.check(operation)
-                .map_err(|refusal| Refusal { failed_op: Some(position), ..refusal })?;
+        let results = if backend.upstream().is_some() {
+            let call = async |context: &Context| {
+                self.noted(backend, backend.batch(context, batch.clone()).await)
+            };
+            Box::pin(self.forward(backend, context, call)).await?
+        } else {
+            for (position, operation) in batch.operations.iter().enumerate() {
+                self.check(backend, verb_of(operation), operation.key())
+                    .map_err(|refusal| Refusal { failed_op: Some(position), ..refusal })?;
+            }
+            self.noted(backend, backend.batch(context, batch).await)?
+        };
+        if let Some(notes) = self.notes {
+            results
+                .iter()
+                .filter_map(|result| result.as_ref().err())
+                .for_each(|of| notes.note_refusal(of));
         }
-        backend.batch(context, batch).await
-    }
-
-    fn check(&self, operation: &Operation) -> Result<(), Refusal> {
-        let verb = if operation.is_write() { Verb::Write } else { Verb::Read };
-        self.caller()?.check(verb, operation.key().as_bytes())
+        Ok(results)
     }
 
     /// Lists the keys that the caller may read. Others are never looked at, so neither a cursor nor the size of a page reveals them.
@@ -222,13 +286,16 @@ impl<'a> Access<'a> {
         context: &Context,
         list: List,
     ) -> Result<Page, Refusal> {
+        self.note_subject(Subject::Prefix(list.prefix.clone()));
         if backend.upstream().is_some() {
-            let call = async |context: &Context| backend.list(context, list.clone()).await;
+            let call = async |context: &Context| {
+                self.noted(backend, backend.list(context, list.clone()).await)
+            };
             return Box::pin(self.forward(backend, context, call)).await.map_err(retryable);
         }
         let caller = self.caller()?;
         let Err(denied) = caller.check(Verb::Read, &list.prefix) else {
-            return backend.list(context, list).await;
+            return self.noted(backend, backend.list(context, list).await);
         };
         let mut readable = caller.rights.readable_within(&list.prefix).peekable();
         readable.peek().ok_or(denied)?;
@@ -245,8 +312,8 @@ impl<'a> Access<'a> {
                 page.more = true;
                 break;
             }
-            let part =
-                backend.list(context, List { prefix: prefix.clone(), ..rest.clone() }).await?;
+            let part = List { prefix: prefix.clone(), ..rest.clone() };
+            let part = self.noted(backend, backend.list(context, part).await)?;
             let bytes = part.items.iter().map(|item| item.key.as_bytes().len() + item.value.len());
             rest.bytes_max = rest.bytes_max.saturating_sub(bytes.sum());
             rest.limit = rest.limit.saturating_sub(part.items.len());
@@ -261,7 +328,7 @@ impl<'a> Access<'a> {
         Attempt::begin(self.actor(), action)
     }
 
-    fn actor(&self) -> Actor {
+    pub(crate) fn actor(&self) -> Actor {
         let (caller, peer) = (self.caller().ok(), &self.connection.peer);
         Actor {
             address: caller
@@ -281,10 +348,12 @@ impl<'a> Access<'a> {
         refusal: &Refusal,
         action: impl FnOnce() -> String,
     ) {
+        let request_id = request_id.to_str().unwrap_or_default();
+        let trace_id = || self.notes.and_then(Notes::trace_id);
         if refusal.code == Code::Internal {
-            tracing::error!(?request_id, %refusal, "internal error");
+            tracing::error!(request_id, trace_id = trace_id(), %refusal, "internal error");
         } else {
-            tracing::debug!(?request_id, %refusal, "refused");
+            tracing::debug!(request_id, trace_id = trace_id(), %refusal, "refused");
         }
         if !matches!(refusal.code, Code::Unauthenticated | Code::PermissionDenied) {
             return;
@@ -297,6 +366,10 @@ impl<'a> Access<'a> {
         }
         audit::refused(&actor, &action(), refusal);
     }
+}
+
+fn verb_of(operation: &Operation) -> Verb {
+    if operation.is_write() { Verb::Write } else { Verb::Read }
 }
 
 /// A router and a node that still disagree about a role will agree in a moment.

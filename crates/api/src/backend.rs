@@ -6,11 +6,12 @@ use std::time::Duration;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Write,
+    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Stages, Write,
 };
-use ringfort_types::{ClusterId, Key, Monotonic, NodeId, Outcome, SessionId, ShardId};
+use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::report::ClusterReport;
+use crate::resources::Resources;
 use crate::upstream::{LocalFuture, Upstream};
 
 /// A change of the cluster that [`ClusterChange`] lacks. Repeating it has no further effect.
@@ -122,6 +123,12 @@ pub trait Keys: Serving {
 
     /// Lists keys in order.
     fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;
+
+    /// The stages of the call of [`Keys::get`], [`Keys::write`], [`Keys::batch`] or [`Keys::list`] that has just returned. The caller must
+    /// not wait in between, or another request of the thread replaces them.
+    fn take_stages(&self) -> Stages {
+        Stages::default()
+    }
 
     /// Prepares a stream of keys. By default, each item is a page of [`Keys::list`].
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
@@ -255,6 +262,21 @@ pub trait Serving: 'static {
 
     /// Notes an answered request.
     fn observe(&self, observation: Observation);
+
+    /// The id of this node, or `router`. Empty: it is not known yet.
+    fn own_name(&self) -> String {
+        String::new()
+    }
+
+    /// The id of a node that [`Stages`] name.
+    fn node_name(&self, _node: NodeNumber) -> Option<String> {
+        None
+    }
+
+    /// The state of the disk, the memory and the certificates.
+    fn resources(&self) -> Resources {
+        Resources::default()
+    }
 
     /// The shard of a key, for routes that explain.
     fn shard_of(&self, key: &Key) -> ShardId;

@@ -3,11 +3,15 @@
 
 mod access;
 mod backend;
+pub mod diagnostics;
 mod grpc;
 pub mod health;
 mod http;
+mod notes;
 mod reader;
+mod recording;
 mod report;
+mod resources;
 mod rules;
 mod upstream;
 
@@ -24,4 +28,5 @@ pub use report::{
     ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView, RecoveryView,
     ReplicaView, ShardView, TablesView, TaskView, UpgradeView,
 };
+pub use resources::{Resources, Room};
 pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};

@@ -311,11 +311,11 @@ pub(crate) mod hexadecimal {
         format!("{:016x}", token.0)
     }
 
-    pub(super) fn serialize<S: Serializer>(token: &Token, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(token: &Token, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&text(*token))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Token, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Token, D::Error> {
         u64::from_str_radix(&String::deserialize(from)?, 16).map(Token).map_err(D::Error::custom)
     }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use http::{Request, Response};
 use ringfort_request::{Code, Context, Refusal};
-use ringfort_types::{Monotonic, Outcome};
+use ringfort_types::{Monotonic, NodeId, Outcome};
 use serde_json::Value;
 
 /// The stored form of users and roles, with an entity tag. Only a router finds this route.
@@ -24,10 +24,11 @@ pub trait Upstream {
     /// Brings the accounts of the backend's authenticator up to date, if a node answers well before the deadline.
     fn refresh_accounts(&self, deadline: Monotonic) -> LocalFuture<'_, ()>;
 
-    /// Has any node answer a request.
+    /// Has this node answer a request, or else any.
     fn relay<'a>(
         &'a self,
         context: &'a Context,
+        node: Option<&'a NodeId>,
         request: Request<Bytes>,
     ) -> LocalFuture<'a, Result<Response<Bytes>, Refusal>>;
 }

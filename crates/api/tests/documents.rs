@@ -236,6 +236,8 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ("/v1/cluster/nodes", "GET", "/v1/cluster/nodes", "", ""),
     ("/v1/cluster/shards", "GET", "/v1/cluster/shards", "", ""),
     ("/v1/cluster/shards", "GET", "/v1/cluster/shards", "If-None-Match: *\r\n", ""),
+    ("/v1/diagnostics", "GET", "/v1/diagnostics?full=true", "", ""),
+    ("/v1/diagnostics", "GET", "/v1/diagnostics?node=other", "", ""),
     ("/v1/cluster/map", "GET", "/v1/cluster/map", "", ""),
     ("/v1/cluster/map", "GET", "/v1/cluster/map", "If-None-Match: *\r\n", ""),
     ("/v1/cluster/route", "GET", "/v1/cluster/route?key=a", "", ""),

@@ -465,6 +465,10 @@ impl Serving for Fake {
         Ok(Admission { bytes, admitted })
     }
 
+    fn own_name(&self) -> String {
+        "a".to_owned()
+    }
+
     fn observe(&self, observation: Observation) {
         self.observed.borrow_mut().push(observation);
     }

@@ -289,7 +289,7 @@ fn the_trace_is_the_clients() {
         ] {
             house.ask("GET", "/v1/kv/a", &format!("{header}\r\n"), b"").await;
             let context = house.fake.last_context.borrow().clone().unwrap();
-            assert_eq!(context.trace.0, trace.as_bytes(), "{header}");
+            assert_eq!(context.trace.parent, trace.as_bytes(), "{header}");
         }
     });
 }

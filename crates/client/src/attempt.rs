@@ -201,7 +201,15 @@ impl<'a> Attempt<'a> {
 
     fn answer(&self, head: http::response::Parts, body: Bytes) -> Answer {
         let (status, headers, endpoint) = (head.status, head.headers, self.pool.endpoint().clone());
-        Answer { status, headers, body, rest: None, may_be_repeated: false, endpoint }
+        Answer {
+            status,
+            headers,
+            body,
+            rest: None,
+            may_be_repeated: false,
+            unanswered: None,
+            endpoint,
+        }
     }
 
     /// Connects, and subtracts the time for that from the server's.

@@ -20,6 +20,7 @@ use crate::routing::{Health, Mode, Routing, Settings};
 use crate::security::{Credentials, Security};
 use crate::sessions::Sessions;
 use crate::tls::Tls;
+use crate::trace::CurrentTrace;
 use crate::wire;
 
 /// The map is refreshed at this interval, because clients are not notified when leaders change.
@@ -56,6 +57,7 @@ pub struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) routing: Option<Arc<Routing>>,
     pub(crate) sessions: Option<Sessions>,
+    pub(crate) current_trace: Option<CurrentTrace>,
     retries: Retries,
     options: Options,
 }
@@ -132,7 +134,7 @@ impl Client {
         if let Some(routing) = &routing {
             routing.start();
         }
-        Ok(Self { pools, shared, routing, sessions: None, retries, options })
+        Ok(Self { pools, shared, routing, sessions: None, current_trace: None, retries, options })
     }
 
     /// Creates a client for one endpoint, with default options.
@@ -209,6 +211,14 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn json(&self, target: &str) -> Result<serde_json::Value, Error> {
+        self.read_json(target.into()).await
+    }
+
+    /// As [`Client::json`], read into a type of the caller.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn document<T: serde::de::DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.read_json(target.into()).await
     }
 
@@ -363,6 +373,20 @@ impl Client {
             }
             _ => call::execute(&self.pools, &self.retries, bounds, call, accepts).await,
         }
+    }
+
+    /// Executes a call on the node with this id, whatever its health.
+    pub(crate) async fn execute_on_node(
+        &self,
+        bounds: Bounds,
+        node: &str,
+        call: &Call,
+        accepts: fn(StatusCode) -> bool,
+    ) -> Result<Answer, Error> {
+        let unknown = || Error::invalid(format!("no node {node} is known"), call.safety.is_write());
+        let pool =
+            self.routing.as_ref().and_then(|routing| routing.pool_of(node)).ok_or_else(unknown)?;
+        call::execute(&[pool], &Retries::new(BUDGET), bounds, call, accepts).await
     }
 
     /// Whether health checks find a node that hangs, so that slow calls need not keep time for another node.

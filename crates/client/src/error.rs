@@ -112,6 +112,15 @@ pub struct Rejection {
 }
 
 impl Error {
+    /// The server of the last attempt, if it gave no answer.
+    pub(crate) fn unanswered(&self) -> Option<&Endpoint> {
+        let is_silent = matches!(
+            self.failure,
+            Failure::NotSent(_) | Failure::Lost(_) | Failure::TimedOut { .. }
+        );
+        self.endpoint.as_ref().filter(|_| is_silent)
+    }
+
     pub(crate) fn invalid(detail: impl Into<String>, write: bool) -> Self {
         Self {
             endpoint: None,

@@ -1,6 +1,7 @@
 //! Calls for programs that pass on the requests of others, such as the router.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use tokio::sync::Semaphore;
 use crate::call::Call;
 use crate::changes;
 use crate::client::{Client, is_success};
+use crate::endpoint::Endpoint;
 use crate::pages::Pages;
 use crate::requests::Requester;
 use crate::routing::Health;
@@ -43,13 +45,20 @@ pub struct Envelope<'a> {
     pub(crate) trace: Option<&'a Trace>,
     pub(crate) headers: &'a [(HeaderName, HeaderValue)],
     pub(crate) scope: &'a str,
+    pub(crate) unanswered: Option<&'a OnceLock<Endpoint>>,
 }
 
 impl<'a> Envelope<'a> {
     /// An envelope for a call that must end within this time.
     #[must_use]
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout: timeout.min(TIMEOUT_MAX), trace: None, headers: &[], scope: "" }
+        Self {
+            timeout: timeout.min(TIMEOUT_MAX),
+            trace: None,
+            headers: &[],
+            scope: "",
+            unanswered: None,
+        }
     }
 
     /// Passes on a trace context, unless it is empty.
@@ -68,6 +77,12 @@ impl<'a> Envelope<'a> {
     #[must_use]
     pub fn with_scope(self, scope: &'a str) -> Self {
         Self { scope, ..self }
+    }
+
+    /// Has a call for keys note the first server that gives no answer to one of its attempts.
+    #[must_use]
+    pub fn noting_unanswered(self, server: &'a OnceLock<Endpoint>) -> Self {
+        Self { unanswered: Some(server), ..self }
     }
 }
 
@@ -165,6 +180,16 @@ impl Gateway {
         envelope: Envelope<'_>,
         request: http::Request<Bytes>,
     ) -> Result<http::Response<Bytes>, Refusal> {
+        self.send_to(envelope, None, request).await
+    }
+
+    /// As [`Gateway::send`]. With the id of a node, the request goes only to that one, whatever its health.
+    pub async fn send_to(
+        &self,
+        envelope: Envelope<'_>,
+        node: Option<&str>,
+        request: http::Request<Bytes>,
+    ) -> Result<http::Response<Bytes>, Refusal> {
         let (mut head, body) = request.into_parts();
         let requester = Requester { credentials: None, ..self.client.requester_for(envelope) };
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
@@ -178,7 +203,12 @@ impl Gateway {
         }
         call.headers.extend(head.headers.iter().map(|(name, value)| (name.clone(), value.clone())));
         let accepts = |status| status != StatusCode::SERVICE_UNAVAILABLE;
-        let answer = self.client.execute_for(requester.bounds, None, &call, accepts).await?;
+        let answer = match node {
+            Some(node) => {
+                self.client.execute_on_node(requester.bounds, node, &call, |_| true).await?
+            }
+            None => self.client.execute_for(requester.bounds, None, &call, accepts).await?,
+        };
         let mut response = http::Response::new(answer.body);
         *response.status_mut() = answer.status;
         *response.headers_mut() = answer.headers;

@@ -59,6 +59,7 @@ mod security;
 mod sessions;
 mod stream;
 mod tls;
+mod trace;
 mod wire;
 mod writes;
 
@@ -85,3 +86,4 @@ pub use scan::Scan;
 pub use security::{Credentials, Security};
 pub use stream::Stream;
 pub use tls::Tls;
+pub use trace::TraceContext;

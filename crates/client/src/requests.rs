@@ -19,6 +19,7 @@ use crate::gateway::Envelope;
 use crate::keys::{ListPage, ListQuery};
 use crate::protobuf::{self, Unencoded};
 use crate::security::Credentials;
+use crate::trace::TraceContext;
 use crate::{batch_wire, wire};
 
 /// Sends the requests of one call, under one deadline.
@@ -39,7 +40,7 @@ impl Requester<'_> {
         }
         let call = self.call(Method::GET, target, RetrySafety::Read);
         let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
-        let answer = self.client.execute_for(self.bounds, Some(key), &call, accepts).await?;
+        let answer = self.execute(Some(key), &call, accepts).await?;
         self.client.decode(&call, &answer, |answer| {
             let staleness_ms = answer.number(&wire::STALENESS);
             if answer.status == StatusCode::NOT_FOUND {
@@ -63,7 +64,7 @@ impl Requester<'_> {
             let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
             return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
         };
-        let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
+        let answer = self.execute(None, &call, is_success).await?;
         self.client.decode(&call, &answer, page_of)
     }
 
@@ -86,7 +87,7 @@ impl Requester<'_> {
 
         // A session whose id is lost expires unused, so the request can be repeated like a read.
         let call = self.call(Method::POST, "/v1/sessions".into(), RetrySafety::Read);
-        let answer = self.client.execute_for(self.bounds, None, &call, is_success).await?;
+        let answer = self.execute(None, &call, is_success).await?;
         self.client.decode(&call, &answer, |answer| {
             let Opened { session } = wire::json(&answer.body)?;
             session.parse().map(SessionId).map_err(|error| format!("the session: {error}"))
@@ -113,8 +114,7 @@ impl Requester<'_> {
         let mut call = Call { body, ..self.call(method, target, RetrySafety::of_write(identity)) };
         add_condition(&mut call, condition)?;
         add_identity(&mut call, identity)?;
-        let answer =
-            self.client.execute_for(self.bounds, Some(operation.key()), &call, is_success).await?;
+        let answer = self.execute(Some(operation.key()), &call, is_success).await?;
         let done = self.client.decode(&call, &answer, |answer| done(&call.method, answer))?;
         Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
     }
@@ -145,10 +145,28 @@ impl Requester<'_> {
         // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
         let key =
             operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
-        let answer = self.client.execute_for(self.bounds, key, &call, is_success).await?;
+        let answer = self.execute(key, &call, is_success).await?;
         let results =
             self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
         Ok((results, answer.may_be_repeated))
+    }
+
+    /// Executes a call, and tells the envelope about a server that gave no answer.
+    async fn execute(
+        &self,
+        key: Option<&Key>,
+        call: &Call,
+        accepts: fn(StatusCode) -> bool,
+    ) -> Result<Answer, Error> {
+        let result = self.client.execute_for(self.bounds, key, call, accepts).await;
+        let unanswered = match &result {
+            Ok(answer) => answer.unanswered.as_deref(),
+            Err(error) => error.unanswered(),
+        };
+        if let (Some(note), Some(endpoint)) = (self.envelope.unanswered, unanswered) {
+            note.get_or_init(|| endpoint.clone());
+        }
+        result
     }
 
     /// The request of a batch or a listing.
@@ -171,6 +189,8 @@ impl Requester<'_> {
             && let Ok(value) = HeaderValue::from_maybe_shared(trace.0.clone())
         {
             call.headers.push((wire::TRACE, value));
+        } else if let Some(current) = &self.client.current_trace {
+            call.headers.extend(current.0().into_iter().flat_map(TraceContext::headers));
         }
         if let Some(credentials) = &self.credentials
             && !call.has_header(&AUTHORIZATION)

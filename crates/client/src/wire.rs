@@ -259,6 +259,7 @@ mod tests {
             headers: http::HeaderMap::new(),
             body: Bytes::from_static(body.as_bytes()),
             may_be_repeated: false,
+            unanswered: None,
             endpoint: crate::endpoint::Endpoint::default(),
         };
         let refusal =

@@ -8,3 +8,4 @@ pub mod histogram;
 pub mod process;
 pub mod requests;
 mod text;
+pub mod traces;

@@ -20,7 +20,7 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
 use ringfort_proto::StreamId;
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_request::{Context, Refusal, RequestResult, Scan, StreamEvent};
+use ringfort_request::{Context, Refusal, RequestResult, Scan, Stages, StreamEvent};
 use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use crate::coordinator::{
@@ -32,7 +32,6 @@ use crate::member::{Member, MemberEffect};
 use crate::member_input::MemberInput;
 use crate::outbox::Untaken;
 use crate::room::room_of;
-use crate::stages::Stages;
 use crate::view::WorkerView;
 use crate::worker::{Worker, WorkerError};
 
@@ -356,7 +355,7 @@ impl<W: Waiter> Driver<W> {
                 if !source.is_bulk() {
                     self.meter.handle_durable(self.now, id);
                 }
-                worker.handle_durable(source, id);
+                worker.handle_durable(now, source, id);
             }
             Input::CompactionNeeded(groups) => worker.handle_compaction_needed(&groups),
             Input::Headroom(headroom) => worker.handle_headroom(headroom),

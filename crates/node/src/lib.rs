@@ -157,7 +157,6 @@ mod resend;
 mod room;
 mod snapshot_rate;
 mod space;
-mod stages;
 mod view;
 mod worker;
 
@@ -187,10 +186,10 @@ pub use open::{
 pub use outbox::Untaken;
 pub use readiness::Routes;
 pub use ringfort_proto::StreamId;
+pub use ringfort_request::Stages;
 pub use ringfort_retry::NO_LEADER;
 pub use room::room_of;
 pub use space::{Holdings, Space, log_takes, log_target};
-pub use stages::Stages;
 pub use view::WorkerView;
 pub use worker::{
     LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig, WorkerError, WorkerStats,

@@ -1,10 +1,13 @@
 //! Requests that wait for an answer, by ticket, each with its waiter and deadline.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ringfort_raft::ProposeError;
 use ringfort_replica::{Answer, Reply, Ticket};
-use ringfort_request::{Code, Done, OperationResult, Refusal, RequestResult, Response};
+use ringfort_request::{
+    Code, Done, OperationResult, Refusal, RequestResult, Response, Stage, Stages,
+};
 use ringfort_types::Monotonic;
 
 /// Whether a request reads or writes. It decides which refusal the request gets without an answer.
@@ -14,13 +17,23 @@ pub(crate) enum Kind {
     Write,
 }
 
+/// A request that waits.
 #[derive(Debug)]
-struct Waiting<W> {
+pub(crate) struct Waiting<W> {
     /// When the request was accepted.
-    since: Monotonic,
+    pub(crate) since: Monotonic,
     deadline: Monotonic,
-    kind: Kind,
-    waiter: W,
+    pub(crate) kind: Kind,
+    pub(crate) waiter: W,
+    /// How long it had waited for the disk before.
+    disk_read: Option<Duration>,
+}
+
+impl<W> Waiting<W> {
+    /// Completes the stages that it passed since it was accepted.
+    pub(crate) fn with_disk_read(&self, stages: Stages) -> Stages {
+        self.disk_read.map_or(stages, |time| stages.with(Stage::ReadDisk, time))
+    }
 }
 
 /// The requests under way on one worker. Admission limits their number.
@@ -28,11 +41,13 @@ struct Waiting<W> {
 pub(crate) struct Pending<W> {
     waiting: BTreeMap<Ticket, Waiting<W>>,
     last: u64,
+    /// Set while a request is executed that has waited this long for the disk.
+    pub(crate) disk_read: Option<Duration>,
 }
 
 impl<W> Pending<W> {
     pub(crate) fn new() -> Self {
-        Self { waiting: BTreeMap::new(), last: 0 }
+        Self { waiting: BTreeMap::new(), last: 0, disk_read: None }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -48,7 +63,8 @@ impl<W> Pending<W> {
     ) -> Ticket {
         self.last += 1;
         let ticket = Ticket(self.last);
-        self.waiting.insert(ticket, Waiting { since, deadline, kind, waiter });
+        self.waiting
+            .insert(ticket, Waiting { since, deadline, kind, waiter, disk_read: self.disk_read });
         ticket
     }
 
@@ -56,9 +72,9 @@ impl<W> Pending<W> {
         self.waiting.contains_key(&ticket)
     }
 
-    /// Removes and returns the waiter of a ticket, and when its request was accepted; `None` if it was answered already.
-    pub(crate) fn take(&mut self, ticket: Ticket) -> Option<(W, Monotonic)> {
-        self.waiting.remove(&ticket).map(|waiting| (waiting.waiter, waiting.since))
+    /// Removes and returns the request of a ticket; `None` if it was answered already.
+    pub(crate) fn take(&mut self, ticket: Ticket) -> Option<Waiting<W>> {
+        self.waiting.remove(&ticket)
     }
 
     /// Removes a request that will wait elsewhere, and returns its deadline and waiter.
@@ -67,10 +83,14 @@ impl<W> Pending<W> {
     }
 
     /// Refuses every request whose deadline has passed. All writes here were proposed, so they may still take effect.
-    pub(crate) fn expire(&mut self, now: Monotonic) -> Vec<(W, RequestResult)> {
+    pub(crate) fn expire(&mut self, now: Monotonic) -> Vec<(Waiting<W>, Refusal)> {
         let late = |_: &Ticket, waiting: &mut Waiting<W>| waiting.deadline <= now;
         let expired = self.waiting.extract_if(.., late);
-        expired.map(|(_, waiting)| (waiting.waiter, Err(timeout(waiting.kind)))).collect()
+        let refuse = |(_, waiting): (Ticket, Waiting<W>)| {
+            let refusal = timeout(waiting.kind);
+            (waiting, refusal)
+        };
+        expired.map(refuse).collect()
     }
 
     /// Refuses a request whose command was never proposed.
@@ -93,7 +113,7 @@ impl<W> Pending<W> {
     }
 
     /// Refuses requests that their replica has given up.
-    pub(crate) fn lose(&mut self, tickets: Vec<Ticket>) -> Vec<(W, RequestResult)> {
+    pub(crate) fn lose(&mut self, tickets: Vec<Ticket>) -> Vec<(Waiting<W>, Refusal)> {
         let mut lost = Vec::new();
         for ticket in tickets {
             if let Some(waiting) = self.waiting.remove(&ticket) {
@@ -102,7 +122,7 @@ impl<W> Pending<W> {
                     Kind::Read => Refusal::new(Code::Unavailable, detail),
                     Kind::Write => Refusal::unknown(Code::Unavailable, detail),
                 };
-                lost.push((waiting.waiter, Err(refusal)));
+                lost.push((waiting, refusal));
             }
         }
         lost

@@ -36,6 +36,7 @@ mod refusal;
 mod request;
 mod request_id;
 mod response;
+mod stages;
 mod stream;
 mod weight;
 

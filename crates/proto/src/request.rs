@@ -44,7 +44,7 @@ impl From<ForwardedRequest> for peer::Request {
             epoch: forward.epoch.0,
             timeout_ms: u32::try_from(forward.timeout.as_millis()).unwrap_or(u32::MAX),
             principal: forward.principal.as_str().to_owned(),
-            trace: forward.trace.0,
+            trace: forward.trace.parent,
             what: Some(forward.request.into()),
         }
     }
@@ -62,7 +62,7 @@ impl TryFrom<peer::Request> for ForwardedRequest {
             epoch: Epoch(wire.epoch),
             timeout: Duration::from_millis(wire.timeout_ms.into()),
             principal: Principal(principal),
-            trace: Trace(wire.trace),
+            trace: wire.trace.into(),
             request: wire.what.ok_or(DecodeError::missing("request.what"))?.try_into()?,
         })
     }

@@ -63,7 +63,7 @@ impl From<ForwardedResponse> for peer::Response {
                 })
             }
         };
-        Self { id: response.id.0, what: Some(what) }
+        Self { id: response.id.0, what: Some(what), stages: None }
     }
 }
 

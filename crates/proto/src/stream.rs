@@ -75,7 +75,7 @@ impl From<(ProducerId, StreamMessage)> for peer::StreamMessage {
         let what = match message {
             StreamMessage::Open(open) => What::Open(peer::StreamOpen {
                 principal: open.principal.as_str().to_owned(),
-                trace: open.trace.0,
+                trace: open.trace.parent,
                 timeout_ms: u32::try_from(open.timeout.as_millis()).unwrap_or(u32::MAX),
                 credit: open.credit,
                 list: Some(Box::new(list_to_wire(open.scan.list, &open.shards))),
@@ -138,7 +138,7 @@ fn open_of_wire(wire: peer::StreamOpen) -> Result<OpenStream, DecodeError> {
     }
     Ok(OpenStream {
         principal: Principal((!wire.principal.is_empty()).then(|| Arc::from(wire.principal))),
-        trace: Trace(wire.trace),
+        trace: wire.trace.into(),
         timeout: Duration::from_millis(wire.timeout_ms.into()),
         waited: Duration::ZERO,
         credit: wire.credit,

@@ -5,10 +5,10 @@ use ringfort_log::{Base, GroupWrite};
 use ringfort_raft::{
     Configuration, DataLoss, Guards, Message, PersistId, ProposeError, Role, Settings, SnapshotMeta,
 };
-use ringfort_types::{Entry, GroupId, HardState, Levels, Monotonic, ReplicaId, Term};
+use ringfort_types::{Entry, GroupId, HardState, Levels, ReplicaId, Term};
 
 use crate::machine::{Answer, ApplyOutput};
-use crate::replica::ClockMark;
+use crate::replica::{ClockMark, Milestones};
 
 /// Identifies a request. The worker chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,8 +67,8 @@ pub struct Output {
     pub installs: Vec<Install>,
     /// Groups whose role or term changed.
     pub roles: Vec<(GroupId, Role, Term)>,
-    /// Answers to commands, each with the time when the command was proposed.
-    pub answers: Vec<(Ticket, Answer, Monotonic)>,
+    /// Answers to commands, each with the times of its proposal.
+    pub answers: Vec<(Ticket, Answer, Milestones)>,
     /// Reads that can be served now.
     pub reads: Vec<Ticket>,
     /// Number of operations that wait for the writes: client commands, and entries of other

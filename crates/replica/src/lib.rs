@@ -67,5 +67,6 @@ pub use machine::{
 };
 pub use read::{ListPage, ListQuery, ReadResult};
 pub use replica::{
-    ClockMark, CommandMemory, Evictable, EvictionPlace, LargestPuts, ProbeOutcome, Replica,
+    ClockMark, CommandMemory, Evictable, EvictionPlace, LargestPuts, Milestones, ProbeOutcome,
+    Replica,
 };

@@ -14,7 +14,9 @@ mod refusal;
 mod released;
 mod request;
 mod response;
+mod stages;
 mod stream;
+mod trace;
 
 pub use code::Code;
 pub use operation::{Condition, Done, Operation, OperationResult};
@@ -23,6 +25,8 @@ pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged};
 pub use ringfort_types::request::{
     ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got, Identity, Item,
-    Limits, Principal, ReadyCheck, SettingsUpdate, Trace,
+    Limits, Principal, ReadyCheck, SettingsUpdate,
 };
+pub use stages::{Stage, Stages};
 pub use stream::{Credit, Scan, StreamEvent};
+pub use trace::{Trace, TraceParent};

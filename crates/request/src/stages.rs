@@ -1,38 +1,142 @@
-//! How long a request spent in each stage within a node, for traces and metrics.
+//! How long a request spent in each stage within the cluster, for traces, slow requests and metrics.
 
 use std::time::Duration;
 
-/// The time that a request spent in each stage; zero if it skipped the stage. For a batch, the longest time of its operations.
+use ringfort_types::NodeNumber;
+
+/// A stage of a request. They are in the order in which a request passes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Attempts that did not end the request, and the wait for a leader.
+    FindLeader,
+    /// The last attempt at another node. It contains the later stages.
+    Forward,
+    /// The engine reads from the disk what the request needs.
+    ReadDisk,
+    /// From acceptance to proposal. Includes the wait for earlier large writes, and proposal batching.
+    Queue,
+    /// From proposal until the leader's own log has the entry durably. It runs beside [`Stage::Replicate`].
+    LogSync,
+    /// From proposal until a majority has the entry durably.
+    Replicate,
+    /// From then until the entry is applied.
+    Apply,
+    /// For a read, until the replica has confirmed that it leads, or how old its state may be.
+    Confirm,
+    /// A listing reads its page.
+    Scan,
+}
+
+impl Stage {
+    /// Every stage, in the order of their numbers.
+    pub const ALL: [Self; 9] = [
+        Self::FindLeader,
+        Self::Forward,
+        Self::ReadDisk,
+        Self::Queue,
+        Self::LogSync,
+        Self::Replicate,
+        Self::Apply,
+        Self::Confirm,
+        Self::Scan,
+    ];
+
+    /// The name in labels, spans and documents.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::FindLeader => "find_leader",
+            Self::Forward => "forward",
+            Self::ReadDisk => "read_disk",
+            Self::Queue => "queue",
+            Self::LogSync => "log_sync",
+            Self::Replicate => "replicate",
+            Self::Apply => "apply",
+            Self::Confirm => "confirm",
+            Self::Scan => "scan",
+        }
+    }
+}
+
+/// The time that a request spent in each stage, and the nodes that it waited for. A request in parts has those of its slowest part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stages {
-    /// From acceptance to proposal. Includes the wait for earlier large writes, and proposal batching.
-    pub queued: Duration,
-    /// From proposal until the command was replicated to a quorum and applied.
-    pub replicated: Duration,
-    /// For a read, until the replica had confirmed that it leads, or how old its state may be.
-    pub confirmed: Duration,
-    /// On other nodes, including all attempts.
-    pub forwarded: Duration,
+    /// By [`Stage`]. Zero: the request skipped the stage.
+    micros: [u32; Stage::ALL.len()],
+    /// The node of [`Stage::Forward`].
+    pub forwarded_to: Option<NodeNumber>,
+    /// The latest node that should have served the request and gave no answer.
+    pub unanswered_by: Option<NodeNumber>,
+    /// The follower whose acknowledgement completed the majority. `None`: the leader's own log did, or there is no majority.
+    pub acknowledged_by: Option<NodeNumber>,
+    /// The request ended before the leader's own log had its entry.
+    pub is_sync_unfinished: bool,
 }
 
 impl Stages {
-    /// The names of the stages, as labels.
-    pub const NAMES: [&str; 4] = ["queue", "replicate", "confirm", "forward"];
-
-    /// The times, in the order of [`Stages::NAMES`].
+    /// Returns these stages with a time added to one of them. The stage counts as passed even if the time is zero.
     #[must_use]
-    pub fn times(&self) -> [Duration; 4] {
-        [self.queued, self.replicated, self.confirmed, self.forwarded]
+    pub fn with(mut self, stage: Stage, time: Duration) -> Self {
+        let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        self.micros[stage as usize] = self.micros[stage as usize].saturating_add(micros).max(1);
+        self
     }
 
-    /// The longer time for each stage.
+    /// The time of a stage in microseconds. Zero if it was skipped.
     #[must_use]
-    pub(crate) fn longest(self, other: Self) -> Self {
-        Self {
-            queued: self.queued.max(other.queued),
-            replicated: self.replicated.max(other.replicated),
-            confirmed: self.confirmed.max(other.confirmed),
-            forwarded: self.forwarded.max(other.forwarded),
-        }
+    pub fn micros(&self, stage: Stage) -> u32 {
+        self.micros[stage as usize]
+    }
+
+    /// The time of a stage, if the request has passed it.
+    #[must_use]
+    pub fn time(&self, stage: Stage) -> Option<Duration> {
+        Some(self.micros(stage))
+            .filter(|micros| *micros > 0)
+            .map(|micros| Duration::from_micros(micros.into()))
+    }
+
+    /// The time on the node that served the request, in microseconds.
+    #[must_use]
+    pub fn served_micros(&self) -> u64 {
+        let of = |stage| u64::from(self.micros(stage));
+        let once = [Stage::ReadDisk, Stage::Queue, Stage::Apply, Stage::Confirm, Stage::Scan];
+        once.map(of).iter().sum::<u64>() + of(Stage::Replicate).max(of(Stage::LogSync))
+    }
+
+    /// The stages of the slower of two parts.
+    #[must_use]
+    pub fn slower(self, other: Self) -> Self {
+        let total = |of: &Self| {
+            let last = of.served_micros().max(of.micros(Stage::Forward).into());
+            last + u64::from(of.micros(Stage::FindLeader))
+        };
+        if total(&other) > total(&self) { other } else { self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stages(times: &[(Stage, u64)]) -> Stages {
+        let add = |all: Stages, &(stage, micros)| all.with(stage, Duration::from_micros(micros));
+        times.iter().fold(Stages::default(), add)
+    }
+
+    #[test]
+    fn a_stage_that_took_no_time_was_still_passed() {
+        let stages = stages(&[(Stage::Queue, 0), (Stage::Apply, u64::MAX)]);
+        assert_eq!(stages.time(Stage::Queue), Some(Duration::from_micros(1)));
+        assert_eq!((stages.time(Stage::Scan), stages.micros(Stage::Apply)), (None, u32::MAX));
+    }
+
+    #[test]
+    fn stages_that_overlap_count_once() {
+        let local = stages(&[(Stage::Queue, 10), (Stage::LogSync, 80), (Stage::Replicate, 90)]);
+        let forwarded = stages(&[(Stage::Forward, 99), (Stage::Replicate, 60)]);
+        assert_eq!((local.served_micros(), forwarded.slower(local)), (100, local));
+        let retried = forwarded.with(Stage::FindLeader, Duration::from_micros(2));
+        assert_eq!(local.slower(retried), retried);
     }
 }

@@ -15,6 +15,7 @@ mod auth;
 mod certs;
 mod cluster;
 mod connection;
+mod doctor;
 
 pub(crate) use auth::{
     AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, UserArguments, UserCommand,
@@ -28,6 +29,7 @@ pub(crate) use cluster::{
     UpgradeCommand,
 };
 pub(crate) use connection::Connection;
+pub(crate) use doctor::{DoctorArguments, RequestsArguments};
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 done; 1 the answer is no (absent, condition failed); 2 usage or configuration;
@@ -73,6 +75,12 @@ pub(crate) enum Command {
     /// Check whether one node is ready: for containers and load balancers
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArguments),
+    /// Ask every node, and list what is wrong or soon will be, with evidence and remedy
+    #[command(after_help = doctor::DOCTOR_EXAMPLES)]
+    Doctor(DoctorArguments),
+    /// Show the slowest and the failed requests of the last ten minutes, and the stage to blame
+    #[command(after_help = doctor::REQUESTS_EXAMPLES)]
+    Requests(RequestsArguments),
     /// Administer authentication, users and roles
     #[command(subcommand, after_help = auth::EXAMPLES)]
     Auth(AuthCommand),

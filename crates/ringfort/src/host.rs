@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use ringfort_api::diagnostics::Diagnostics;
 use ringfort_router::{NodeTlsFiles, Router, RouterOptions};
 use ringfort_server::{
     AuthOptions, ClientTlsOptions, DataDirError, PeerTlsFiles, Server, ServerOptions, StartError,
@@ -44,12 +45,13 @@ impl Running {
 pub(crate) fn start(
     settings: &Settings,
     certificates: &Certificates,
+    diagnostics: Diagnostics,
 ) -> Result<Running, NotStarted> {
     match settings.role {
-        Role::Node => Server::start(&options(settings), certificates)
+        Role::Node => Server::start(&options(settings, diagnostics), certificates)
             .map(Running::Node)
             .map_err(|error| NotStarted::of(&error)),
-        Role::Router => Router::start(&router_options(settings), certificates)
+        Role::Router => Router::start(&router_options(settings, diagnostics), certificates)
             .map(Running::Router)
             .map_err(NotStarted::of_router),
     }
@@ -140,7 +142,7 @@ fn listen_advice(source: &io::Error) -> &'static str {
     }
 }
 
-fn options(settings: &Settings) -> ServerOptions {
+fn options(settings: &Settings, diagnostics: Diagnostics) -> ServerOptions {
     let Settings { node, listen, cluster, storage, server, limits, raft, security, auth, .. } =
         settings.clone();
     let auth = AuthOptions { is_required: settings.must_protect_clients(), ..auth };
@@ -157,11 +159,12 @@ fn options(settings: &Settings) -> ServerOptions {
         peer_tls,
         client_tls,
         auth,
+        diagnostics,
     }
 }
 
-fn router_options(settings: &Settings) -> RouterOptions {
-    let (common, limits) = (options(settings), &settings.limits);
+fn router_options(settings: &Settings, diagnostics: Diagnostics) -> RouterOptions {
+    let (common, limits) = (options(settings, diagnostics), &settings.limits);
     RouterOptions {
         listen: common.for_clients(),
         auth: common.auth,

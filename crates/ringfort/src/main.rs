@@ -5,6 +5,7 @@
 //!   router        the same for a router; also what runs under the name `ringfort-router`
 //!   dev           a child process per node, supervised
 //!   kv, cluster   over the HTTP client
+//!   doctor        what is wrong with a cluster; `requests` shows its slow requests
 //!   auth          users and roles, also over the HTTP client
 //!   certs         a private authority in a directory
 //!   bench         the load generator
@@ -18,6 +19,7 @@ mod allocator;
 mod arguments;
 mod commands;
 mod config;
+mod diagnostics;
 mod exit;
 mod host;
 mod local;

@@ -1,27 +1,29 @@
 //! The API's backend: passes requests to the nodes, in the name of their caller.
 
-use std::sync::Arc;
+use std::cell::Cell;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderName, HeaderValue, Request, Response};
 use ringfort_api::{
     Administration, CLUSTER_FOR_ROUTERS, ClusterReport, Keys, LocalFuture, MetricsFormat,
-    Observation, Serving, Stream, Upstream,
+    Observation, Resources, Serving, Stream, Upstream,
 };
 use ringfort_auth::{
     Authenticator, Caller, Change, FORWARDED_ANONYMOUS, Receipt, Token, forwarded_scope,
 };
-use ringfort_client::{Envelope, Gateway, GatewayScan};
+use ringfort_client::{Endpoint, Envelope, Gateway, GatewayScan};
 use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Write,
+    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Stages, Write,
 };
-use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId};
+use ringfort_types::request::Trace;
+use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, SessionId, ShardId};
 
 use crate::metrics::RouterMetrics;
 use crate::shared::{Shared, WorkerState};
@@ -32,10 +34,14 @@ const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The longest time that is reserved for a node's own timeout to arrive. It knows more about the outcome than the router.
 const WAY_BACK_MAX: Duration = Duration::from_millis(100);
 
+const TRACE_STATE: HeaderName = HeaderName::from_static("tracestate");
+
 /// The backend of one worker's connections.
 pub(crate) struct RouterBackend {
     pub(crate) shared: Arc<Shared>,
     pub(crate) number: usize,
+    /// The node that gave no answer in the call that has just returned.
+    pub(crate) unanswered: Cell<Option<Endpoint>>,
 }
 
 impl RouterBackend {
@@ -63,13 +69,21 @@ impl RouterBackend {
             })?,
         };
         let _place = self.worker().admission.enter(time_left(context.deadline)).await?;
-        let headers = [(AUTHORIZATION, proof)];
+        let state =
+            context.trace.state.as_deref().and_then(|state| HeaderValue::from_str(state).ok());
+        let count = 1 + usize::from(state.is_some());
+        let headers =
+            [(AUTHORIZATION, proof), (TRACE_STATE, state.unwrap_or(HeaderValue::from_static("")))];
+        let (trace, unanswered) = (Trace(context.trace.parent.clone()), OnceLock::new());
         let envelope = Envelope::new(time_left(context.deadline))
-            .with_trace(&context.trace)
-            .with_headers(&headers)
-            .with_scope(forwarded_scope(&context.principal));
+            .with_trace(&trace)
+            .with_headers(&headers[..count])
+            .with_scope(forwarded_scope(&context.principal))
+            .noting_unanswered(&unanswered);
         // Boxed: idle connections and requests that are shed do not pay for its state.
-        Box::pin(call(self.gateway(), envelope)).await.map_err(Into::into)
+        let result = Box::pin(call(self.gateway(), envelope)).await;
+        self.unanswered.set(unanswered.into_inner());
+        result.map_err(Into::into)
     }
 }
 
@@ -95,6 +109,17 @@ impl Keys for RouterBackend {
         self.forward(context, async |nodes, envelope| nodes.list(envelope, &list.into()).await)
             .await
             .map(Into::into)
+    }
+
+    /// A router numbers nodes by their position in the health of its gateway.
+    fn take_stages(&self) -> Stages {
+        let mut stages = Stages::default();
+        stages.unanswered_by = self.unanswered.take().and_then(|endpoint| {
+            let position =
+                self.gateway().health().nodes.iter().position(|node| node.endpoint == endpoint)?;
+            position.try_into().ok().map(NodeNumber)
+        });
+        stages
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
@@ -216,6 +241,22 @@ impl Serving for RouterBackend {
         self.worker().figures().requests.observe(observation);
     }
 
+    fn own_name(&self) -> String {
+        "router".to_owned()
+    }
+
+    fn node_name(&self, number: NodeNumber) -> Option<String> {
+        let node = self.gateway().health().nodes.into_iter().nth(number.0.into())?;
+        Some(node.id.unwrap_or_else(|| node.endpoint.authority()))
+    }
+
+    fn resources(&self) -> Resources {
+        Resources {
+            certificate_warnings: self.shared.certificates.warnings(),
+            ..Resources::default()
+        }
+    }
+
     /// Without a map, a shard that no view has: the API answers `unavailable`.
     fn shard_of(&self, key: &Key) -> ShardId {
         self.gateway().shard_of(key).unwrap_or(ShardId(u32::MAX))
@@ -235,6 +276,7 @@ impl Upstream for RouterBackend {
     fn relay<'a>(
         &'a self,
         context: &'a Context,
+        node: Option<&'a NodeId>,
         mut request: Request<Bytes>,
     ) -> LocalFuture<'a, Result<Response<Bytes>, Refusal>> {
         Box::pin(self.forward(context, async move |nodes, envelope| {
@@ -242,7 +284,7 @@ impl Upstream for RouterBackend {
             let timeout_ms = (left - WAY_BACK_MAX.min(left / 10)).as_millis().max(1);
             let timeout_ms = u64::try_from(timeout_ms).unwrap_or(u64::MAX);
             request.headers_mut().insert("ringfort-timeout-ms", timeout_ms.into());
-            nodes.send(envelope, request).await
+            nodes.send_to(envelope, node.map(NodeId::as_str), request).await
         }))
     }
 }

@@ -13,6 +13,7 @@ use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_listener::metrics::encoding::{Encoded, build_info, counter, gauge};
 use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
+use ringfort_listener::metrics::traces::TraceMetrics;
 
 use crate::shared::Shared;
 
@@ -30,6 +31,7 @@ pub(crate) struct RouterMetrics {
     /// By address.
     nodes: BTreeMap<String, NodeFigures>,
     credentials: CredentialMetrics,
+    traces: TraceMetrics,
     build: BuildInfo,
 }
 
@@ -47,6 +49,7 @@ impl RouterMetrics {
                 &shared.certificates,
                 &shared.accounts.authenticator,
             ),
+            traces: TraceMetrics::of(&shared.options.listen.http.diagnostics),
             build: shared.options.listen.http.build.clone(),
             ..Self::default()
         };
@@ -130,6 +133,7 @@ impl Collector for RouterMetrics {
         }
         self.encode_routing(&mut encoder)?;
         self.credentials.encode(&mut encoder)?;
+        self.traces.encode(&mut encoder)?;
         build_info(&mut encoder, &self.build)?;
         ProcessMetrics::read().encode(encoder)
     }

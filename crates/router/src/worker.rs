@@ -1,5 +1,6 @@
 //! A worker's thread: its connections, and what it does at intervals.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,6 +8,7 @@ use std::time::{Duration, Instant};
 use ringfort_listener::connections::{self, Stop};
 use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
+use ringfort_listener::pauses;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
@@ -43,8 +45,8 @@ impl Worker {
     }
 
     async fn serve(&self, listeners: Vec<ClientListener>) {
-        let backend =
-            Rc::new(RouterBackend { shared: Arc::clone(&self.shared), number: self.number });
+        let (shared, unanswered) = (Arc::clone(&self.shared), Cell::default());
+        let backend = Rc::new(RouterBackend { shared, number: self.number, unanswered });
         let (stop, open) = (self.shared.stop.clone(), &self.state().connections);
         let reached = move |step| reached(stop.clone(), step);
         let mut serving =
@@ -58,7 +60,18 @@ impl Worker {
 
     async fn run_background(self: Rc<Self>) {
         let accounts = self.shared.accounts.follow(&self.state().gateway);
-        tokio::join!(accounts, self.follow_tls(), self.sample_saturation(), self.log_readiness());
+        let pauses = async {
+            if self.number == 0 {
+                pauses::watch().await;
+            }
+        };
+        tokio::join!(
+            accounts,
+            pauses,
+            self.follow_tls(),
+            self.sample_saturation(),
+            self.log_readiness()
+        );
     }
 
     async fn follow_tls(&self) {

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringfort_api::diagnostics::Diagnostics;
 pub use ringfort_listener::options::{AuthOptions, ClientTlsOptions};
 use ringfort_node::WORKERS_MAX;
 use ringfort_types::{NodeId, limits};
@@ -36,6 +37,8 @@ pub struct ServerOptions {
     pub client_tls: Option<ClientTlsOptions>,
     /// The part of `[security]` about the credentials of clients.
     pub auth: AuthOptions,
+    /// Where requests are remembered and traced.
+    pub diagnostics: Diagnostics,
 }
 
 impl ServerOptions {

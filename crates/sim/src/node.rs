@@ -282,7 +282,7 @@ impl SimNode {
                 busy = true;
                 match event {
                     LogEvent::Durable { source, id } if source.worker() == SourceId(0) => {
-                        self.worker.handle_durable(source, id);
+                        self.worker.handle_durable(self.now, source, id);
                     }
                     LogEvent::Durable { .. } => self.has_groups = true,
                     LogEvent::CompactionNeeded { groups } => {

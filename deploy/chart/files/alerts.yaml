@@ -107,6 +107,13 @@ groups:
         annotations:
           summary: 'More than 1% of the requests for one key take over 500 ms'
           runbook: docs/operate/alerts.md#ringfortrequestsslow
+      - alert: RingfortHotKey
+        expr: 'sum by (job, namespace, hash, shard, leader) (ringfort_hot_key_operations_per_second) >= 250 >= on (job, namespace) group_left 0.25 * sum by (job, namespace) (ringfort_key_operations_per_second)'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'One key of shard {{ $labels.shard }}, which {{ $labels.leader }} leads, gets over a quarter of all operations'
+          runbook: docs/operate/alerts.md#ringforthotkey
       - alert: RingfortCompactionsFailing
         expr: 'increase(ringfort_engine_compactions_failed_total[5m]) > 0'
         for: 5m
@@ -163,3 +170,10 @@ groups:
         annotations:
           summary: 'The log of {{ $labels.instance }} is incomplete'
           runbook: docs/operate/alerts.md#ringfortloglineslost
+      - alert: RingfortTracesLost
+        expr: 'ringfort_traces_failing == 1'
+        for: 10m
+        labels: {severity: info}
+        annotations:
+          summary: '{{ $labels.instance }} cannot export its traces'
+          runbook: docs/operate/alerts.md#ringforttraceslost

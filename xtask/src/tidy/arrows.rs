@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 27] = [
+const ARROWS: [(&str, &[&str]); 28] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -26,11 +26,12 @@ const ARROWS: [(&str, &[&str]); 27] = [
     ("tls", &[]),
     ("api", &["request", "auth", "proto"]),
     ("listener", &["request", "auth", "tls", "api"]),
+    ("otlp", &["request", "api"]),
     ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto"]),
     ("client", &["request", "tls", "retry", "dial", "proto"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
     ("bench", &["client", "proto"]),
-    ("ringfort", &["api", "server", "auth", "tls", "router", "client", "bench"]),
+    ("ringfort", &["api", "otlp", "server", "auth", "tls", "router", "client", "bench"]),
     ("check", &[]),
     ("sim", ANY),
     ("testkit", &["client", "check"]),

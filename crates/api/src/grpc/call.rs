@@ -78,7 +78,9 @@ impl<B: Serving> Call<'_, B> {
             self.head.refuse_several_credentials()?;
         }
         self.progress.handed_over.set(true);
-        Ok(Context { arrived: self.timing.began, deadline, principal, trace: self.head.trace() })
+        let trace =
+            self.access.onward_trace(self.backend, self.head.has_trace, self.progress.kind.get());
+        Ok(Context { arrived: self.timing.began, deadline, principal, trace })
     }
 
     /// The staleness of what this step has read.

@@ -26,6 +26,8 @@ use crate::http::request::upload::Arriving;
 use crate::http::response::body::{Body, Outgoing};
 use crate::http::response::exchange::{Exchange, Outbox};
 use crate::http::{REQUEST_ID, STREAMS_MAX, caught};
+use crate::notes::Notes;
+use crate::recording::{Ending, Recording};
 use crate::rules::admission;
 use crate::rules::outcome::Progress;
 use crate::{Backend, HttpApi, OperationKind, Surface};
@@ -46,13 +48,14 @@ pub(crate) async fn serve<B: Backend>(
     let info = method::find(parts.uri.path());
     let progress = Progress::new(info.is_none_or(|info| info.method.may_write()));
     progress.kind.set(info.map_or(OperationKind::Other, |info| info.method.kind()));
-    let (request_id, outbox) = (api.request_ids.next(), Rc::<Outbox>::default());
+    let ((number, request_id), outbox) = (api.request_ids.next(), Rc::<Outbox>::default());
     let tally = Rc::new(Tally::new(Rc::clone(&api.backend), progress));
     let arrival = Arrival {
         api,
         link: Rc::clone(&link),
         parts,
         info,
+        number,
         request_id: request_id.clone(),
         outbox: Rc::clone(&outbox),
         tally: Rc::clone(&tally),
@@ -77,6 +80,8 @@ struct Arrival<B: Backend> {
     link: Rc<Link>,
     parts: Parts,
     info: Option<MethodInfo>,
+    /// Its request id, as a number and as a header.
+    number: u64,
     request_id: HeaderValue,
     outbox: Rc<Outbox>,
     tally: Rc<Tally<B>>,
@@ -87,7 +92,19 @@ impl<B: Backend> Arrival<B> {
     async fn run(self, mut body: Arriving) -> Option<http::HeaderMap> {
         let _open = self.link.open_request();
         let authorization = self.parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let access = Access::new(&self.link.client, authorization);
+        let notes = Notes::new(&self.api.recorder, self.number, &self.parts.headers);
+        let access = Access::new(&self.link.client, authorization, &notes);
+        let recording = Recording {
+            backend: &*self.api.backend,
+            notes: &notes,
+            access: &access,
+            progress: &self.tally.progress,
+            arrived: self.tally.arrived,
+            method: &self.parts.method,
+            rpc: Some(self.info.map_or("", |info| info.path)),
+            responded: Some(&self.tally.responded),
+            is_finished: false,
+        };
         let compression = Compression::of(&self.parts.headers);
         let result = caught(pin!(self.answer(&access, &compression, &mut body))).await;
         let result = result.unwrap_or_else(|panicked| Err(panicked.report(&self.request_id)));
@@ -95,7 +112,14 @@ impl<B: Backend> Arrival<B> {
         if body.is_open() {
             tokio::task::spawn_local(body.drop_rest());
         }
-        self.link.active_at.set(self.api.backend.now());
+        let now = self.api.backend.now();
+        self.link.active_at.set(now);
+        refusal.iter().for_each(|refusal| notes.note_refusal(refusal));
+        let (code, outcome) =
+            refusal.as_ref().map_or((None, None), |of| (Some(of.code), of.outcome));
+        let (at, status) =
+            (self.tally.responded.get().unwrap_or(now), code.map_or(200, Code::status));
+        recording.finish(Ending { at, status, code, outcome });
         Some(status::trailers(refusal.as_ref(), compression.status()))
     }
 

@@ -9,18 +9,16 @@ use std::rc::Rc;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
+use crate::recording::CANCELLED;
 use crate::rules::outcome::Progress;
 use crate::{Observation, Serving};
-
-/// The status of a call that was cancelled before its response. Clients cancel at their deadline, so most timeouts end this way.
-const CANCELLED: u16 = 499;
 
 /// Reports its call to the backend when it is dropped.
 pub(super) struct Tally<B: Serving> {
     pub(super) arrived: Monotonic,
     pub(super) progress: Progress,
     backend: Rc<B>,
-    responded: Cell<Option<Monotonic>>,
+    pub(super) responded: Cell<Option<Monotonic>>,
     refused: Cell<Option<(Code, Option<Outcome>)>>,
 }
 

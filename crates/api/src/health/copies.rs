@@ -36,6 +36,12 @@ impl ClusterReport {
         are_missing(self, shard)
     }
 
+    /// A sentence with its remedy, if the cluster is meant to survive a failure and has too few nodes for that.
+    #[must_use]
+    pub fn fragility(&self) -> Option<String> {
+        fragility(self)
+    }
+
     /// A sentence with the fewest copies that a shard has, if the cluster has fewer nodes than configured copies.
     #[must_use]
     pub fn few_copies(&self) -> Option<String> {

@@ -15,6 +15,7 @@ use ringfort_request::{Code, Refusal};
 
 use super::options::{HttpOptions, Surface};
 use crate::access::Access;
+use crate::diagnostics::Recorder;
 use crate::http::connection::link::Link;
 use crate::http::connection::protocols::Protocols;
 use crate::http::request::call::Call;
@@ -27,6 +28,8 @@ use crate::http::response::body::{Body, Outgoing};
 use crate::http::response::reply::{Content, Framing, Reply};
 use crate::http::routes::kv;
 use crate::http::routes::route::{self, Route};
+use crate::notes::Notes;
+use crate::recording::{Ending, Recording};
 use crate::rules::admission;
 use crate::rules::outcome::Progress;
 use crate::{Backend, Observation, grpc};
@@ -38,6 +41,7 @@ pub struct HttpApi<B> {
     pub(crate) protocols: Protocols,
     pub(crate) request_ids: RequestIds,
     pub(crate) readiness: grpc::Readiness,
+    pub(crate) recorder: Recorder,
 }
 
 impl<B: Backend> HttpApi<B> {
@@ -49,6 +53,7 @@ impl<B: Backend> HttpApi<B> {
             protocols: Protocols::new(&options),
             request_ids: RequestIds::new(options.request_id_seed),
             readiness: grpc::Readiness::default(),
+            recorder: options.diagnostics.recorder(options.request_id_seed),
             options,
         }
     }
@@ -104,8 +109,9 @@ impl<B: Backend> HttpApi<B> {
     }
 
     /// Logs a refusal, and returns its answer.
-    fn refuse(&self, call: &Call<'_>, mut refusal: Refusal) -> Reply {
+    fn refuse(&self, call: &Call<'_>, notes: &Notes<'_>, mut refusal: Refusal) -> Reply {
         call.progress.complete(&mut refusal);
+        notes.note_refusal(&refusal);
         self.log_refusal(call.parts, &call.access, call.request_id, &refusal);
         Reply::refusal(&refusal, b"")
     }
@@ -139,9 +145,10 @@ pub(crate) async fn serve<B: Backend>(
     let mut body = Arriving::new(incoming, parts.version);
     let progress = Progress::new(!parts.method.is_safe());
     let cut_at_hash = parts.version < Version::HTTP_2 && link.target_holds_hash();
-    let access =
-        Access::new(&link.client, parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
-    let request_id = api.request_ids.next();
+    let (number, request_id) = api.request_ids.next();
+    let notes = Notes::new(&api.recorder, number, &parts.headers);
+    let authorization = parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
+    let access = Access::new(&link.client, authorization, &notes);
     let call = Call {
         parts: &parts,
         link: &link,
@@ -152,18 +159,32 @@ pub(crate) async fn serve<B: Backend>(
         access,
     };
     let cors = Cors::of(&parts, &api.options.allowed_origins);
+    let recording = Recording {
+        backend: &*api.backend,
+        notes: &notes,
+        access: &call.access,
+        progress: &progress,
+        arrived,
+        method: &parts.method,
+        rpc: None,
+        responded: None,
+        is_finished: false,
+    };
     let reply = match caught(pin!(api.answer(&call, &cors, &mut body))).await {
         Ok(Ok(reply)) => reply,
-        Ok(Err(refusal)) => api.refuse(&call, refusal),
+        Ok(Err(refusal)) => api.refuse(&call, &notes, refusal),
         Err(panicked) => {
             let mut refusal = panicked.report(&request_id);
             progress.complete(&mut refusal);
+            notes.note_refusal(&refusal);
             Reply::refusal(&refusal, b"")
         }
     };
     if body.is_open() {
         body.skip_short_rest(&parts.headers).await;
     }
+    let (answered, status, outcome) = (api.backend.now(), reply.status.as_u16(), reply.outcome);
+    recording.finish(Ending { at: answered, status, code: reply.code, outcome });
     // Behind a target with a `#` heads are not looked at any more: no further request is taken.
     let input_left = body.is_open() || cut_at_hash;
     if input_left {
@@ -192,14 +213,12 @@ pub(crate) async fn serve<B: Backend>(
     // The request's map of headers becomes the answer's, and hyper's next request's after that: no allocation.
     let mut headers = std::mem::take(&mut parts.headers);
     headers.clear();
-    let outcome = reply.outcome;
     let mut response = reply.into_response(headers, frame);
     cors.write(response.headers_mut());
-    let answered = api.backend.now();
     link.active_at.set(answered);
     api.backend.observe(Observation {
         kind: progress.kind.get(),
-        status: response.status().as_u16(),
+        status,
         outcome,
         elapsed: answered.since(arrived),
     });
@@ -223,7 +242,8 @@ impl Panicked {
     /// Logs the panic, and returns what the client is told.
     pub(crate) fn report(self, request_id: &HeaderValue) -> Refusal {
         let Self(message) = self;
-        tracing::error!(?request_id, message, "a request's handler panicked");
+        let request_id = request_id.to_str().unwrap_or_default();
+        tracing::error!(request_id, error = message, "a request's handler panicked");
         let detail = "internal error; the log of the node has details under the request id";
         Refusal::new(Code::Internal, detail)
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::diagnostics::Diagnostics;
+
 /// Which routes a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Surface {
@@ -45,6 +47,8 @@ pub struct HttpOptions {
     pub allowed_origins: Vec<String>,
     /// What `/version` says.
     pub build: BuildInfo,
+    /// Where requests are remembered and traced.
+    pub diagnostics: Diagnostics,
     /// The node is only just starting, and another API will soon take this one's place: every 503 says when to try again
     /// (`Retry-After`), and a connection ends with its first answer (over HTTP/2: with those to the requests that are under
     /// way by then), so that the next request reaches the other API. Default false.
@@ -79,6 +83,7 @@ impl Default for HttpOptions {
             hosts: Hosts::Any,
             allowed_origins: Vec::new(),
             build: BuildInfo::default(),
+            diagnostics: Diagnostics::default(),
             starting: false,
             full: None,
             request_id_seed: 0,

@@ -144,7 +144,7 @@ fn the_deadline_and_the_trace_reach_the_backend_and_every_call_is_counted() {
         stub.get("a").await.unwrap();
         let context = house.fake.last_context.take().unwrap();
         assert_eq!(context.deadline.since(context.arrived), Duration::from_millis(250));
-        assert_eq!(context.trace.0, TRACE);
+        assert_eq!(context.trace.parent, TRACE);
         house.fake.set_mood(Mood::Delay(Duration::from_secs(1)));
         stub.put(put("a", "1")).await.unwrap_err();
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -14,6 +14,7 @@ use super::refresh::FETCH_TIMEOUT;
 use super::state::{Mode, Routing};
 use crate::attempt::Attempt;
 use crate::call::{Answer, Bounds, Call};
+use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error, Failure};
 use crate::retry::{self, Retries};
 use crate::wire;
@@ -36,6 +37,7 @@ struct Execution<'a> {
     error: Option<Box<Error>>,
     /// The pause before the next round.
     backoff: Duration,
+    unanswered: Option<Box<Endpoint>>,
 }
 
 impl Routing {
@@ -51,8 +53,17 @@ impl Routing {
         self.start();
         let state = RetryState::new(call.safety, retries.handle_request(bounds.deadline));
         let (round, backoff) = (Round::default(), Duration::ZERO);
-        let mut execution =
-            Execution { routing: self, retries, bounds, call, state, round, error: None, backoff };
+        let mut execution = Execution {
+            routing: self,
+            retries,
+            bounds,
+            call,
+            state,
+            round,
+            error: None,
+            backoff,
+            unanswered: None,
+        };
         let mut raw = None;
         loop {
             if !self.is_monitored() {
@@ -80,6 +91,7 @@ impl Routing {
                     node.status().handle_answer(self.time(Instant::now()));
                     return Ok(Answer {
                         may_be_repeated: execution.state.may_be_applied(),
+                        unanswered: execution.unanswered,
                         ..answer
                     });
                 }
@@ -156,6 +168,8 @@ impl<'a> Execution<'a> {
         self.round.has_lost |=
             matches!(error.failure, Failure::Lost(_) | Failure::TimedOut { sent: true, .. });
         self.round.retry_after = self.round.retry_after.max(retry::retry_after(&error.failure));
+        self.unanswered =
+            self.unanswered.take().or_else(|| error.unanswered().cloned().map(Box::new));
         self.round.tried.push(Arc::clone(node));
         self.error = Some(Box::new(error));
         let RetryDecision::Retry { after } = decision else { return false };

@@ -131,6 +131,13 @@ impl Routing {
         }
     }
 
+    /// The connections to the member with this id.
+    pub(crate) fn pool_of(&self, id: &str) -> Option<Arc<Pool>> {
+        let state = self.lock();
+        let (_, node) = state.map.members.iter().find(|(known, _)| known == id)?;
+        Some(Arc::clone(&node.pool))
+    }
+
     fn node_at(&self, endpoint: &Endpoint) -> Option<Arc<Node>> {
         self.lock().map.nodes().find(|node| node.pool.endpoint() == endpoint).cloned()
     }

@@ -249,6 +249,12 @@ impl<W> Forwarder<W> {
         Some(ForwardRequest { node, id, replica, epoch, forwarded: &request.forwarded })
     }
 
+    /// The handle of the request whose attempt with this id is under way to this node.
+    pub(crate) fn waiter_at(&mut self, node: NodeNumber, id: u64) -> Option<&mut W> {
+        let request = self.table.get_mut(id)?;
+        matches!(request.state, State::Sent(to) if to.node() == node).then_some(&mut request.waiter)
+    }
+
     /// The next request that is not forwarded after all.
     pub fn poll_local(&mut self) -> Option<Returned<W>> {
         self.returned.pop_front()

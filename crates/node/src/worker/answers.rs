@@ -12,14 +12,15 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_request::{OperationResult, Page, Refusal, RequestResult, Response};
+use ringfort_request::{OperationResult, Page, Refusal, RequestResult, Response, Stage, Stages};
 use ringfort_retry::RetryState;
 use ringfort_types::{NodeNumber, Outcome, ShardId};
 
 use super::Worker;
+use super::forwarding::Search;
 use super::request_table::read_bytes;
 use crate::listing::merge_pages;
-use crate::stages::Stages;
+use crate::pending::{Kind, Waiting};
 
 /// Who gets an answer.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub(crate) enum Waiter<W> {
     /// This node's member of the catalog, with its id of the proposal.
     Catalog(u64),
     /// A request that was first tried on other nodes and is now served here. Its earlier attempts may have been executed.
-    Returned { waiter: Box<Waiter<W>>, attempts: RetryState },
+    Returned { waiter: Box<Waiter<W>>, attempts: RetryState, search: Search },
     /// One operation of a batch, at its position, or one part of a listing.
     Part { gathering: u64, position: usize },
     /// Several operations of a batch: the position of each, and whether it is a write.
@@ -126,7 +127,7 @@ impl<W> Gatherings<W> {
         gathering.bytes += bytes;
         self.bytes += bytes;
         gathering.missing -= 1;
-        gathering.stages = gathering.stages.longest(stages);
+        gathering.stages = gathering.stages.slower(stages);
         let mut refusal = None;
         match &mut gathering.parts {
             Gathered::Operations(results) => {
@@ -167,7 +168,28 @@ impl<W> Worker<W> {
 
     /// Delivers an answer to its waiter.
     pub(super) fn answer(&mut self, waiter: Waiter<W>, result: RequestResult) {
-        self.answer_after(Stages::default(), waiter, result);
+        self.answer_after(self.stages_so_far(), waiter, result);
+    }
+
+    /// The stages of a request that is answered while it is executed.
+    pub(super) fn stages_so_far(&self) -> Stages {
+        let (none, disk_read) = (Stages::default(), self.requests.pending.disk_read);
+        disk_read.map_or(none, |time| none.with(Stage::ReadDisk, time))
+    }
+
+    /// Refuses requests that their replica has not answered. A write counts as waiting for the own log if that has made nothing durable
+    /// since, and else for the followers.
+    pub(super) fn answer_unfinished(&mut self, refused: Vec<(Waiting<Waiter<W>>, Refusal)>) {
+        for (waiting, refusal) in refused {
+            let stage = match waiting.kind {
+                Kind::Read => Stage::Confirm,
+                Kind::Write if self.submissions.is_stalled_since(waiting.since) => Stage::LogSync,
+                Kind::Write => Stage::Replicate,
+            };
+            let mut stages = Stages::default().with(stage, self.now.since(waiting.since));
+            stages.is_sync_unfinished = stage == Stage::LogSync;
+            self.answer_after(waiting.with_disk_read(stages), waiting.waiter, Err(refusal));
+        }
     }
 
     /// As [`Worker::answer`], with the time that the request spent in each stage.
@@ -186,7 +208,9 @@ impl<W> Worker<W> {
                 let bytes = if is_atomic { 0 } else { read_bytes(&result) };
                 self.requests.push(host, result, stages, bytes);
             }
-            Waiter::Peer { node, id, shards } => self.answer_peer(node, id, shards, result),
+            Waiter::Peer { node, id, shards } => {
+                self.answer_peer((node, id), shards, result, stages)
+            }
             Waiter::Part { gathering, position } => {
                 let left = bytes_max.saturating_sub(self.requests.read_bytes());
                 let fits = self.requests.gatherings.fits(gathering, read_bytes(&result), left);
@@ -213,8 +237,8 @@ impl<W> Worker<W> {
                 }
             }
             Waiter::Catalog(id) => self.requests.to_catalog.push_back((id, result)),
-            Waiter::Returned { waiter, attempts } => {
-                self.answer_after(stages, *waiter, settled(&attempts, result));
+            Waiter::Returned { waiter, attempts, search } => {
+                self.answer_after(search.before(stages), *waiter, settled(&attempts, result));
             }
         }
     }

@@ -14,7 +14,7 @@ use std::slice::from_ref;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{Fetcher, fetch_key};
-use ringfort_request::{Code, Consistency, Context, Operation, Refusal, Request};
+use ringfort_request::{Code, Consistency, Context, Operation, Refusal, Request, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::requests::{Place, refused};
@@ -29,6 +29,7 @@ struct Waiting<W> {
     request: Request,
     waiter: Waiter<W>,
     fetches: u32,
+    since: Monotonic,
 }
 
 /// The requests that wait for the disk, by the group that they wait for.
@@ -56,6 +57,7 @@ impl<W> Worker<W> {
     /// Makes a request wait if something that it reads is not in memory. Otherwise returns the request.
     pub(super) fn fetch_first(
         &mut self,
+        now: Monotonic,
         context: &Context,
         request: Request,
         waiter: impl FnOnce() -> Waiter<W>,
@@ -65,7 +67,7 @@ impl<W> Worker<W> {
         }
         let Some(group) = self.missing(context, &request) else { return Some(request) };
         let (context, waiter) = (context.clone(), waiter());
-        self.wait_for_fetch(group, Waiting { context, request, waiter, fetches: 0 });
+        self.wait_for_fetch(group, Waiting { context, request, waiter, fetches: 0, since: now });
         None
     }
 
@@ -155,7 +157,11 @@ impl<W> Worker<W> {
                 waiting.fetches += u32::from(self.replicas.engine.reads_begun() > begun);
                 match missing.filter(|_| waiting.fetches < FETCHES_MAX) {
                     Some(group) => self.wait_for_fetch(group, waiting),
-                    None => self.execute_fetched(now, waiting),
+                    None => {
+                        self.requests.pending.disk_read = Some(now.since(waiting.since));
+                        self.execute_fetched(now, waiting);
+                        self.requests.pending.disk_read = None;
+                    }
                 }
             }
         }
@@ -189,14 +195,14 @@ impl<W> Worker<W> {
         });
         self.fetches.len -= late.len();
         self.stats.timeouts += late.len() as u64;
-        let refuse = |waiting: Waiting<W>| {
+        for waiting in late {
             let kind = match &waiting.request {
                 Request::Get(_) | Request::List { .. } => Kind::Read,
                 _ => Kind::Write,
             };
             let detail = "the request's time passed while its data was read from the disk";
-            (waiting.waiter, Err(refused(kind, Code::Timeout, detail)))
-        };
-        self.answer_all(late.into_iter().map(refuse).collect::<Vec<_>>());
+            let stages = Stages::default().with(Stage::ReadDisk, now.since(waiting.since));
+            self.answer_after(stages, waiting.waiter, Err(refused(kind, Code::Timeout, detail)));
+        }
     }
 }

@@ -287,7 +287,7 @@ impl<W> Worker<W> {
         open.replica.release_snapshots(self.replicas.engine.as_mut());
         self.stats.departed += open.replica.status().raft.counters;
         let lost = self.requests.pending.lose(open.replica.abandon());
-        self.answer_all(lost);
+        self.answer_unfinished(lost);
         Some(open)
     }
 

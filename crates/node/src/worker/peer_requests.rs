@@ -4,25 +4,18 @@ use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
 use ringfort_request::{
     Code, Consistency, Context, Done, Got, Operation, OperationResult, Refusal, Request,
-    RequestResult, Response,
+    RequestResult, Response, Stages,
 };
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
+use super::forwarding::Forwarding;
 use super::{Waiter, Worker};
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
-use crate::stages::Stages;
 
 /// Refuses another node's read, because too many bytes of answers wait for that node.
 const TOO_MANY_ANSWERS: &str =
     "answers that wait for the node that asked leave no room for this one";
-
-/// The waiter of a forwarded request, and when it was forwarded.
-#[derive(Debug)]
-pub(super) struct Forwarding<W> {
-    waiter: Waiter<W>,
-    since: Monotonic,
-}
 
 impl<W> Worker<W> {
     // --- to other nodes ---
@@ -38,7 +31,9 @@ impl<W> Worker<W> {
     ) {
         let Context { deadline, principal, trace, .. } = context.clone();
         let forwarded = Forwarded { shard, deadline, principal, trace, request };
-        let mut waiter = Some(Forwarding { waiter, since: now });
+        let routes = self.forwarder.routes();
+        let unreachable = routes.leader(shard).filter(|_| routes.reachable_leader(shard).is_none());
+        let mut waiter = Some(Forwarding::new(now, waiter, unreachable.map(ReplicaId::node)));
         let begun = self.forwarder.begin(now, forwarded, || waiter.take());
         self.forwarder.due = true;
         if let (Err(refusal), Some(Forwarding { waiter, .. })) = (begun, waiter) {
@@ -62,14 +57,23 @@ impl<W> Worker<W> {
                     trace: trace.clone(),
                     request: request.clone(),
                 };
-                self.outbox.request(attempt.node, request.bytes(), forward.into());
+                let (node, id) = (attempt.node, attempt.id);
+                self.outbox.request(node, request.bytes(), forward.into());
+                if let Some(Some(forwarding)) = self.forwarder.waiter_at(node, id) {
+                    forwarding.handle_sent(now, node);
+                }
             }
             if let Some(returned) = self.forwarder.poll_local() {
                 self.serve_returned(now, returned);
             } else if let Some((forwarding, result)) = self.forwarder.poll_response() {
-                if let Some(Forwarding { waiter, since }) = forwarding {
-                    let stages = Stages { forwarded: now.since(since), ..Stages::default() };
-                    self.answer_after(stages, waiter, result);
+                if let Some(forwarding) = forwarding {
+                    // The forwarder says `unavailable` when it gives up between two attempts.
+                    let is_given_up = result.as_ref().is_err_and(|of| of.code == Code::Unavailable);
+                    self.answer_after(
+                        forwarding.stages(now, !is_given_up),
+                        forwarding.waiter,
+                        result,
+                    );
                 }
             } else {
                 return;
@@ -87,13 +91,11 @@ impl<W> Worker<W> {
             let hint = self.hint(shard);
             return self.forwarder.handle_not_local(now, returned, hint);
         }
-        let Returned { forwarded, waiter: Some(Forwarding { waiter, .. }), attempts } = returned
-        else {
-            return;
-        };
+        let Returned { forwarded, waiter: Some(forwarding), attempts } = returned else { return };
         let Forwarded { deadline, principal, trace, request, .. } = forwarded;
         let context = Context { arrived: now, deadline, principal, trace };
-        let waiter = Waiter::Returned { waiter: Box::new(waiter), attempts };
+        let search = forwarding.search(now);
+        let waiter = Waiter::Returned { waiter: Box::new(forwarding.waiter), attempts, search };
         if let Some(refusal) = self.refuse_anonymous(&context) {
             return self.answer(waiter, Err(refusal));
         }
@@ -119,6 +121,9 @@ impl<W> Worker<W> {
 
     /// Handles another node's answer.
     pub(super) fn handle_answer(&mut self, now: Monotonic, from: NodeNumber, wire: peer::Response) {
+        if let Some(Some(forwarding)) = self.forwarder.waiter_at(from, wire.id) {
+            forwarding.handle_answer(wire.stages.map(Stages::from).unwrap_or_default());
+        }
         match ForwardedResponse::try_from(wire) {
             Ok(reply) => {
                 self.forwarder.handle_answer(now, from, reply.id.0, reply.result);
@@ -175,7 +180,7 @@ impl<W> Worker<W> {
             return self.reply(from, id, ForwardResult::Refused(refusal));
         }
         let waiter = peer_waiter(from, id, &request);
-        if let Some(request) = self.fetch_first(&context, request, || waiter) {
+        if let Some(request) = self.fetch_first(now, &context, request, || waiter) {
             self.serve_peer(now, (from, id), &context, shard, request);
         }
     }
@@ -240,10 +245,10 @@ impl<W> Worker<W> {
     /// Sends an answer to the node that forwarded the request.
     pub(super) fn answer_peer(
         &mut self,
-        node: NodeNumber,
-        id: u64,
+        (node, id): (NodeNumber, u64),
         shards: Vec<ShardId>,
         result: RequestResult,
+        stages: Stages,
     ) {
         let result = match result {
             // A read that had to go through the log is still answered as a read.
@@ -253,7 +258,7 @@ impl<W> Worker<W> {
             Ok(response) => ForwardResult::Served { response, shards },
             Err(refusal) => ForwardResult::Refused(refusal),
         };
-        self.reply(node, RequestId(id), result);
+        self.reply_after(stages, node, RequestId(id), result);
     }
 
     /// Limits the values in the answer to several operations. If they do not fit, each value is replaced by a refusal; the results of
@@ -267,6 +272,16 @@ impl<W> Worker<W> {
     }
 
     fn reply(&mut self, to: NodeNumber, id: RequestId, result: ForwardResult) {
+        self.reply_after(self.stages_so_far(), to, id, result);
+    }
+
+    fn reply_after(
+        &mut self,
+        stages: Stages,
+        to: NodeNumber,
+        id: RequestId,
+        result: ForwardResult,
+    ) {
         let mut bytes = match &result {
             ForwardResult::Served { response, .. } => response.read_bytes(),
             ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
@@ -281,7 +296,12 @@ impl<W> Worker<W> {
             }
             result => result,
         };
-        self.outbox.answer(to, bytes, ForwardedResponse { id, result }.into());
+        let stages = (stages != Stages::default()).then(|| stages.into());
+        self.outbox.answer(
+            to,
+            bytes,
+            peer::Response { stages, ..ForwardedResponse { id, result }.into() },
+        );
     }
 }
 

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::RequestResult;
+use ringfort_request::{RequestResult, Stages};
 use ringfort_types::{GroupId, Key};
 
 use super::answers::{Gatherings, Waiter};
 use crate::pending::Pending;
-use crate::stages::Stages;
 
 /// Requests under way. Bounded by the worker's admission.
 pub(super) struct RequestTable<W> {

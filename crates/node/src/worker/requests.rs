@@ -57,7 +57,7 @@ impl<W> Worker<W> {
         if let Some(refusal) = self.refuse_fetch(&request) {
             return Some(Err(refusal));
         }
-        let request = self.fetch_first(context, request, &mut waiter)?;
+        let request = self.fetch_first(now, context, request, &mut waiter)?;
         self.execute(now, context, request, waiter)
     }
 
@@ -307,7 +307,7 @@ impl<W> Worker<W> {
             // The waiter is answered like all others that the closed shard gives up.
             self.close(group, &error);
             let lost = self.requests.pending.lose(vec![ticket]);
-            self.answer_all(lost);
+            self.answer_unfinished(lost);
             return Ok(());
         }
         self.replicas.mark_dirty(group);

@@ -100,6 +100,12 @@ impl Submissions {
         self.ready.push_back(Submission { source, id, writes, operations });
     }
 
+    /// Whether the log has work, and has made nothing durable after this time.
+    pub(super) fn is_stalled_since(&self, time: Monotonic) -> bool {
+        self.last_durable <= time
+            && !(self.small.under_way.is_empty() && self.bulk.under_way.is_empty())
+    }
+
     /// The next submission for the log.
     pub(super) fn poll(&mut self) -> Option<Submission> {
         self.ready.pop_front()

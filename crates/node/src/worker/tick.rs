@@ -26,7 +26,7 @@ impl<W> Worker<W> {
         self.forwarder.due = true;
         let expired = self.requests.pending.expire(now);
         self.stats.timeouts += expired.len() as u64;
-        self.answer_all(expired);
+        self.answer_unfinished(expired);
         self.expire_large(now);
         self.expire_fetches(now);
         // Large writes under way may have ended because their group was closed.

@@ -6,7 +6,7 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Ticket};
-use ringfort_request::{Got, Operation, RequestResult, Response};
+use ringfort_request::{Got, Operation, RequestResult, Response, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::flush::Record;
@@ -14,16 +14,15 @@ use super::submissions::Writes;
 use super::{Waiter, Worker, WorkerError};
 use crate::clocks;
 use crate::pending::result_of;
-use crate::stages::Stages;
 
 impl<W> Worker<W> {
     /// Handles the durability of a submission and of all earlier ones from the same source.
-    pub fn handle_durable(&mut self, source: SourceId, id: SubmissionId) {
+    pub fn handle_durable(&mut self, now: Monotonic, source: SourceId, id: SubmissionId) {
         self.submissions.last_durable = self.now;
         while let Some(done) = self.submissions.durable(source, id) {
             for (group, persist) in done.persists {
                 if let Ok(open) = self.replicas.get_mut(group) {
-                    open.replica.handle_persisted(persist);
+                    open.replica.handle_persisted(now, persist);
                     self.replicas.mark_dirty(group);
                 }
             }
@@ -147,13 +146,12 @@ impl<W> Worker<W> {
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);
         }
-        for (ticket, answer, proposed) in std::mem::take(&mut out.answers) {
-            let Some((waiter, since)) = self.requests.pending.take(ticket) else { continue };
+        for (ticket, answer, milestones) in std::mem::take(&mut out.answers) {
+            let Some(waiting) = self.requests.pending.take(ticket) else { continue };
             // Proposals of the node itself to the catalog are not counted: they are not commands of clients.
-            self.stats.commands += u64::from(!matches!(waiter, Waiter::Catalog(_)));
-            let (queued, replicated) = (proposed.since(since), now.since(proposed));
-            let stages = Stages { queued, replicated, ..Stages::default() };
-            self.answer_after(stages, waiter, result_of(answer));
+            self.stats.commands += u64::from(!matches!(waiting.waiter, Waiter::Catalog(_)));
+            let stages = waiting.with_disk_read(milestones.stages(waiting.since, now));
+            self.answer_after(stages, waiting.waiter, result_of(answer));
         }
         for ticket in std::mem::take(&mut out.reads) {
             self.finish_read(now, ticket);
@@ -169,7 +167,7 @@ impl<W> Worker<W> {
         self.forwarder.due = false;
         self.poll_forwards(now);
         let lost = self.requests.pending.lose(out.lost);
-        self.answer_all(lost);
+        self.answer_unfinished(lost);
         self.poll_large(now);
     }
 
@@ -326,9 +324,11 @@ impl<W> Worker<W> {
 
     /// Answers a waiting read.
     pub(super) fn respond(&mut self, ticket: Ticket, result: RequestResult) {
-        if let Some((waiter, since)) = self.requests.pending.take(ticket) {
-            let stages = Stages { confirmed: self.now.since(since), ..Stages::default() };
-            self.answer_after(stages, waiter, result);
+        if let Some(waiting) = self.requests.pending.take(ticket) {
+            let is_page = matches!(result, Ok(Response::Page(_)));
+            let stage = if is_page { Stage::Scan } else { Stage::Confirm };
+            let stages = Stages::default().with(stage, self.now.since(waiting.since));
+            self.answer_after(waiting.with_disk_read(stages), waiting.waiter, result);
         }
     }
 

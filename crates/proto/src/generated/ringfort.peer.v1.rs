@@ -545,6 +545,9 @@ pub struct Response {
     /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// Absent: the request did not wait, or the sender has an earlier version.
+    #[prost(message, optional, tag = "8")]
+    pub stages: ::core::option::Option<Stages>,
     #[prost(oneof = "response::What", tags = "2, 3, 4, 5, 6, 7")]
     pub what: ::core::option::Option<response::What>,
 }
@@ -565,6 +568,30 @@ pub mod response {
         #[prost(message, tag = "7")]
         NotLeader(super::NotLeader),
     }
+}
+/// How long a request has waited at the node that served it, in microseconds. 0: it skipped the stage.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Stages {
+    #[prost(uint32, tag = "1")]
+    pub read_disk_us: u32,
+    #[prost(uint32, tag = "2")]
+    pub queue_us: u32,
+    #[prost(uint32, tag = "3")]
+    pub log_sync_us: u32,
+    #[prost(uint32, tag = "4")]
+    pub replicate_us: u32,
+    #[prost(uint32, tag = "5")]
+    pub apply_us: u32,
+    #[prost(uint32, tag = "6")]
+    pub confirm_us: u32,
+    #[prost(uint32, tag = "7")]
+    pub scan_us: u32,
+    /// The number of the follower that completed the majority.
+    #[prost(uint32, optional, tag = "8")]
+    pub acknowledged_by: ::core::option::Option<u32>,
+    /// The request ended before the sender's own log had its entry.
+    #[prost(bool, tag = "9")]
+    pub sync_unfinished: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Found {

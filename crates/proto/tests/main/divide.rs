@@ -27,7 +27,7 @@ fn list(id: u64, shards: Vec<u32>) -> Request {
 
 /// The response to a request of a worker.
 fn response(worker: u16, counter: u64) -> Response {
-    Response { id: RequestId::new(worker, counter).0, what: None }
+    Response { id: RequestId::new(worker, counter).0, ..Response::default() }
 }
 
 #[test]

@@ -181,7 +181,7 @@ fn frame() -> Frame {
         epoch: Epoch(9),
         timeout: Duration::from_millis(5000),
         principal: Principal(Some("alice".into())),
-        trace: Trace(Bytes::from_static(b"trace")),
+        trace: Trace::from(Bytes::from_static(b"trace")),
         request,
     };
     let reply = |(counter, result)| ForwardedResponse { id: RequestId::new(1, counter), result };
@@ -375,7 +375,7 @@ fn stream_messages() -> Vec<StreamMessage> {
     };
     let open = OpenStream {
         principal: Principal(Some("ada".into())),
-        trace: Trace("trace".into()),
+        trace: Trace::from(Bytes::from_static(b"trace")),
         timeout: Duration::from_secs(5),
         waited: Duration::ZERO,
         credit: 8192,

@@ -298,7 +298,7 @@ fn malformed_responses_are_refused_with_the_field() {
         (page(Page { items: items(LIST_LIMIT_MAX + 1), ..Page::default() }), "page.items"),
         (page(Page { shards: vec![0; SHARDS_MAX as usize + 1], ..Page::default() }), "page.shards"),
     ] {
-        let answer = peer::Response { id: 1, what: Some(what) };
+        let answer = peer::Response { id: 1, what: Some(what), stages: None };
         assert_eq!(ForwardedResponse::try_from(answer).unwrap_err().field, field);
     }
     assert_eq!(

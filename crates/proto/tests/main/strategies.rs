@@ -212,7 +212,7 @@ pub(crate) fn forward() -> BoxedStrategy<ForwardedRequest> {
                 epoch: Epoch(epoch),
                 timeout: Duration::from_millis(timeout.into()),
                 principal: Principal(principal.map(Arc::from)),
-                trace: Trace(trace),
+                trace: Trace::from(trace),
                 request,
             }
         })

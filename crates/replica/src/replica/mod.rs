@@ -39,6 +39,7 @@ pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 use idempotency::PendingIdempotencyKeys;
 use log_size::LogSize;
+pub use milestones::Milestones;
 pub use reads::ProbeOutcome;
 use reads::Reads;
 use snapshots::Snapshots;
@@ -51,6 +52,7 @@ mod expiry;
 mod fetches;
 mod idempotency;
 mod log_size;
+mod milestones;
 mod pending_deadlines;
 mod proposals;
 mod quiesce;
@@ -61,8 +63,7 @@ mod state;
 #[derive(Debug)]
 struct Proposal {
     position: Applied,
-    /// When it was proposed.
-    at: Monotonic,
+    milestones: Milestones,
     bytes: usize,
     /// Number of its commands, whose tickets are in [`Replica::tickets`].
     commands: usize,
@@ -332,7 +333,11 @@ impl Replica {
         if !quiesce::may_be_late(&message) {
             self.handle_wake(now);
         }
+        let (from, commit) = (message.from.node(), self.raft.commit());
         self.raft.handle_message(now, message);
+        if self.raft.commit() > commit {
+            self.note_milestones(now, Some(from));
+        }
         self.follow_stamps();
     }
 
@@ -403,8 +408,9 @@ impl Replica {
     }
 
     /// The writes of this persist and of all earlier ones are durable.
-    pub fn handle_persisted(&mut self, id: PersistId) {
+    pub fn handle_persisted(&mut self, now: Monotonic, id: PersistId) {
         self.raft.handle_persisted(id);
+        self.note_milestones(now, None);
     }
 
     // --- outputs ---

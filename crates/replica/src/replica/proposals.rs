@@ -7,7 +7,7 @@ use ringfort_types::{Applied, FeatureLevel, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};
 use super::expiry::ExpiryState;
-use super::{Proposal, Replica};
+use super::{Milestones, Proposal, Replica};
 use crate::command::CommandIdentity;
 use crate::interface::{Output, Ticket};
 use crate::machine::{Answer, MachineError, READ_BYTES_MAX};
@@ -83,7 +83,7 @@ impl Replica {
             if proposed.position == position {
                 assert_eq!(tickets.len(), answers.len(), "one answer for each command");
                 let pairs = tickets.zip(answers);
-                let at = proposed.at;
+                let at = proposed.milestones;
                 out.answers
                     .extend(pairs.filter_map(|(ticket, answer)| Some((ticket?, answer, at))));
                 return;
@@ -145,9 +145,16 @@ impl Replica {
                 self.expiry.handle_proposed(position.index, stamp);
                 self.proposed_bytes += bytes;
                 let position = position.into();
-                let at = self.now;
-                let proposed =
-                    Proposal { position, at, bytes, commands, remembered, large_puts, keyed };
+                let milestones = Milestones::new(self.now);
+                let proposed = Proposal {
+                    position,
+                    milestones,
+                    bytes,
+                    commands,
+                    remembered,
+                    large_puts,
+                    keyed,
+                };
                 self.proposed.push_back(proposed);
             }
             // Leadership was lost since the request arrived, or too much is uncommitted.

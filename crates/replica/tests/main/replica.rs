@@ -98,7 +98,7 @@ impl Host {
             self.entries.extend(entries);
         }
         for (_, persist) in out.persists {
-            self.replica.handle_persisted(persist);
+            self.replica.handle_persisted(self.now, persist);
         }
     }
 

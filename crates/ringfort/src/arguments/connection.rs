@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::time::Duration;
 
 use clap::Args;
-use ringfort_client::{Client, Error, Options};
+use ringfort_client::{Client, Error, Options, TraceContext};
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 
 use crate::access::{Access, AccessArguments};
@@ -63,20 +63,23 @@ impl Connection {
         self.timeout.unwrap_or(Options::default().timeout)
     }
 
+    /// The endpoints and credentials of the flags, the environment and the profile.
+    pub(crate) fn access(&self) -> Result<&Access, Failure> {
+        if let Some(access) = self.resolved.get() {
+            return Ok(access);
+        }
+        let access = self.access.resolve(&self.endpoints)?;
+        Ok(self.resolved.get_or_init(|| access))
+    }
+
     fn client_with(&self, timeout: Duration) -> Result<Client, Failure> {
-        let access = match self.resolved.get() {
-            Some(access) => access,
-            None => {
-                let access = self.access.resolve(&self.endpoints)?;
-                self.resolved.get_or_init(|| access)
-            }
-        };
-        self.client_of(access, timeout)
+        self.client_of(self.access()?, timeout)
     }
 
     fn client_of(&self, access: &Access, timeout: Duration) -> Result<Client, Failure> {
         let options = Options { timeout, ..Options::default() };
         Client::with_security(&access.endpoints, options, access.security.clone())
+            .map(|client| client.with_tracing(trace_of_environment))
             .map_err(|error| Failure::of_call(&error, self.output))
     }
 
@@ -106,4 +109,10 @@ impl Connection {
     ) -> Result<T, Error> {
         starting::call(client, self.request_timeout(), call).await
     }
+}
+
+/// The trace context that a script or a build system has set, as OpenTelemetry defines it for processes.
+fn trace_of_environment() -> Option<TraceContext> {
+    let context = TraceContext::new(std::env::var("TRACEPARENT").ok()?.trim())?;
+    Some(context.with_state(&std::env::var("TRACESTATE").unwrap_or_default()))
 }

@@ -46,7 +46,13 @@ fn warnings(effective: &Effective) -> Vec<String> {
         .concat(),
         Role::Router => effective.without_effect(),
     };
-    [of_role, security::warnings(settings), security::file_warnings(settings)].concat()
+    [
+        of_role,
+        effective.ignored.clone(),
+        security::warnings(settings),
+        security::file_warnings(settings),
+    ]
+    .concat()
 }
 
 /// The configuration as TOML, every value with where it comes from as a comment.

@@ -9,6 +9,7 @@ mod completions;
 mod confirm;
 mod dev;
 mod dev_router;
+mod doctor;
 mod health;
 mod kv;
 mod node_process;
@@ -28,6 +29,8 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
         Command::Kv(command) => block_on(kv::run(command))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,
         Command::Health(arguments) => block_on(health::run(arguments))?,
+        Command::Doctor(arguments) => block_on(doctor::run(arguments))?,
+        Command::Requests(arguments) => block_on(doctor::requests::run(arguments))?,
         Command::Auth(command) => block_on(auth::run(command))?,
         Command::Certs(command) => certs::run(&command),
         Command::CheckConfig(arguments) => check_config::run(arguments),

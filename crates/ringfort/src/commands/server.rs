@@ -12,6 +12,7 @@
 use std::io::Read;
 use std::sync::mpsc::{self, Receiver, Sender};
 
+use ringfort_api::diagnostics::Diagnostics;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -20,7 +21,7 @@ use crate::config::{Effective, Problems, Role, Sources};
 use crate::exit::{Exit, Failure};
 use crate::host::{self, Certificates};
 use crate::logging::{self, Logging, Output};
-use crate::{allocator, output, scheduling, service_manager};
+use crate::{allocator, diagnostics, output, scheduling, service_manager};
 
 pub(crate) fn run(arguments: &ServerArguments) -> Result<Exit, Failure> {
     // Before any thread is started.
@@ -56,10 +57,20 @@ fn run_from(sources: &Sources, stop_with_stdin: bool) -> Result<Exit, Failure> {
     };
     let of_security = crate::config::security::warnings(&effective.settings);
     let of_container = crate::config::container::warning(&effective);
-    for warning in effective.without_effect().into_iter().chain(of_security).chain(of_container) {
+    for warning in effective
+        .without_effect()
+        .into_iter()
+        .chain(of_security)
+        .chain(of_container)
+        .chain(effective.ignored.clone())
+    {
         tracing::warn!("{warning}");
     }
-    let ended = serve(stop_with_stdin, sources, &effective, &log);
+    let (diagnostics, exporter) = diagnostics::start(&effective);
+    let ended = serve(stop_with_stdin, sources, &effective, &log, diagnostics);
+    if let Some(exporter) = exporter {
+        exporter.stop();
+    }
     log.flush();
     ended
 }
@@ -86,6 +97,7 @@ fn serve(
     sources: &Sources,
     effective: &Effective,
     log: &Logging,
+    diagnostics: Diagnostics,
 ) -> Result<Exit, Failure> {
     let (sender, events) = mpsc::channel();
     monitor_signals(sender.clone())?;
@@ -94,7 +106,7 @@ fn serve(
     }
     let certificates = Certificates::default();
     service_manager::notify("STATUS=starting: reads its data, or waits for other nodes");
-    start_node(effective, certificates.clone(), sender.clone())?;
+    start_node(effective, certificates.clone(), diagnostics, sender.clone())?;
     let mut node = None;
     let why = loop {
         match next(&events)? {
@@ -140,11 +152,12 @@ fn cannot_start(effective: &Effective, error: &host::NotStarted) -> Failure {
 fn start_node(
     effective: &Effective,
     certificates: Certificates,
+    diagnostics: Diagnostics,
     events: Sender<Event>,
 ) -> Result<(), Failure> {
     let settings = effective.settings.clone();
     spawn("start", move || {
-        let started = host::start(&settings, &certificates);
+        let started = host::start(&settings, &certificates, diagnostics);
         // First: until this is known, a signal ends the process at once.
         send(&events, Event::Started(started));
         allocator::give_back();

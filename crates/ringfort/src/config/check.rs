@@ -60,6 +60,13 @@ pub(crate) fn check_files(effective: &Effective, problems: &mut Problems) {
     if let Some((key, what)) = host::unfit_client_certificates(&effective.settings) {
         problems.add(effective.origin(key), key, what);
     }
+    let export =
+        super::tracing::export_options(&effective.settings, &effective.origin("tracing.endpoint"));
+    if let Some(Err(error)) = export.map(|options| options.check())
+        && !super::otel::is_origin(&effective.origin(error.setting))
+    {
+        problems.add(effective.origin(error.setting), error.setting, error.to_string());
+    }
     // Only where they can be read: a pipe would be waited for.
     let unread = ["node.id", "security.peer_ca", "security.peer_cert", "security.peer_key"];
     if !unread.iter().any(|key| problems.concern(key))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::check;
 use super::layers::{Assignment, Sources};
 use super::origin::{Origin, Problems};
+use super::otel::Otel;
 use super::role::Role;
 use super::settings::Settings;
 use super::table::{self, SETTINGS};
@@ -13,6 +14,8 @@ use super::table::{self, SETTINGS};
 #[derive(Clone, Debug)]
 pub(crate) struct Effective {
     pub(crate) settings: Settings,
+    /// A warning for each `OTEL_` variable that cannot be used.
+    pub(crate) ignored: Vec<String>,
     /// By key; a key that is missing has its default.
     origins: BTreeMap<&'static str, Origin>,
 }
@@ -37,7 +40,7 @@ impl Effective {
         let assignments = sources.assignments(&mut problems);
         let is_router = assignments.iter().any(|one| !Role::Node.has_section_of(&one.key));
         let role = if is_router { Role::Router } else { sources.role };
-        let (effective, mut problems) = Self::of(role, assignments, problems);
+        let (effective, mut problems) = Self::of(role, sources, assignments, problems);
         check::check_files(&effective, &mut problems);
         problems.or(effective)
     }
@@ -55,11 +58,18 @@ impl Effective {
     pub(crate) fn read(sources: &Sources) -> (Self, Problems) {
         let mut problems = Problems::default();
         let assignments = sources.assignments(&mut problems);
-        Self::of(sources.role, assignments, problems)
+        Self::of(sources.role, sources, assignments, problems)
     }
 
-    fn of(role: Role, assignments: Vec<Assignment>, mut problems: Problems) -> (Self, Problems) {
-        let mut effective = Self { settings: Settings::of(role), origins: BTreeMap::new() };
+    fn of(
+        role: Role,
+        sources: &Sources,
+        assignments: Vec<Assignment>,
+        mut problems: Problems,
+    ) -> (Self, Problems) {
+        let ignored = Otel::read(&sources.environment).warnings;
+        let mut effective =
+            Self { settings: Settings::of(role), ignored, origins: BTreeMap::new() };
         for assignment in assignments {
             effective.assign(assignment, &mut problems);
         }

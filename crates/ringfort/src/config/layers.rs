@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use super::origin::{Origin, Problem, Problems};
+use super::otel::Otel;
 use super::role::Role;
 use super::value::Value;
 use super::{table, text};
@@ -40,6 +41,10 @@ impl Sources {
             read_file(file, &mut assignments, problems);
         }
         let sets_nothing = assignments.is_empty() && problems.0.len() == wrong_before;
+        for (key, value, variable) in Otel::read(&self.environment).assignments {
+            let (value, origin) = (Value::Text(value), Origin::Environment { variable });
+            assignments.push(Assignment { key: key.to_owned(), value, origin });
+        }
         let before_environment = assignments.len();
         for (name, value) in &self.environment {
             assign_variable(name, value, &mut assignments, problems);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ringfort_client::{Endpoint, NodeAddress};
+use ringfort_otlp::Protocol;
 use ringfort_server::{
     AuthOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions,
     ProcessOptions, RaftOptions, Reads, StorageOptions, WhenFull,
@@ -27,6 +28,7 @@ pub(crate) struct Settings {
     /// The part of `[security]` about credentials.
     pub(crate) auth: AuthOptions,
     pub(crate) logging: Logging,
+    pub(crate) tracing: Tracing,
     pub(crate) router: Router,
 }
 
@@ -64,6 +66,10 @@ pub(crate) const WHEN_FULL: [(&str, WhenFull); 2] =
 pub(crate) const READS: [(&str, Reads); 2] =
     [("lease", Reads::Lease), ("read_index", Reads::ReadIndex)];
 
+/// The names of the transports of traces. `None`: the endpoint decides.
+pub(crate) const PROTOCOLS: [(&str, Option<Protocol>); 3] =
+    [("auto", None), ("grpc", Some(Protocol::Grpc)), ("http/protobuf", Some(Protocol::Http))];
+
 /// Who may connect to the node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Security {
@@ -100,6 +106,40 @@ pub(crate) struct Logging {
     /// `stderr`, `journald`, or a path of a file, from where the process is started if it is relative: `ringfort.log`. A name
     /// without a dot is written as `./log`. Opened anew at SIGHUP.
     pub(crate) output: Output,
+}
+
+/// The export of traces.
+#[derive(Clone, Debug)]
+pub(crate) struct Tracing {
+    /// `None`: off.
+    pub(crate) endpoint: Option<String>,
+    pub(crate) protocol: Option<Protocol>,
+    pub(crate) sample: f64,
+    pub(crate) slow: Duration,
+    pub(crate) keys: bool,
+    /// `None`: `ringfort` or `ringfort-router`.
+    pub(crate) service_name: Option<String>,
+    pub(crate) timeout: Duration,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+}
+
+impl Default for Tracing {
+    fn default() -> Self {
+        Self {
+            endpoint: None,
+            protocol: None,
+            sample: 0.01,
+            slow: Duration::from_millis(250),
+            keys: false,
+            service_name: None,
+            timeout: Duration::from_secs(10),
+            ca: None,
+            cert: None,
+            key: None,
+        }
+    }
 }
 
 /// What only a router has.

@@ -8,7 +8,7 @@ use ringfort_server::DnsSeed;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
 
-use super::settings::{ENGINES, JWT_ALGORITHMS, READS, Settings, WHEN_FULL};
+use super::settings::{ENGINES, JWT_ALGORITHMS, PROTOCOLS, READS, Settings, WHEN_FULL};
 use super::urls;
 use super::value::{Value, Wrong, format_size, is_host_and_port};
 use crate::logging::{Filter, Format, Output};
@@ -383,6 +383,60 @@ pub(crate) static SETTINGS: &[Setting] = &[
         key: "logging.output",
         set: set!(logging.output, |value| value.read(Output::parse)?),
         show: |s| json!(s.logging.output.to_string()),
+    },
+    Setting {
+        key: "tracing.endpoint",
+        set: set!(tracing.endpoint, |value| value.read(urls::collector)?),
+        show: |s| json!(s.tracing.endpoint.as_deref().unwrap_or("off")),
+    },
+    Setting {
+        key: "tracing.protocol",
+        set: set!(tracing.protocol, |value| choice(value, &PROTOCOLS)?),
+        show: |s| json!(name_of(s.tracing.protocol, &PROTOCOLS)),
+    },
+    Setting {
+        key: "tracing.sample",
+        set: set!(tracing.sample, |value| value.float(0.0..=1.0)?),
+        show: |s| json!(s.tracing.sample),
+    },
+    Setting {
+        key: "tracing.slow",
+        set: set!(tracing.slow, |value| {
+            value.duration(Duration::from_millis(1)..=Duration::from_secs(60))?
+        }),
+        show: |s| json!(format_duration(s.tracing.slow)),
+    },
+    Setting {
+        key: "tracing.keys",
+        set: set!(tracing.keys, |value| value.boolean()?),
+        show: |s| json!(s.tracing.keys),
+    },
+    Setting {
+        key: "tracing.service_name",
+        set: set!(tracing.service_name, |value| Some(value.text()?)),
+        show: |s| json!(s.tracing.service_name),
+    },
+    Setting {
+        key: "tracing.timeout",
+        set: set!(tracing.timeout, |value| {
+            value.duration(Duration::from_millis(100)..=Duration::from_secs(60))?
+        }),
+        show: |s| json!(format_duration(s.tracing.timeout)),
+    },
+    Setting {
+        key: "tracing.ca",
+        set: set!(tracing.ca, |value| Some(value.path()?)),
+        show: |s| path(s.tracing.ca.as_ref()),
+    },
+    Setting {
+        key: "tracing.cert",
+        set: set!(tracing.cert, |value| Some(value.path()?)),
+        show: |s| path(s.tracing.cert.as_ref()),
+    },
+    Setting {
+        key: "tracing.key",
+        set: set!(tracing.key, |value| Some(value.path()?)),
+        show: |s| path(s.tracing.key.as_ref()),
     },
     Setting {
         key: "router.nodes",

@@ -1,4 +1,4 @@
-//! Settings that are URLs: the origins of browsers, the nodes of a router, and the keys of an identity provider.
+//! Settings that are URLs: the origins of browsers, the nodes of a router, an identity provider, and a collector of traces.
 //!
 //! An error never repeats a URL with a user or a query, because those may contain a secret.
 
@@ -45,6 +45,23 @@ pub(super) fn jwks_url(text: &str) -> Result<String, Wrong> {
         _ => return Err("must begin with https://; http:// is allowed only on loopback".into()),
     }
     Ok(url.origin() + url.rest)
+}
+
+/// Reads the URL of a collector of traces. `None`: off.
+pub(super) fn collector(text: &str) -> Result<Option<String>, Wrong> {
+    if text.eq_ignore_ascii_case("off") {
+        return Ok(None);
+    }
+    let url = Url::parse(text)?;
+    if !matches!(url.scheme.as_str(), "http" | "https") {
+        return Err("must begin with http:// or https://, such as \"http://127.0.0.1:4317\"".into());
+    }
+    if url.rest.contains(['?', '#']) {
+        return Err(
+            "must not contain a query: give credentials in OTEL_EXPORTER_OTLP_HEADERS".into()
+        );
+    }
+    Ok(Some(url.origin() + url.rest))
 }
 
 fn origin(text: &str) -> Result<String, Wrong> {

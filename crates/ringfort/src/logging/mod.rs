@@ -17,10 +17,12 @@
 
 mod choice;
 mod journal;
+mod latest;
 mod queue;
 mod renamed;
 mod sink;
 mod subscriber;
 
 pub(crate) use choice::{Filter, Format, Output};
+pub(crate) use latest::latest_lines;
 pub(crate) use subscriber::{Logging, install};

@@ -10,6 +10,7 @@ use tracing_subscriber::registry::Registry;
 use tracing_subscriber::{fmt, reload};
 
 use super::choice::{Filter, Format, Output};
+use super::latest::Latest;
 use super::queue::{PATIENCE, Queue, QueueWriter};
 use super::sink::Sink;
 use crate::output::has_colours;
@@ -47,7 +48,7 @@ pub(crate) fn install(filter: &Filter, format: Format, output: &Output) -> io::R
     let queue = Queue::start(Sink::open(output)?)?;
     let (level, handle) = reload::Layer::new(filter.targets());
     let lines = formatter(format, output, QueueWriter(Arc::clone(&queue)));
-    let subscriber = tracing_subscriber::registry().with(level).with(lines);
+    let subscriber = tracing_subscriber::registry().with(level).with(lines).with(Latest);
     tracing::subscriber::set_global_default(subscriber).map_err(io::Error::other)?;
     log_panics();
     Ok(Logging { filter: handle, queue })

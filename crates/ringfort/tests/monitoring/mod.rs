@@ -24,7 +24,7 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(path(name)).unwrap()
 }
 
-fn is_installed() -> bool {
+pub(crate) fn is_installed() -> bool {
     let is_there = |program| Command::new(program).arg("--version").output().is_ok();
     let is_installed = is_there("promtool") && is_there("prometheus");
     if !is_installed {
@@ -35,14 +35,14 @@ fn is_installed() -> bool {
 }
 
 /// A Prometheus that scrapes these ports each second, and has the rules.
-struct Prometheus {
+pub(crate) struct Prometheus {
     client: HttpClient,
     _process: Process,
     _home: tempfile::TempDir,
 }
 
 impl Prometheus {
-    fn start(nodes: &[u16], router: u16) -> Self {
+    pub(crate) fn start(nodes: &[u16], router: u16) -> Self {
         let (home, port) = (tempfile::tempdir().unwrap(), free_ports(1).unwrap()[0]);
         let job = |name: &str, ports: &[u16]| {
             let targets = Vec::from_iter(ports.iter().map(|port| format!("127.0.0.1:{port}")));
@@ -62,7 +62,7 @@ impl Prometheus {
     }
 
     /// Waits until a query has a result that is a number. `meanwhile` runs before each attempt.
-    fn await_data(&mut self, query: &str, mut meanwhile: impl FnMut()) {
+    pub(crate) fn await_data(&mut self, query: &str, mut meanwhile: impl FnMut()) {
         let target =
             format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
         let has_data = || {

@@ -43,6 +43,8 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv scan", "k", Permission, 0),
     ("kv del", "k", Permission, 0),
     ("bench", "--requests 2 --connections 1 --warmup 0ms", Permission, 0),
+    ("doctor", "", Permission, 0),
+    ("requests", "--slow", Permission, 0),
     ("cluster status", "", Permission, 0),
     ("cluster nodes", "", Identity, 0),
     ("cluster shards", "", Identity, 0),

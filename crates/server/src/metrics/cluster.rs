@@ -3,14 +3,20 @@
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_api::diagnostics::TrafficView;
 use ringfort_api::health::{Health, State};
 use ringfort_api::{ClusterReport, ShardView};
 use ringfort_listener::metrics::encoding::{Encoded, gauge};
+
+/// Keys with fewer operations per second get no series, so that an even load does not create new ones all the time.
+const BUSY_PER_SECOND: u64 = 50;
 
 /// What this node knows about the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterMetrics {
     pub(crate) report: ClusterReport,
+    /// The operations that this node's clients ask for.
+    pub(crate) traffic: TrafficView,
     /// A check that keeps this node from being ready.
     pub(crate) not_ready: Option<&'static str>,
 }
@@ -58,7 +64,31 @@ impl ClusterMetrics {
                 .iter()
                 .map(|problem| ([("node", &*node.node), ("problem", &*problem.kind)], 1))
         });
-        family(encoder, "ringfort_cluster_node_problem", help, problems)
+        family(encoder, "ringfort_cluster_node_problem", help, problems)?;
+        self.encode_traffic(encoder)
+    }
+
+    fn encode_traffic(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        let help = "Operations on single keys per second that this node's clients asked for in the last 10 to 20 seconds, estimated from a sample";
+        let all = self.traffic.per_second();
+        gauge(encoder, "ringfort_key_operations_per_second", help, all)?;
+        let busy =
+            self.traffic.keys.iter().filter(|key| key.per_second >= BUSY_PER_SECOND.max(all / 10));
+        let busy: Vec<_> =
+            busy.map(|key| (key, format!("{:016x}", key.hash.0), key.shard.to_string())).collect();
+        let series = busy.iter().map(|(key, hash, shard)| {
+            let leader = self
+                .report
+                .shards
+                .get(key.shard as usize)
+                .and_then(|shard| shard.leader.as_deref());
+            (
+                [("hash", &**hash), ("shard", &**shard), ("leader", leader.unwrap_or_default())],
+                key.per_second,
+            )
+        });
+        let help = "Operations per second on each key that gets 50 or more, and a tenth of those of this node's clients; by a hash of the key, its shard and that shard's leader";
+        family(encoder, "ringfort_hot_key_operations_per_second", help, series)
     }
 }
 

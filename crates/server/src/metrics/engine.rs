@@ -9,6 +9,7 @@ use ringfort_node::host::{EngineStats, SharedTableStats};
 /// The figures of a node's engine.
 #[derive(Debug, Default)]
 pub(crate) struct EngineMetrics {
+    pub(crate) keys_evicted: u64,
     /// Its name in the setting `storage.engine`.
     pub(crate) name: &'static str,
     /// One for each worker.

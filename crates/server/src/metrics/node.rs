@@ -9,6 +9,7 @@ use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_listener::metrics::encoding::{Encoded, build_info, counter, gauge};
 use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
+use ringfort_listener::metrics::traces::TraceMetrics;
 use ringfort_node::host::{LogStats, Status};
 use ringfort_node::{ForwardStats, ShardSummary, StreamStats, WorkerStats};
 
@@ -30,7 +31,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) connections: u64,
     pub(crate) inflight_bytes: u64,
     pub(crate) pending: u64,
-    pub(crate) keys_evicted: u64,
+    pub(crate) traces: TraceMetrics,
     pub(crate) streams: Vec<StreamStats>,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
@@ -73,6 +74,7 @@ impl NodeMetrics {
     fn encode_requests(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
         self.requests.encode(encoder)?;
         self.stages.encode(encoder)?;
+        self.traces.encode(encoder)?;
         gauge(encoder, "ringfort_client_connections", "Client connections open", self.connections)?;
         gauge(
             encoder,
@@ -129,7 +131,7 @@ impl NodeMetrics {
             counter(encoder, name, help, value)?;
         }
         let help = "Keys removed before their deadline to make room, in shards that this node led";
-        counter(encoder, "ringfort_keys_evicted", help, self.keys_evicted)?;
+        counter(encoder, "ringfort_keys_evicted", help, self.engine.keys_evicted)?;
         counter(
             encoder,
             "ringfort_engine_flushes",

@@ -1,24 +1,42 @@
 //! The time that requests spend in each stage of a node.
 
+use std::time::Duration;
+
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 use ringfort_listener::metrics::encoding::Encoded;
 use ringfort_listener::metrics::histogram::Latencies;
-use ringfort_node::Stages;
+use ringfort_request::{Stage, Stages};
+
+/// The labels, each with the stages whose times it adds up.
+const LABELS: [(&str, &[Stage]); 6] = [
+    ("queue", &[Stage::Queue]),
+    ("replicate", &[Stage::Replicate, Stage::Apply]),
+    ("confirm", &[Stage::Confirm, Stage::Scan]),
+    ("forward", &[Stage::FindLeader, Stage::Forward]),
+    ("log_sync", &[Stage::LogSync]),
+    ("read_disk", &[Stage::ReadDisk]),
+];
 
 /// The stages of one worker's requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StageMetrics {
-    stages: [Latencies; Stages::NAMES.len()],
+    stages: [Latencies; LABELS.len()],
 }
 
 impl StageMetrics {
     /// Takes the time that a request spent in the stages that it passed through.
     pub(crate) fn observe(&mut self, stages: &Stages) {
-        for (latencies, time) in self.stages.iter_mut().zip(stages.times()) {
-            if !time.is_zero() {
-                latencies.observe(time);
+        // The stages at another node say nothing about this one.
+        let is_own = |stage: &&Stage| {
+            stages.forwarded_to.is_none() || matches!(stage, Stage::FindLeader | Stage::Forward)
+        };
+        for (latencies, (_, parts)) in self.stages.iter_mut().zip(LABELS) {
+            let micros: u64 =
+                parts.iter().filter(is_own).map(|stage| u64::from(stages.micros(*stage))).sum();
+            if micros > 0 {
+                latencies.observe(Duration::from_micros(micros));
             }
         }
     }
@@ -30,11 +48,11 @@ impl StageMetrics {
     }
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
-        let help = "Time that requests spent in each stage, of those that were not answered at once: waiting to be proposed, until a quorum had them, until a replica knew that it may answer, and at other nodes";
+        let help = "Time that requests spent in each stage, of those that were not answered at once: waiting to be proposed, until a quorum had them, until a replica knew that it may answer, at other nodes, until the own log had them, and for reads from the disk";
         let name = "ringfort_request_stage_duration";
         let mut metric =
             encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Histogram)?;
-        for (stage, latencies) in Stages::NAMES.into_iter().zip(&self.stages) {
+        for ((stage, _), latencies) in LABELS.into_iter().zip(&self.stages) {
             latencies.encode(metric.encode_family(&[("stage", stage)])?)?;
         }
         Ok(())

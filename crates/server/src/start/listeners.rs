@@ -19,6 +19,7 @@ impl ServerOptions {
     pub fn for_clients(&self) -> ListenerOptions {
         let http = HttpOptions {
             build: crate::build_info(),
+            diagnostics: self.diagnostics.clone(),
             allowed_origins: self.auth.allowed_origins.clone(),
             idle_timeout: self.limits.idle_timeout,
             ..HttpOptions::default()

@@ -111,6 +111,7 @@ pub(crate) fn reopen_node(
     }
     let configured = configured(control.map(), *number, options)?;
     let info = NodeInfo {
+        diagnostics: options.diagnostics.clone(),
         node_id: identity.name.id.clone(),
         number: *number,
         cluster_id: record.cluster_id,

@@ -1,9 +1,11 @@
 //! The API's backend: hands requests to the worker that owns their shard, on this thread or another.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use ringfort_api::{
-    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Serving, Stream,
+    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Resources,
+    Room, Serving, Stream,
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
@@ -12,9 +14,9 @@ use ringfort_node::KeyRequest;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
     OperationResult, Page, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate,
-    Write,
+    Stages, Write,
 };
-use ringfort_types::{ClusterId, Key, Monotonic, Outcome, SessionId, ShardId};
+use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, upgrade, view};
 use crate::worker::host::Host;
@@ -25,6 +27,8 @@ use crate::worker::{readiness, scrape};
 /// The backend of the client connections of one worker's thread.
 pub(crate) struct NodeBackend {
     pub(crate) host: Rc<Host>,
+    /// Of the call that has just returned.
+    pub(crate) stages: Cell<Stages>,
 }
 
 impl NodeBackend {
@@ -35,14 +39,20 @@ impl NodeBackend {
         context: &Context,
         request: KeyRequest,
     ) -> RequestResult {
-        if worker == self.host.number {
-            return self.host.execute(context, request).result().await;
-        }
-        let outcome = request.is_write().then_some(Outcome::NotApplied);
-        let context = context.clone();
-        let execute = move |host: &Host| host.execute(&context, request);
-        let executing = self.host.on_host(worker, execute).await;
-        executing.map_err(|refusal| Refusal { outcome, ..refusal })?.result().await
+        let executing = if worker == self.host.number {
+            self.host.execute(context, request)
+        } else {
+            let outcome = request.is_write().then_some(Outcome::NotApplied);
+            let context = context.clone();
+            let execute = move |host: &Host| host.execute(&context, request);
+            self.host
+                .on_host(worker, execute)
+                .await
+                .map_err(|refusal| Refusal { outcome, ..refusal })?
+        };
+        let (result, stages) = executing.result().await;
+        self.stages.set(stages);
+        result
     }
 
     /// Executes a request that may span shards.
@@ -95,6 +105,10 @@ impl Keys for NodeBackend {
         let page =
             self.execute_many(context, KeyRequest::List(list)).await.and_then(Response::into_page);
         page.map_err(|refusal| explained_listing(&self.host, refusal))
+    }
+
+    fn take_stages(&self) -> Stages {
+        self.stages.take()
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
@@ -193,6 +207,32 @@ impl Serving for NodeBackend {
 
     fn observe(&self, observation: Observation) {
         self.host.requests.borrow_mut().observe(observation);
+    }
+
+    fn own_name(&self) -> String {
+        self.host.shared.info.node_id.to_string()
+    }
+
+    fn node_name(&self, node: NodeNumber) -> Option<String> {
+        self.host.shared.map().name_of(node).map(|id| id.to_string())
+    }
+
+    fn resources(&self) -> Resources {
+        let shared = &self.host.shared;
+        let (disk, memory) = (shared.disk_space.figures(), shared.memory.figures());
+        let room = |free_bytes, reserve_bytes, full| Room { free_bytes, reserve_bytes, full };
+        let free_memory = memory.limit.saturating_sub(memory.used);
+        Resources {
+            disk: Some(room(disk.free, disk.reserve, disk.is_full)),
+            memory: (memory.limit > 0).then(|| room(free_memory, memory.reserve, memory.is_full)),
+            slowest_sync_us: shared
+                .log_stats
+                .slowest_sync(clock::now())
+                .as_micros()
+                .try_into()
+                .ok(),
+            certificate_warnings: shared.certificates.warnings(),
+        }
     }
 
     fn shard_of(&self, key: &Key) -> ShardId {

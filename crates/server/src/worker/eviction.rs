@@ -24,6 +24,7 @@ impl EvictionLog {
             self.logged_at.set(Some(now));
             let what = if memory.is_short() { "memory" } else { "disk" };
             tracing::info!(
+                event = "eviction_begun",
                 "the {what} is almost full: keys with a time to live are evicted, as storage.when_full says"
             );
         }

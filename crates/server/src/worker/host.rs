@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use ringfort_api::diagnostics::Diagnostics;
 use ringfort_cluster::control::{ClusterMap, Configured};
 use ringfort_listener::certificates::Certificates;
 use ringfort_listener::clock;
@@ -76,6 +77,7 @@ pub(crate) struct NodeInfo {
     /// This node knows that it was removed from its cluster.
     pub(crate) is_removed: AtomicBool,
     pub(crate) configured: Configured,
+    pub(crate) diagnostics: Diagnostics,
 }
 
 /// What all threads of a server share.
@@ -113,6 +115,7 @@ impl Shared {
         warnings.extend(lagging.map(|id| Lagging::new(id.as_str()).to_string()));
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend(self.info.configured.warnings(&self.map()));
+        warnings.extend(self.info.diagnostics.trace_status().and_then(|status| status.warning));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings

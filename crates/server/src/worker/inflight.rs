@@ -4,17 +4,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringfort_listener::inflight::{BytesInFlight, InFlight};
 use ringfort_node::PartId;
-use ringfort_request::{Code, Refusal, RequestResult, Response};
+use ringfort_request::{Code, Refusal, RequestResult, Response, Stages};
 use tokio::sync::oneshot;
 
-/// The reservations for the values that the parts of one request have read. They end with the last clone.
-type Reservations = Arc<Mutex<Vec<BytesInFlight>>>;
+/// What the parts of one request share. It ends with the last clone.
+#[derive(Default)]
+pub(crate) struct Parts {
+    /// For the values that they have read.
+    reservations: Vec<BytesInFlight>,
+    /// Of the slowest one.
+    stages: Stages,
+}
 
 /// The receiver of a response.
 pub(crate) struct Waiter {
     receiver: Receiver,
     /// Present for a request that was split, and for its parts.
-    reservations: Option<Reservations>,
+    parts: Option<Arc<Mutex<Parts>>>,
 }
 
 enum Receiver {
@@ -27,16 +33,16 @@ enum Receiver {
 }
 
 /// A response, with the reservations for its values until the connection's task has it.
-pub(crate) type Delivered = (RequestResult, Option<Reservations>);
+pub(crate) type Delivered = (RequestResult, Stages, Option<Arc<Mutex<Parts>>>);
 
 impl ringfort_node::Waiter for Waiter {
     fn part(&mut self, id: PartId) -> Self {
-        let reservations = Some(Arc::clone(self.reservations.get_or_insert_default()));
-        Self { receiver: Receiver::Part(id), reservations }
+        let parts = Some(Arc::clone(self.parts.get_or_insert_default()));
+        Self { receiver: Receiver::Part(id), parts }
     }
 
     fn internal() -> Self {
-        Self { receiver: Receiver::Driver, reservations: None }
+        Self { receiver: Receiver::Driver, parts: None }
     }
 }
 
@@ -44,7 +50,7 @@ impl Waiter {
     /// The waiter of a client's request.
     pub(crate) fn of_client() -> (Self, oneshot::Receiver<Delivered>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { receiver: Receiver::Client(sender), reservations: None }, receiver)
+        (Self { receiver: Receiver::Client(sender), parts: None }, receiver)
     }
 
     /// Sends a response to its client. The response to a part is returned instead, for the worker that merges it. Its values count as in
@@ -53,24 +59,31 @@ impl Waiter {
         self,
         inflight: &InFlight,
         response: RequestResult,
+        mut stages: Stages,
     ) -> Option<(PartId, RequestResult)> {
+        // Changed by single calls: valid even after a panic.
+        let mut parts =
+            self.parts.as_ref().map(|parts| parts.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some(parts) = &mut parts {
+            stages = parts.stages.slower(stages);
+            parts.stages = stages;
+        }
         let id = match self.receiver {
             Receiver::Part(id) => id,
             Receiver::Driver => return None,
             Receiver::Client(sender) => {
                 // The client may have gone. A write is executed all the same.
-                drop(sender.send((response, self.reservations)));
+                drop(sender.send((response, stages, self.parts.clone())));
                 return None;
             }
         };
         let bytes = response.as_ref().map_or(0, Response::read_bytes);
-        let Some(all) = self.reservations.filter(|_| bytes > 0) else {
+        let Some(mut parts) = parts.filter(|_| bytes > 0) else {
             return Some((id, response));
         };
         match inflight.admit(bytes) {
             Ok(reservation) => {
-                // Changed by single calls: valid even after a panic.
-                all.lock().unwrap_or_else(PoisonError::into_inner).push(reservation);
+                parts.reservations.push(reservation);
                 Some((id, response))
             }
             Err(refusal) => {
@@ -88,16 +101,17 @@ pub(crate) enum Executing {
 }
 
 impl Executing {
-    /// The result. If the worker ends first, the outcome of a write is unknown.
-    pub(crate) async fn result(self) -> RequestResult {
+    /// The result and its stages. If the worker ends first, the outcome of a write is unknown.
+    pub(crate) async fn result(self) -> (RequestResult, Stages) {
         let detail = "the server stopped before the request was answered";
-        match self {
+        let result = match self {
             Self::Done(response) => response,
             Self::Waiting { receiver, is_write } => match receiver.await {
-                Ok((response, _)) => response,
+                Ok((response, stages, _)) => return (response, stages),
                 Err(_) if is_write => Err(Refusal::unknown(Code::Unavailable, detail)),
                 Err(_) => Err(Refusal::new(Code::Unavailable, detail)),
             },
-        }
+        };
+        (result, Stages::default())
     }
 }

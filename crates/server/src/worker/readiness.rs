@@ -101,7 +101,7 @@ fn reputation(host: &Host) -> Reputation {
 }
 
 /// How this node reaches each of the others. Runs on the first worker's thread.
-fn contacts(host: &Host, now: Monotonic) -> BTreeMap<NodeNumber, Contact> {
+pub(crate) fn contacts(host: &Host, now: Monotonic) -> BTreeMap<NodeNumber, Contact> {
     let contact = |node| {
         let link = host.peers.is_up(node);
         host.with_driver(|driver| Some((node, driver.member()?.contact(now, node, link))))

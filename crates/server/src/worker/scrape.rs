@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use ringfort_api::{ClusterReport, MetricsFormat};
+use ringfort_listener::clock;
 use ringfort_listener::metrics::credentials::CredentialMetrics;
+use ringfort_listener::metrics::traces::TraceMetrics;
 use ringfort_node::host::EngineStats;
 use ringfort_node::{ForwardStats, StreamStats, WorkerStats};
 use ringfort_types::GroupId;
@@ -64,7 +66,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.connections += worker.connections as u64;
         all.inflight_bytes += worker.inflight_bytes as u64;
         all.pending += worker.pending as u64;
-        all.keys_evicted += worker.keys_evicted;
+        all.engine.keys_evicted += worker.keys_evicted;
         all.workers.push(worker.stats);
         all.engine.workers.push(worker.engine);
         all.forwards.push(worker.forwards);
@@ -89,6 +91,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     all.disk = host.shared.disk_space.figures();
     all.engine.name = host.shared.info.engine.name();
     all.engine.tables = host.shared.info.tables.as_ref().map(|tables| tables.stats());
+    all.traces = TraceMetrics::of(&host.shared.info.diagnostics);
     all.memory = host.shared.memory.figures();
     all.credentials =
         CredentialMetrics::of(&host.shared.certificates, &host.shared.accounts.authenticator);
@@ -110,5 +113,6 @@ async fn cluster(host: &Host) -> Option<ClusterMetrics> {
     let report = ClusterReport { recoveries, ..view::cluster(host).await.ok()? };
     let checks = readiness::checks(host).await;
     let failed = checks.iter().find(|check| check.decides() && !check.ok);
-    Some(ClusterMetrics { report, not_ready: failed.map(|check| check.name) })
+    let traffic = host.shared.info.diagnostics.traffic(clock::now());
+    Some(ClusterMetrics { report, traffic, not_ready: failed.map(|check| check.name) })
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ringfort_listener::clock;
 use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage};
+use ringfort_request::Stage;
 use ringfort_types::Monotonic;
 use tokio::sync::oneshot;
 
@@ -23,6 +24,7 @@ use crate::storage::log_thread::LogInput;
 use crate::worker::eviction::EvictionLog;
 use crate::worker::host::{Host, NodeWorker, WorkerInput};
 use crate::worker::inflight::Waiter;
+use crate::worker::repairs::RepairLog;
 use crate::worker::{measurements, peer_events, readiness};
 
 /// How often deadlines and expiry are looked at.
@@ -48,6 +50,7 @@ pub(crate) struct Turns {
     /// handed over.
     handing_over: Cell<Option<oneshot::Sender<()>>>,
     evictions: EvictionLog,
+    repairs: RepairLog,
 }
 
 impl Turns {
@@ -60,7 +63,16 @@ impl Turns {
         let ready = Cell::new(Some(ready));
         let (host, handing_over, evictions) =
             (Rc::clone(host), Cell::default(), EvictionLog::default());
-        Self { host, background, engine_jobs, formation, ready, handing_over, evictions }
+        Self {
+            host,
+            background,
+            engine_jobs,
+            formation,
+            ready,
+            handing_over,
+            evictions,
+            repairs: RepairLog::default(),
+        }
     }
 
     /// Runs turns until the task is dropped.
@@ -150,11 +162,12 @@ impl Turns {
         self.continue_hand_over(&mut driver, now);
         host.peers.each_backlog(|node, bytes| pass(&mut driver, now, Input::Backlog(node, bytes)));
         driver.poll(now);
+        let turn_time = clock::now().since(now);
         if let Some(input) = driver.member().and_then(|of| host.shared.accounts.follow(now, of)) {
             pass(&mut driver, now, Input::Member(input));
         }
         while let Some(output) = driver.poll_output() {
-            self.perform(&mut driver, output);
+            self.perform(&mut driver, output, turn_time);
         }
         if driver.has_work() {
             host.inbox().wake();
@@ -184,8 +197,8 @@ impl Turns {
         pass(&mut host.driver(), clock::now(), input);
     }
 
-    /// Does what the driver asks for.
-    fn perform(&self, driver: &mut Driver<Waiter>, output: Output<Waiter>) {
+    /// Does what the driver asks for. Its poll has taken `turn_time`.
+    fn perform(&self, driver: &mut Driver<Waiter>, output: Output<Waiter>, turn_time: Duration) {
         let host = &*self.host;
         match output {
             Output::Frame(to, channel, frame) => {
@@ -212,9 +225,13 @@ impl Turns {
                 let done = move |done| inbox.push(WorkerInput::Driver(Input::Job(done)));
                 self.engine_jobs.run(job, done);
             }
-            Output::Response { waiter, result, stages } => {
+            Output::Response { waiter, result, mut stages } => {
+                // A core has no clock, so it cannot see how long its own turn takes.
+                if stages.forwarded_to.is_none() && stages.micros(Stage::Apply) > 0 {
+                    stages = stages.with(Stage::Apply, turn_time);
+                }
                 host.stages.borrow_mut().observe(&stages);
-                match waiter.deliver(&host.inflight, result) {
+                match waiter.deliver(&host.inflight, result, stages) {
                     Some((id, result)) if id.worker() == host.number => {
                         pass(driver, clock::now(), Input::PartResult(id, result));
                     }
@@ -244,6 +261,9 @@ impl Turns {
                 if let WorkerMessage::Map(map) = &message {
                     crate::cluster::upgrade::log_rise(&host.shared.map(), map);
                     host.shared.set_map(map);
+                    if worker == 0 {
+                        self.repairs.handle_map(clock::now(), map);
+                    }
                     host.changes.handle_map();
                     crate::cluster::removed::handle_map(&host.shared, map);
                 }

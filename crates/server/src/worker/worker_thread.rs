@@ -1,5 +1,6 @@
 //! A worker's thread: a single-threaded runtime for the turns of its driver, client connections and links to other nodes.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -10,6 +11,7 @@ use ringfort_cluster::control::ControlPlane;
 use ringfort_listener::connections::{self, Stop};
 use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
+use ringfort_listener::pauses;
 use ringfort_node::host::GroupWrite;
 use ringfort_node::{Driver, Input, Member, OpenError, WorkerPart};
 use tokio::sync::watch;
@@ -30,6 +32,7 @@ use crate::storage::disk::FileDisk;
 use crate::storage::engine_jobs::EngineJobs;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::{Host, Shared};
+use crate::worker::majority;
 use crate::worker::peer_connections::PeerConnections;
 use crate::worker::peer_events::PeerEvents;
 use crate::worker::turns::Turns;
@@ -145,6 +148,8 @@ impl WorkerStart {
         }
         if host.number == 0 {
             tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
+            tokio::task::spawn_local(majority::watch(Rc::clone(&host)));
+            tokio::task::spawn_local(pauses::watch());
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
             host.handle(Input::StartEviction);
@@ -172,7 +177,7 @@ fn serve_clients(
     slots: ConnectionSlots,
     phases: &watch::Receiver<Phase>,
 ) -> JoinSet<()> {
-    let backend = Rc::new(NodeBackend { host: Rc::clone(host) });
+    let backend = Rc::new(NodeBackend { host: Rc::clone(host), stages: Cell::default() });
     let phases = phases.clone();
     connections::serve(&backend, listeners, slots, &host.connections, move |step| match step {
         Stop::Leaving => reached(phases.clone(), Phase::HandingOver),

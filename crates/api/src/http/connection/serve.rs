@@ -75,7 +75,7 @@ impl<B: Backend> HttpApi<B> {
         let last_bytes = match no_http {
             // To the beginning of an HTTP/2 connection behind other requests hyper gives no answer: what is held is a value.
             Some(error) if !held.is_empty() && !error.is_parse_version_h2() => {
-                let request_id = self.request_ids.next();
+                let request_id = self.request_ids.next().1;
                 tracing::debug!(?request_id, %error, "refused what is no HTTP");
                 ending::answer_to_no_http(&held, error, &request_id)
             }

@@ -64,6 +64,7 @@ impl Call<'_> {
             head.refuse_several_credentials()?;
         }
         self.progress.handed_over.set(true);
-        Ok(Context { arrived: self.arrived, deadline, principal, trace: head.trace() })
+        let trace = self.access.onward_trace(backend, head.has_trace, self.progress.kind.get());
+        Ok(Context { arrived: self.arrived, deadline, principal, trace })
     }
 }

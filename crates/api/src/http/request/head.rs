@@ -8,7 +8,7 @@ use http::header::{
     TRANSFER_ENCODING,
 };
 use http::{HeaderMap, HeaderValue};
-use ringfort_request::{Code, Condition, Identity, Refusal, Trace};
+use ringfort_request::{Code, Condition, Identity, Refusal};
 use ringfort_types::SessionId;
 
 use super::tags::{Field, Tags};
@@ -23,6 +23,8 @@ pub(crate) struct Head<'a> {
     pub(crate) timeout: Duration,
     /// A browser has sent it.
     pub(crate) has_origin: bool,
+    /// It has a `traceparent`, which may be malformed.
+    pub(crate) has_trace: bool,
     authorizations: usize,
     if_match: Option<Tags>,
     /// `If-Match` has a weak tag.
@@ -31,7 +33,6 @@ pub(crate) struct Head<'a> {
     idempotency_key: Option<&'a HeaderValue>,
     session: Option<&'a HeaderValue>,
     content_type: Option<&'a HeaderValue>,
-    traceparent: Option<&'a HeaderValue>,
     /// A line of `Content-Encoding` that names another coding than `identity`.
     content_coding: Option<&'a HeaderValue>,
 }
@@ -43,6 +44,7 @@ impl<'a> Head<'a> {
         let mut head = Self {
             timeout: TIMEOUT_DEFAULT,
             has_origin: false,
+            has_trace: false,
             authorizations: 0,
             if_match: None,
             has_weak_match: false,
@@ -50,11 +52,9 @@ impl<'a> Head<'a> {
             idempotency_key: None,
             session: None,
             content_type: None,
-            traceparent: None,
             content_coding: None,
         };
         let mut timeout_seen = false;
-        let mut traces = 0;
         for (name, value) in headers {
             if *name == IF_MATCH {
                 let earlier = head.if_match.take();
@@ -100,9 +100,7 @@ impl<'a> Head<'a> {
             } else if name == "idempotency-key" {
                 once(head.idempotency_key.replace(value).is_none(), "Idempotency-Key")?;
             } else if name == "traceparent" {
-                // An invalid or repeated one is no error of the request: it has no trace then.
-                head.traceparent = if traces == 0 { Some(value) } else { None };
-                traces += 1;
+                head.has_trace = true;
             }
         }
         Ok(head)
@@ -117,11 +115,6 @@ impl<'a> Head<'a> {
     /// Refuses several credentials: a proxy may have looked at other ones than this API.
     pub(crate) fn refuse_several_credentials(&self) -> Result<(), Refusal> {
         once(self.authorizations <= 1, "Authorization")
-    }
-
-    /// The trace that the request belongs to.
-    pub(crate) fn trace(&self) -> Trace {
-        self.traceparent.map(|value| Trace::parse(value.as_bytes())).unwrap_or_default()
     }
 
     /// The condition of a write.

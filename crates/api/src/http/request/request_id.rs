@@ -19,8 +19,8 @@ impl RequestIds {
         Self { next: Cell::new(seed) }
     }
 
-    /// The next id.
-    pub(crate) fn next(&self) -> HeaderValue {
+    /// The next id, as a number and as a header.
+    pub(crate) fn next(&self) -> (u64, HeaderValue) {
         let number = self.next.get();
         self.next.set(number.wrapping_add(STEP));
         let mut digits = [0; 16];
@@ -29,7 +29,7 @@ impl RequestIds {
             digit.copy_from_slice(&[hex(byte >> 4), hex(byte & 0xf)]);
         }
         // Hexadecimal digits are visible ASCII.
-        HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static(""))
+        (number, HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static("")))
     }
 }
 
@@ -40,9 +40,9 @@ mod tests {
     #[test]
     fn ids_have_sixteen_digits_and_differ() {
         let ids = RequestIds::new(7);
-        assert_eq!(ids.next(), "0000000000000007");
+        assert_eq!(ids.next().1, "0000000000000007");
         let many: std::collections::BTreeSet<_> =
-            (0..10_000).map(|_| ids.next().to_str().unwrap().to_owned()).collect();
+            (0..10_000).map(|_| ids.next().1.to_str().unwrap().to_owned()).collect();
         assert_eq!(many.len(), 10_000);
         assert!(many.iter().all(|id| id.len() == 16));
     }

@@ -4,6 +4,7 @@ pub(crate) mod auth;
 pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod cluster;
+mod diagnostics;
 pub(crate) mod kv;
 pub(crate) mod list;
 pub(crate) mod relay;

@@ -6,8 +6,8 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderName, Method, Request, Response, StatusCode, Uri};
-use ringfort_request::Refusal;
-use ringfort_types::Version;
+use ringfort_request::{Context, Refusal};
+use ringfort_types::{NodeId, Version};
 
 use super::route::{AuthRoute, Route};
 use crate::Serving;
@@ -38,8 +38,20 @@ pub(crate) async fn serve<B: Serving>(
 ) -> Result<Reply, Refusal> {
     let upload = body.read(backend, LIMIT, call.deadline(head)).await?;
     let context = call.hand_over(backend, head).await?;
-    let response = upstream.relay(&context, request(call.parts, upload.bytes.clone())).await?;
+    let response =
+        upstream.relay(&context, None, request(call.parts, upload.bytes.clone())).await?;
     Ok(Reply { is_secret: route == Route::Auth(AuthRoute::Token), ..reply(response)? })
+}
+
+/// Answers a request without a body with the answer of this node.
+pub(super) async fn to_node(
+    upstream: &dyn Upstream,
+    call: &Call<'_>,
+    context: &Context,
+    node: &NodeId,
+) -> Result<Reply, Refusal> {
+    let response = upstream.relay(context, Some(node), request(call.parts, Bytes::new())).await?;
+    Ok(Reply { is_secret: true, ..reply(response)? })
 }
 
 fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {

@@ -6,7 +6,7 @@ use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
 use super::route::Route;
-use super::{auth, batch, change, cluster, list, relay, session, update};
+use super::{auth, batch, change, cluster, diagnostics, list, relay, session, update};
 use crate::Backend;
 use crate::http::HttpApi;
 use crate::http::options::BuildInfo;
@@ -85,6 +85,10 @@ impl<B: Backend> HttpApi<B> {
                 let record = backend.authenticator().accounts().to_bytes();
                 let whole = |record| Reply::new(Content::Octets, Body::Full(record));
                 Reply { is_secret: true, ..cluster::tagged_as(record, &head, whole) }
+            }
+            Route::Diagnostics => {
+                let own = (&self.options.diagnostics, &self.options.build);
+                diagnostics::serve(backend, own, call, &query, &head).await?
             }
             Route::OpenApi => Reply::new(Content::Json, Body::Full(OPENAPI.into())),
             Route::Version => Reply::json(version(&self.options.build)),

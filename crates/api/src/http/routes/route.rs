@@ -41,6 +41,8 @@ pub(crate) enum Route<'a> {
     FinishUpgrade,
     /// `/v1/cluster/init`.
     Init,
+    /// `/v1/diagnostics`.
+    Diagnostics,
     /// A route under `/v1/auth`.
     Auth(AuthRoute<'a>),
     /// `/`.
@@ -125,6 +127,9 @@ const WHERE_IS: RouteInfo = get(
     Permission::Identity,
     &[("GET", &["key", "encoding"]), ("HEAD", &["key", "encoding"])],
 );
+
+const DIAGNOSTICS: RouteInfo =
+    get("/v1/diagnostics", FOR_CLUSTER, &[("GET", &["node", "full"]), ("HEAD", &["node", "full"])]);
 
 const NODE: RouteInfo = RouteInfo {
     path: "/v1/cluster/nodes/{id}",
@@ -214,7 +219,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 30] = [
+pub const ROUTES: [&RouteInfo; 31] = [
     &KEY,
     &LIST,
     &BATCH,
@@ -229,6 +234,7 @@ pub const ROUTES: [&RouteInfo; 30] = [
     &SETTINGS,
     &FINISH_UPGRADE,
     &INIT,
+    &DIAGNOSTICS,
     &INDEX,
     &LIVE,
     &READY,
@@ -268,6 +274,7 @@ impl<'a> Route<'a> {
             "/v1/cluster/settings" => Self::Settings,
             "/v1/cluster/upgrade/finish" => Self::FinishUpgrade,
             "/v1/cluster/init" => Self::Init,
+            "/v1/diagnostics" => Self::Diagnostics,
             "/" => Self::Index,
             "/livez" => Self::Live,
             "/readyz" => Self::Ready,
@@ -338,6 +345,7 @@ impl<'a> Route<'a> {
             Self::Settings => &SETTINGS,
             Self::FinishUpgrade => &FINISH_UPGRADE,
             Self::Init => &INIT,
+            Self::Diagnostics => &DIAGNOSTICS,
             Self::Auth(route) => route.info(),
             Self::Index => &INDEX,
             Self::Live => &LIVE,

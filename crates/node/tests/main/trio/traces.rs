@@ -25,7 +25,7 @@ fn a_forwarded_request_keeps_its_trace() {
     }));
     let trace = Trace::parse(b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01");
     let later = Trace::parse(b"01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more");
-    assert!(!later.0.is_empty());
+    assert!(!later.parent.is_empty());
     for (id, trace) in [(1, trace.clone()), (2, Trace::default()), (3, later.clone())] {
         let name = |number: u64| Key::new(format!("trace-{number}")).unwrap();
         let key = (0..).map(name).find(|key| shard_of(key) == SHARDS[0]).unwrap();
@@ -37,5 +37,5 @@ fn a_forwarded_request_keeps_its_trace() {
         trio.node(other).worker().write(now, &context, &write, || id).unwrap();
         trio.until("it is written", |trio| trio.answers.contains_key(&id));
     }
-    assert_eq!(*seen.borrow(), [trace.0, Bytes::new(), later.0]);
+    assert_eq!(*seen.borrow(), [trace.parent, Bytes::new(), later.parent]);
 }

@@ -184,7 +184,7 @@ impl Node {
         submit(&mut self.log, pending.writes);
         let replica = self.replica.as_mut().unwrap();
         for id in pending.persists {
-            replica.handle_persisted(id);
+            replica.handle_persisted(Monotonic::default(), id);
         }
         match pending.then {
             Then::Nothing => {}

@@ -1,0 +1,107 @@
+//! The document of `GET /v1/diagnostics`. As in the [cluster's document](crate::ClusterReport), the types are the JSON.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::{Deserialize, Serialize};
+
+use super::{RequestRecord, TrafficView};
+use crate::resources::Resources;
+
+/// Longer keys are cut.
+const KEY_BYTES_MAX: usize = 256;
+
+/// What one node or router says about itself.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct DiagnosticsReport {
+    /// The node's id, or `router`. Empty while a node starts.
+    pub node: String,
+    /// `node` or `router`.
+    pub role: String,
+    /// The version of its executable.
+    pub version: String,
+    /// The source revision of its executable.
+    pub revision: String,
+    /// The checks of `/readyz` that fail, each with its reason.
+    pub not_ready: Vec<String>,
+    /// Its disk, memory and certificates.
+    pub resources: Resources,
+    /// Why traces are lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trace_warning: Option<String>,
+    /// Its settings.
+    pub settings: BTreeMap<String, serde_json::Value>,
+    /// The operations that its clients asked for. A router leaves counting to the nodes.
+    pub traffic: TrafficView,
+    /// Its slowest and its failed requests.
+    pub requests: RequestsView,
+    /// With `full=true`: the latest lines of its log.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub log: Vec<String>,
+    /// With `full=true`, for a caller who may read them: its metrics.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub metrics: String,
+}
+
+impl DiagnosticsReport {
+    /// Removes the keys that may not be shown. Their shards and tokens stay.
+    pub fn keep_keys(&mut self, may_show: impl Fn(&[u8]) -> bool) {
+        let requests = self.requests.slowest.iter_mut().chain(&mut self.requests.failed);
+        let of_traffic = self.traffic.keys.iter_mut().map(|traffic| &mut traffic.name);
+        for name in requests.map(|request| &mut request.name).chain(of_traffic) {
+            if !name.bytes().is_some_and(|key| may_show(&key)) {
+                *name = KeyName::default();
+            }
+        }
+    }
+}
+
+/// The requests of the last ten minutes that are remembered.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct RequestsView {
+    /// The slowest first.
+    pub slowest: Vec<RequestRecord>,
+    /// The latest first.
+    pub failed: Vec<RequestRecord>,
+}
+
+impl RequestsView {
+    /// Sorts both lists, and keeps this many of each.
+    pub fn keep(&mut self, count: usize) {
+        self.slowest.sort_by_key(|request| std::cmp::Reverse(request.duration_us));
+        self.failed.sort_by_key(|request| std::cmp::Reverse(request.began_unix_us));
+        self.slowest.truncate(count);
+        self.failed.truncate(count);
+    }
+}
+
+/// The first 256 bytes of a key, as JSON has bytes. Neither member: there is no key, or it may not be shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct KeyName {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_b64: Option<String>,
+}
+
+impl KeyName {
+    /// Copies the beginning of a key.
+    #[must_use]
+    pub fn of(key: &[u8]) -> Self {
+        let key = &key[..key.len().min(KEY_BYTES_MAX)];
+        match str::from_utf8(key) {
+            Ok(text) => Self { key: Some(text.to_owned()), key_b64: None },
+            Err(_) => Self { key: None, key_b64: Some(BASE64_STANDARD.encode(key)) },
+        }
+    }
+
+    /// The bytes.
+    #[must_use]
+    pub fn bytes(&self) -> Option<Vec<u8>> {
+        let decoded = || BASE64_STANDARD.decode(self.key_b64.as_ref()?).ok();
+        self.key.clone().map(String::into_bytes).or_else(decoded)
+    }
+}

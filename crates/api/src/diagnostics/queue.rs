@@ -1,0 +1,135 @@
+//! The requests that wait to be exported as traces, and how the export goes.
+
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::{RequestRecord, SpanIds, locked};
+
+/// More requests are dropped. Each takes about 2 KiB.
+const REQUESTS_MAX: usize = 4_096;
+/// The requests of one export. Their spans take less than 1 MiB; collectors accept 4.
+const BATCH: usize = 256;
+/// A loss from a full queue is reported for this long.
+const LOSS_SHOWN: Duration = Duration::from_secs(60);
+
+/// A request with what its spans need besides.
+#[derive(Debug)]
+pub struct TracedRequest {
+    /// The request.
+    pub record: RequestRecord,
+    /// The ids.
+    pub ids: SpanIds,
+    /// The caller's `tracestate`.
+    pub state: Option<Arc<str>>,
+    /// The HTTP method.
+    pub method: http::Method,
+    /// The route with the names of its parts, or the path of the gRPC method.
+    pub route: &'static str,
+}
+
+/// How the export goes.
+#[derive(Clone, Debug, Default)]
+pub struct TraceStatus {
+    /// Requests whose spans the collector has accepted.
+    pub exported: u64,
+    /// Requests whose spans are lost.
+    pub dropped: u64,
+    /// Why spans are lost at present, and the remedy.
+    pub warning: Option<String>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    waiting: Vec<TracedRequest>,
+    status: TraceStatus,
+    overflowed: Option<Instant>,
+    is_closed: bool,
+}
+
+/// A bounded queue from the workers to the exporter.
+#[derive(Debug, Default)]
+pub struct TraceQueue {
+    state: Mutex<State>,
+    has_batch: Condvar,
+}
+
+impl TraceQueue {
+    /// Whether one more request fits. If not, it is counted as dropped.
+    pub(crate) fn admit(&self) -> bool {
+        let mut state = locked(&self.state);
+        let fits = state.waiting.len() < REQUESTS_MAX;
+        if !fits {
+            state.status.dropped += 1;
+            state.overflowed = Some(Instant::now());
+        }
+        fits
+    }
+
+    /// Adds a request that was admitted.
+    pub(crate) fn push(&self, request: TracedRequest) {
+        let mut state = locked(&self.state);
+        state.waiting.push(request);
+        if state.waiting.len() == BATCH {
+            self.has_batch.notify_one();
+        }
+    }
+
+    /// Waits for a whole batch, at most this long, and returns the oldest requests. `None`: the queue is closed and empty.
+    pub fn take(&self, patience: Duration) -> Option<Vec<TracedRequest>> {
+        let waits = |state: &mut State| state.waiting.len() < BATCH && !state.is_closed;
+        let waited = self.has_batch.wait_timeout_while(locked(&self.state), patience, waits);
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let count = state.waiting.len().min(BATCH);
+        (count > 0 || !state.is_closed).then(|| state.waiting.drain(..count).collect())
+    }
+
+    /// Notes the end of an export of this many requests. An error is the warning for the operator.
+    pub fn handle_export(&self, requests: usize, result: Result<(), String>) {
+        let status = &mut locked(&self.state).status;
+        *(if result.is_ok() { &mut status.exported } else { &mut status.dropped }) +=
+            requests as u64;
+        status.warning = result.err();
+    }
+
+    /// Ends the waits of [`TraceQueue::take`].
+    pub fn close(&self) {
+        locked(&self.state).is_closed = true;
+        self.has_batch.notify_one();
+    }
+
+    /// How the export goes.
+    pub fn status(&self) -> TraceStatus {
+        let state = locked(&self.state);
+        let overflow = state.overflowed.filter(|at| at.elapsed() < LOSS_SHOWN).map(|_| {
+            "traces are lost, because they come faster than the collector takes them: lower tracing.sample, raise tracing.slow, or give the collector more resources".to_owned()
+        });
+        TraceStatus { warning: state.status.warning.clone().or(overflow), ..state.status.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_drops_and_says_so() {
+        let queue = TraceQueue::default();
+        for _ in (0..REQUESTS_MAX + 5).filter(|_| queue.admit()) {
+            let (record, ids) = (RequestRecord::default(), SpanIds::new(1, None));
+            queue.push(TracedRequest {
+                record,
+                ids,
+                state: None,
+                method: http::Method::GET,
+                route: "",
+            });
+        }
+        assert!(queue.status().warning.unwrap().contains("faster than the collector"));
+        queue.close();
+        while let Some(batch) = queue.take(Duration::MAX) {
+            assert_eq!(batch.len(), BATCH);
+            queue.handle_export(batch.len(), Ok(()));
+        }
+        assert_eq!((queue.status().exported, queue.status().dropped), (REQUESTS_MAX as u64, 5));
+    }
+}

@@ -1,0 +1,151 @@
+//! The thread that exports.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::Duration;
+
+use opentelemetry::KeyValue;
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkError;
+use opentelemetry_sdk::resource::EnvResourceDetector;
+use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
+use ringfort_api::diagnostics::{TraceQueue, TracedRequest};
+
+use crate::http_client::HttpClient;
+use crate::options::{ExportOptions, OptionError};
+use crate::spans;
+
+/// A request waits at most this long for others to be exported with.
+const BATCH_DELAY: Duration = Duration::from_millis(500);
+/// A stop waits at most this long for the last exports.
+const FLUSH_MAX: Duration = Duration::from_secs(2);
+
+/// A running exporter.
+pub struct Exporter {
+    queue: Arc<TraceQueue>,
+    /// Disconnected when the thread has ended.
+    running: Receiver<()>,
+}
+
+impl Exporter {
+    /// Starts to export what arrives in its queue. The collector need not be there. Not for use within an asynchronous runtime.
+    ///
+    /// # Errors
+    /// An option cannot be used, or the system refused a thread.
+    pub fn start(options: ExportOptions) -> Result<Self, OptionError> {
+        let refused = |error| {
+            OptionError::new(
+                "tracing.endpoint",
+                format_args!("the exporter cannot be started: {error}"),
+            )
+        };
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refused)?;
+        let mut over_http = None;
+        let library = runtime.block_on(async { options.exporter(&mut over_http) })?;
+        let (queue, (is_running, running)) = (Arc::<TraceQueue>::default(), sync_channel(0));
+        let mut thread =
+            Thread { options, library, over_http, queue: Arc::clone(&queue), is_failing: false };
+        let work = move || {
+            while let Some(batch) = thread.queue.take(BATCH_DELAY) {
+                runtime.block_on(thread.export(&batch));
+            }
+            drop(is_running);
+            runtime.shutdown_background();
+        };
+        std::thread::Builder::new().name("traces".into()).spawn(work).map_err(refused)?;
+        Ok(Self { queue, running })
+    }
+
+    /// Its queue.
+    #[must_use]
+    pub fn queue(&self) -> Arc<TraceQueue> {
+        Arc::clone(&self.queue)
+    }
+
+    /// Exports what waits, as far as that is possible within two seconds.
+    pub fn stop(self) {
+        self.queue.close();
+        if self.running.recv_timeout(FLUSH_MAX) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!(
+                event = "traces_lost",
+                "the collector did not take the last traces in time"
+            );
+        }
+    }
+}
+
+struct Thread {
+    options: ExportOptions,
+    library: opentelemetry_otlp::SpanExporter,
+    over_http: Option<HttpClient>,
+    queue: Arc<TraceQueue>,
+    is_failing: bool,
+}
+
+impl Thread {
+    /// Exports a batch, which may be empty, and logs when traces begin or cease to be lost.
+    async fn export(&mut self, batch: &[TracedRequest]) {
+        if !batch.is_empty() {
+            let result = self.send(batch).await.map_err(|error| self.explain(error));
+            self.queue.handle_export(batch.len(), result);
+        }
+        let warning = self.queue.status().warning;
+        match (&warning, self.is_failing) {
+            (Some(warning), false) => tracing::warn!(event = "traces_lost", "{warning}"),
+            (None, true) => {
+                tracing::info!(event = "traces_back", "the collector takes traces again")
+            }
+            _ => {}
+        }
+        self.is_failing = warning.is_some();
+    }
+
+    /// The library has one resource for each export, so each node's spans are one.
+    async fn send(&mut self, batch: &[TracedRequest]) -> Result<(), OTelSdkError> {
+        let mut by_node: BTreeMap<(bool, &str), Vec<SpanData>> = BTreeMap::new();
+        for request in batch {
+            for (node, span) in spans::of(request) {
+                by_node.entry((node != request.record.node, node)).or_default().push(span);
+            }
+        }
+        for ((is_other, node), spans) in by_node {
+            self.library.set_resource(&self.resource(node, is_other));
+            self.library.export(spans).await?;
+        }
+        Ok(())
+    }
+
+    /// The attributes from `OTEL_RESOURCE_ATTRIBUTES` describe this process. Of them, another node gets only those of the whole service.
+    fn resource(&self, node: &str, is_other: bool) -> Resource {
+        let options = &self.options;
+        let given =
+            Resource::builder_empty().with_detector(Box::new(EnvResourceDetector::new())).build();
+        let is_shared = |key: &str| key == "service.namespace" || key.starts_with("deployment.");
+        let given = given.iter().filter(|(key, _)| !is_other || is_shared(key.as_str()));
+        let instance = options.instance.as_deref().filter(|_| !is_other).unwrap_or(node);
+        Resource::builder_empty()
+            .with_attribute(KeyValue::new("service.instance.id", instance.to_owned()))
+            .with_attributes(
+                (!is_other).then(|| KeyValue::new("service.version", options.version.clone())),
+            )
+            .with_attributes(given.map(|(key, value)| KeyValue::new(key.clone(), value.clone())))
+            .with_service_name(options.service.clone())
+            .build()
+    }
+
+    fn explain(&self, error: OTelSdkError) -> String {
+        let cause =
+            self.over_http.as_ref().and_then(HttpClient::last_error).unwrap_or_else(
+                || match error {
+                    OTelSdkError::InternalFailure(cause) => cause,
+                    other => other.to_string(),
+                },
+            );
+        let endpoint = &self.options.endpoint;
+        format!(
+            "traces are lost, because the collector at {endpoint} does not take them ({cause:.300}): start it, or correct tracing.endpoint and tracing.protocol"
+        )
+    }
+}

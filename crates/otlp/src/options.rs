@@ -1,0 +1,147 @@
+//! Where traces go, and the library's exporter for that.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::http_client::HttpClient;
+
+/// The transports of OTLP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// gRPC, usually on port 4317.
+    Grpc,
+    /// Protobuf over HTTP, usually on port 4318.
+    Http,
+}
+
+/// The options of an exporter. The library reads headers and compression from the standard `OTEL_` variables.
+#[derive(Clone, Debug)]
+pub struct ExportOptions {
+    /// The URL of the collector. For HTTP it includes the path.
+    pub endpoint: String,
+    /// The transport.
+    pub protocol: Protocol,
+    /// The time for one attempt. No further attempt begins after it.
+    pub timeout: Duration,
+    /// The CAs of the collector. `None`: those of the system.
+    pub ca: Option<PathBuf>,
+    /// The certificate that the collector gets to see.
+    pub cert: Option<PathBuf>,
+    /// Its private key.
+    pub key: Option<PathBuf>,
+    /// `service.name`.
+    pub service: String,
+    /// `service.version`.
+    pub version: String,
+    /// `service.instance.id`. `None`: the id of the node.
+    pub instance: Option<String>,
+}
+
+/// Why traces cannot be exported as the options say.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct OptionError {
+    /// The setting to blame.
+    pub setting: &'static str,
+    reason: String,
+}
+
+impl OptionError {
+    pub(crate) fn new(setting: &'static str, reason: impl std::fmt::Display) -> Self {
+        Self { setting, reason: reason.to_string() }
+    }
+}
+
+/// The content of the files of TLS, in PEM.
+pub(crate) struct Files {
+    pub(crate) ca: Option<Vec<u8>>,
+    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl ExportOptions {
+    /// Checks the files. It does not connect.
+    ///
+    /// # Errors
+    /// A file cannot be read, or lacks what it should contain.
+    pub fn check(&self) -> Result<(), OptionError> {
+        self.files().map(drop)
+    }
+
+    /// Creates the library's exporter, within a runtime. It connects with its first export.
+    pub(crate) fn exporter(
+        &self,
+        over_http: &mut Option<HttpClient>,
+    ) -> Result<SpanExporter, OptionError> {
+        let (files, builder) = (self.files()?, SpanExporter::builder());
+        let built = match self.protocol {
+            Protocol::Http => builder
+                .with_http()
+                .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
+                .with_http_client(over_http.insert(HttpClient::new(self, &files)?).clone())
+                .with_endpoint(&self.endpoint)
+                .with_timeout(self.timeout)
+                .build(),
+            Protocol::Grpc => {
+                let builder =
+                    builder.with_tonic().with_protocol(opentelemetry_otlp::Protocol::Grpc);
+                let builder = builder.with_endpoint(&self.endpoint).with_timeout(self.timeout);
+                if self.is_tls() { builder.with_tls_config(tls_of(files)) } else { builder }.build()
+            }
+        };
+        built.map_err(|error| OptionError::new("tracing.endpoint", error))
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        self.endpoint.starts_with("https:")
+    }
+
+    fn files(&self) -> Result<Files, OptionError> {
+        let certificate = |setting, path| read::<CertificateDer<'_>>(setting, path, "certificate");
+        let ca = self.ca.as_ref().map(|path| certificate("tracing.ca", path)).transpose()?;
+        let identity = match (&self.cert, &self.key) {
+            (None, None) => None,
+            (Some(_), None) => {
+                return Err(OptionError::new("tracing.cert", "needs tracing.key too"));
+            }
+            (None, Some(_)) => {
+                return Err(OptionError::new("tracing.key", "needs tracing.cert too"));
+            }
+            (Some(cert), Some(key)) => Some((
+                certificate("tracing.cert", cert)?,
+                read::<PrivateKeyDer<'_>>("tracing.key", key, "private key")?,
+            )),
+        };
+        Ok(Files { ca, identity })
+    }
+}
+
+fn read<T: PemObject>(
+    setting: &'static str,
+    path: &PathBuf,
+    what: &str,
+) -> Result<Vec<u8>, OptionError> {
+    let unusable = |why: &dyn std::fmt::Display| {
+        OptionError::new(setting, format_args!("{} {why}", path.display()))
+    };
+    let bytes =
+        std::fs::read(path).map_err(|error| unusable(&format_args!("cannot be read: {error}")))?;
+    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
+    T::from_pem_slice(bytes).map_err(|_| unusable(&format_args!("contains no {what} in PEM")))?;
+    Ok(bytes.to_vec())
+}
+
+fn tls_of(files: Files) -> ClientTlsConfig {
+    let tls = match files.ca {
+        Some(ca) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)),
+        None => ClientTlsConfig::new().with_native_roots(),
+    };
+    match files.identity {
+        Some((cert, key)) => tls.identity(Identity::from_pem(cert, key)),
+        None => tls,
+    }
+}

@@ -1,0 +1,52 @@
+//! When a proposal became durable and committed. Nothing is decided by these times.
+
+use ringfort_request::{Stage, Stages};
+use ringfort_types::{Monotonic, NodeNumber};
+
+use super::Replica;
+
+/// The times of one proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Milestones {
+    proposed: Monotonic,
+    /// When the own log had it.
+    synced: Option<Monotonic>,
+    /// When a majority had it, and the follower that completed it.
+    committed: Option<(Monotonic, Option<NodeNumber>)>,
+}
+
+impl Milestones {
+    pub(super) fn new(proposed: Monotonic) -> Self {
+        Self { proposed, synced: None, committed: None }
+    }
+
+    /// The stages of a command of the proposal, from the time when it was accepted to the time when it was applied.
+    #[must_use]
+    pub fn stages(&self, accepted: Monotonic, applied: Monotonic) -> Stages {
+        let (committed, acknowledged_by) = self.committed.unwrap_or((applied, None));
+        let synced = self.synced.filter(|synced| *synced <= committed);
+        let mut stages = Stages::default()
+            .with(Stage::Queue, self.proposed.since(accepted))
+            .with(Stage::LogSync, synced.unwrap_or(committed).since(self.proposed))
+            .with(Stage::Replicate, committed.since(self.proposed))
+            .with(Stage::Apply, applied.since(committed));
+        (stages.acknowledged_by, stages.is_sync_unfinished) = (acknowledged_by, synced.is_none());
+        stages
+    }
+}
+
+impl Replica {
+    /// Marks the proposals that an input has made durable or committed. `from`: the input was a message of this node.
+    pub(super) fn note_milestones(&mut self, now: Monotonic, from: Option<NodeNumber>) {
+        let (durable, commit) = (self.raft.durable(), self.raft.commit());
+        let reached = self.proposed.iter_mut();
+        for proposal in reached.take_while(|of| of.position.index <= durable.max(commit)) {
+            if proposal.position.index <= durable {
+                proposal.milestones.synced.get_or_insert(now);
+            }
+            if proposal.position.index <= commit {
+                proposal.milestones.committed.get_or_insert((now, from));
+            }
+        }
+    }
+}

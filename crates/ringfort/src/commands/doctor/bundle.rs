@@ -1,0 +1,82 @@
+//! The file for a bug report: a compressed tar archive of the survey, without its keys.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::{json, to_vec_pretty};
+use tempfile::NamedTempFile;
+
+use super::checks;
+use super::survey::Survey;
+use crate::exit::Failure;
+use crate::output;
+
+/// A bundle that is not written yet. Only its owner may read it, and it replaces an earlier one only when it is complete.
+pub(super) struct Bundle {
+    path: PathBuf,
+    file: NamedTempFile,
+}
+
+impl Bundle {
+    /// Fails before any node is asked if the file cannot be written.
+    pub(super) fn prepare(path: &Path) -> Result<Self, Failure> {
+        let unusable = |why: &dyn std::fmt::Display| {
+            Failure::usage(format_args!("--bundle {}: {why}", path.display()))
+        };
+        if path == Path::new("-") || path.metadata().is_ok_and(|found| !found.is_file()) {
+            return Err(unusable(&"name a regular file, such as report.tar.gz"));
+        }
+        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let file = NamedTempFile::new_in(directory.unwrap_or(Path::new(".")));
+        let file =
+            file.map_err(|error| unusable(&format_args!("cannot be written: {}", error.kind())))?;
+        Ok(Self { path: path.to_owned(), file })
+    }
+
+    pub(super) fn write(self, mut survey: Survey) -> Result<(), Failure> {
+        survey.reports.iter_mut().for_each(|report| report.keep_keys(|_| false));
+        let written =
+            pack(self.file.as_file(), survey).and_then(|()| Ok(self.file.persist(&self.path)?));
+        let path = self.path.display();
+        written.map_err(|error| {
+            Failure::not_done(format_args!("{path} cannot be written: {error}"))
+        })?;
+        output::say(&format!(
+            "wrote {path}: it has names of nodes and users, addresses and paths, but no values, keys or secrets"
+        ));
+        Ok(())
+    }
+}
+
+fn pack(file: &std::fs::File, survey: Survey) -> io::Result<()> {
+    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut add = |name: &str, content: &[u8]| {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(now);
+        archive.append_data(&mut header, format!("ringfort-bundle/{name}"), content)
+    };
+    let missing: Vec<_> =
+        survey.missing.iter().map(|of| json!({ "name": of.name, "error": of.error })).collect();
+    let summary = json!({ "version": env!("CARGO_PKG_VERSION"), "findings": checks::all(&survey), "missing": missing });
+    add("doctor.json", &to_vec_pretty(&summary)?)?;
+    add("cluster.json", &to_vec_pretty(&survey.cluster)?)?;
+    for mut report in survey.reports {
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
+        let name = format!(
+            "processes/{}",
+            report.node.replace(|of| !is_plain(of), "_").replace("..", "__")
+        );
+        let log: String = report.log.drain(..).map(|line| line + "\n").collect();
+        add(&format!("{name}/log.txt"), log.as_bytes())?;
+        add(&format!("{name}/metrics.txt"), std::mem::take(&mut report.metrics).as_bytes())?;
+        add(&format!("{name}/diagnostics.json"), &to_vec_pretty(&report)?)?;
+    }
+    archive.into_inner()?.finish()?.sync_all()
+}

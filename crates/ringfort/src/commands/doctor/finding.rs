@@ -1,0 +1,89 @@
+//! One thing that is wrong, or soon will be.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::output;
+
+/// How much a finding weighs, the heaviest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Severity {
+    /// Requests fail, or a node is lost.
+    Critical,
+    /// Requests are slow, or will fail.
+    Warning,
+    /// It may be intended.
+    Notice,
+}
+
+/// A finding with its evidence and its remedy.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Finding {
+    pub(super) severity: Severity,
+    /// A name for programs.
+    pub(super) check: String,
+    /// The node or router, if it concerns one.
+    pub(super) node: Option<String>,
+    pub(super) summary: String,
+    pub(super) evidence: String,
+    pub(super) remedy: String,
+}
+
+impl Finding {
+    pub(super) fn new(severity: Severity, check: &str, summary: impl Into<String>) -> Self {
+        let (check, summary) = (check.to_owned(), summary.into());
+        Self {
+            severity,
+            check,
+            node: None,
+            summary,
+            evidence: String::new(),
+            remedy: String::new(),
+        }
+    }
+
+    /// A finding from a sentence of a server, which has its remedy behind the last colon, or else behind the first semicolon.
+    pub(super) fn of_sentence(severity: Severity, check: &str, sentence: &str) -> Self {
+        let parts = sentence.rsplit_once(": ").or_else(|| sentence.split_once("; "));
+        let (summary, remedy) = parts.unwrap_or((sentence, "the log of the node has more"));
+        Self::new(severity, check, summary).remedy(remedy)
+    }
+
+    pub(super) fn on(self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self }
+    }
+
+    pub(super) fn evidence(self, evidence: impl Into<String>) -> Self {
+        Self { evidence: evidence.into(), ..self }
+    }
+
+    pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), ..self }
+    }
+
+    /// The node and the summary.
+    pub(super) fn headline(&self) -> String {
+        let node = self.node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
+        printable(&format!("{node}{}", self.summary))
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let severity = match self.severity {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+            Severity::Notice => "notice",
+        };
+        writeln!(f, "{severity:<10}{}", self.headline())?;
+        writeln!(f, "  evidence  {}", printable(&self.evidence))?;
+        writeln!(f, "  remedy    {}", printable(&self.remedy))
+    }
+}
+
+/// Text of a server, without characters that a terminal would obey. Keys within it are escaped already.
+pub(super) fn printable(text: &str) -> String {
+    text.split('\\').map(|part| output::escape(part.as_bytes())).collect::<Vec<_>>().join("\\")
+}

@@ -1,0 +1,53 @@
+//! `ringfort doctor` and `ringfort requests`.
+//!
+//! ```text
+//!   endpoints ─▶ survey: the cluster, and each process's diagnostics ─▶ checks ─▶ findings ─▶ text, JSON, bundle
+//! ```
+//!
+//! The checks are pure functions of the survey.
+
+mod bundle;
+mod checks;
+mod finding;
+pub(crate) mod requests;
+mod survey;
+
+use serde_json::json;
+
+use self::bundle::Bundle;
+use self::finding::Finding;
+use self::survey::{Depth, Survey};
+use crate::arguments::DoctorArguments;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+
+pub(crate) async fn run(arguments: DoctorArguments) -> Result<Exit, Failure> {
+    examine(&arguments).await.map_err(|failure| failure.in_format(arguments.connection.output))
+}
+
+async fn examine(arguments: &DoctorArguments) -> Result<Exit, Failure> {
+    let bundle = arguments.bundle.as_deref().map(Bundle::prepare).transpose()?;
+    let depth = if bundle.is_some() { Depth::Full } else { Depth::Figures };
+    let survey = Survey::take(&arguments.connection, depth).await?;
+    let findings = checks::all(&survey);
+    match arguments.connection.output {
+        Format::Json => {
+            output::print_json(&json!({ "answered": survey.answered(), "findings": findings }))?
+        }
+        Format::Table => output::print(text(&survey, &findings).as_bytes())?,
+    }
+    if let Some(bundle) = bundle {
+        bundle.write(survey)?;
+    }
+    Ok(if findings.is_empty() { Exit::Done } else { Exit::No })
+}
+
+fn text(survey: &Survey, findings: &[Finding]) -> String {
+    let found = match findings.len() {
+        0 => "nothing is wrong".to_owned(),
+        1 => "1 finding".to_owned(),
+        count => format!("{count} findings"),
+    };
+    let all: String = findings.iter().map(|finding| format!("{finding}\n")).collect();
+    format!("{all}{found}; answers of: {}\n", output::list(&survey.answered()))
+}

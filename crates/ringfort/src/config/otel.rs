@@ -1,0 +1,176 @@
+//! The standard `OTEL_` variables, as assignments to `[tracing]`.
+//!
+//! Platforms set these for all their programs, so they never keep a process from starting: as their specification demands, an empty one is
+//! unset, and one that cannot be used is a warning.
+
+use std::ffi::OsString;
+
+use super::origin::Origin;
+use super::settings::Settings;
+use super::table;
+use super::value::Value;
+
+/// Names the collector with its whole path.
+pub(crate) const TRACES_ENDPOINT: &str = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
+
+/// What the variables say.
+#[derive(Default)]
+pub(super) struct Otel {
+    /// Setting, value and variable, the weakest first.
+    pub(super) assignments: Vec<(&'static str, String, String)>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Whether a value comes from one of these variables.
+pub(crate) fn is_origin(origin: &Origin) -> bool {
+    matches!(origin, Origin::Environment { variable } if variable.starts_with("OTEL_"))
+}
+
+impl Otel {
+    pub(super) fn read(environment: &[(OsString, OsString)]) -> Self {
+        let get = |name: &str| {
+            let (_, value) = environment.iter().find(|(known, _)| known == name)?;
+            Some(value.to_string_lossy().trim().to_owned()).filter(|value| !value.is_empty())
+        };
+        let is = |name: &str, word: &str| {
+            get(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
+        };
+        let mut otel = Self::default();
+        for (suffix, key) in [
+            ("ENDPOINT", "tracing.endpoint"),
+            ("PROTOCOL", "tracing.protocol"),
+            ("TIMEOUT", "tracing.timeout"),
+            ("CERTIFICATE", "tracing.ca"),
+            ("CLIENT_CERTIFICATE", "tracing.cert"),
+            ("CLIENT_KEY", "tracing.key"),
+        ] {
+            let names =
+                ["", "TRACES_"].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{suffix}"));
+            for (name, value) in names.iter().filter_map(|name| Some((name, get(name)?))) {
+                let is_plain = is("OTEL_EXPORTER_OTLP_INSECURE", "true")
+                    || is("OTEL_EXPORTER_OTLP_TRACES_INSECURE", "true");
+                let value = match suffix {
+                    "TIMEOUT" => value + "ms",
+                    "ENDPOINT" if !value.contains("://") => {
+                        format!("http{}://{value}", if is_plain { "" } else { "s" })
+                    }
+                    _ => value,
+                };
+                otel.assign(key, value, name);
+            }
+        }
+        let attributes = get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+        let pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));
+        for (_, name) in pairs.filter(|(key, _)| key.trim() == "service.name") {
+            let name = percent_encoding::percent_decode_str(name.trim()).decode_utf8_lossy();
+            otel.assign("tracing.service_name", name.into_owned(), "OTEL_RESOURCE_ATTRIBUTES");
+        }
+        if let Some(name) = get("OTEL_SERVICE_NAME") {
+            otel.assign("tracing.service_name", name, "OTEL_SERVICE_NAME");
+        }
+        if let Some(sampler) = get("OTEL_TRACES_SAMPLER") {
+            otel.assign_sampler(&sampler.to_ascii_lowercase(), get("OTEL_TRACES_SAMPLER_ARG"));
+        }
+        let lacks_otlp =
+            |all: String| all.split(',').all(|one| !one.trim().eq_ignore_ascii_case("otlp"));
+        if get("OTEL_TRACES_EXPORTER").is_some_and(lacks_otlp) {
+            otel.assign("tracing.endpoint", "off".into(), "OTEL_TRACES_EXPORTER");
+        }
+        if is("OTEL_SDK_DISABLED", "true") {
+            otel.assign("tracing.endpoint", "off".into(), "OTEL_SDK_DISABLED");
+        }
+        otel
+    }
+
+    fn assign_sampler(&mut self, sampler: &str, argument: Option<String>) {
+        const VARIABLE: &str = "OTEL_TRACES_SAMPLER";
+        match sampler {
+            "always_off" => self.assign("tracing.endpoint", "off".into(), VARIABLE),
+            "parentbased_always_off" => self.assign("tracing.sample", "0".into(), VARIABLE),
+            "always_on" | "parentbased_always_on" => {
+                self.assign("tracing.sample", "1".into(), VARIABLE)
+            }
+            "traceidratio" | "parentbased_traceidratio" => {
+                self.assign(
+                    "tracing.sample",
+                    argument.unwrap_or("1".into()),
+                    "OTEL_TRACES_SAMPLER_ARG",
+                );
+            }
+            _ => self
+                .warnings
+                .push(format!("{VARIABLE} is ignored: the sampler {sampler:?} is not supported")),
+        }
+    }
+
+    fn assign(&mut self, key: &'static str, value: String, variable: &str) {
+        let tried = table::find(key)
+            .map(|setting| (setting.set)(&mut Settings::default(), &Value::Text(value.clone())));
+        match tried {
+            Some(Err(what)) => {
+                self.warnings.push(format!("{variable} is ignored: as {key}, it {what}"))
+            }
+            _ => self.assignments.push((key, value, variable.to_owned())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The last assignment of each setting, and the warnings.
+    fn read(variables: &[(&str, &str)]) -> (Vec<String>, Vec<String>) {
+        let variable = |(name, value): &(&str, &str)| (format!("OTEL_{name}").into(), value.into());
+        let otel = Otel::read(&variables.iter().map(variable).collect::<Vec<_>>());
+        let last: std::collections::BTreeMap<_, _> =
+            otel.assignments.into_iter().map(|(key, value, _)| (key, value)).collect();
+        (last.iter().map(|(key, value)| format!("{key}={value}")).collect(), otel.warnings)
+    }
+
+    #[test]
+    fn the_variable_of_traces_wins_and_empty_ones_are_unset() {
+        let (assigned, warnings) = read(&[
+            ("EXPORTER_OTLP_TRACES_ENDPOINT", "b:4317"),
+            ("EXPORTER_OTLP_ENDPOINT", "http://a:4317"),
+            ("EXPORTER_OTLP_INSECURE", "TRUE"),
+            ("EXPORTER_OTLP_PROTOCOL", " "),
+            ("EXPORTER_OTLP_TIMEOUT", "2500"),
+            ("RESOURCE_ATTRIBUTES", "a=b, service.name=my%20store"),
+            ("TRACES_SAMPLER", "ParentBased_TraceIdRatio"),
+            ("TRACES_SAMPLER_ARG", "0.5"),
+        ]);
+        let expected = [
+            "tracing.endpoint=http://b:4317",
+            "tracing.sample=0.5",
+            "tracing.service_name=my store",
+            "tracing.timeout=2500ms",
+        ];
+        assert_eq!((assigned, warnings), (expected.map(String::from).into(), Vec::new()));
+    }
+
+    #[test]
+    fn each_switch_turns_the_export_off() {
+        for switch in [
+            ("SDK_DISABLED", "true"),
+            ("TRACES_EXPORTER", "none"),
+            ("TRACES_SAMPLER", "always_off"),
+        ] {
+            assert_eq!(
+                read(&[("EXPORTER_OTLP_ENDPOINT", "http://a"), switch]).0,
+                ["tracing.endpoint=off"]
+            );
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_used_is_a_warning_without_secrets() {
+        let (assigned, warnings) = read(&[
+            ("EXPORTER_OTLP_ENDPOINT", "https://user:secret@a"),
+            ("EXPORTER_OTLP_PROTOCOL", "http/json"),
+            ("TRACES_SAMPLER", "xray"),
+        ]);
+        assert_eq!((assigned.len(), warnings.len()), (0, 3), "{warnings:?}");
+        assert!(!warnings.concat().contains("secret"), "{warnings:?}");
+    }
+}

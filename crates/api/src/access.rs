@@ -14,8 +14,8 @@ use http::HeaderValue;
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
 use ringfort_request::{
-    Batch, BatchResults, Code, Context, Get, Got, List, Operation, OperationResult, Page,
-    Principal, Refusal, Trace, Write,
+    Batch, BatchResults, Code, Consistency, Context, Get, Got, List, Operation, OperationResult,
+    Page, Principal, Refusal, Trace, Write,
 };
 use ringfort_types::{Key, Monotonic, Outcome};
 
@@ -226,7 +226,11 @@ impl<'a> Access<'a> {
             };
             return Box::pin(self.forward(backend, context, call)).await;
         }
-        self.check(backend, Verb::Read, &get.key)?;
+        match get.consistency {
+            Consistency::Linearizable => self.check(backend, Verb::Read, &get.key)?,
+            // It is no work for the key's leader.
+            Consistency::Stale => self.caller()?.check(Verb::Read, get.key.as_bytes())?,
+        }
         self.noted(backend, backend.get(context, get).await)
     }
 

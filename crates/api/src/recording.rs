@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, SystemTime};
 
 use http::Method;
-use ringfort_request::{Code, Stage};
+use ringfort_request::{Code, Stage, Stages};
 use ringfort_types::{Monotonic, Outcome};
 
 use crate::access::Access;
@@ -59,8 +59,12 @@ impl<B: Serving> Recording<'_, B> {
             |(sampling, queue)| {
                 let trace = notes.given_trace();
                 let ids = SpanIds::new(notes.number, trace.fields());
-                let is_wanted = is_failed || elapsed >= sampling.slow || sampling.takes(&ids);
-                (is_wanted && queue.admit()).then_some((queue, ids, trace.state))
+                let is_wanted = elapsed >= sampling.slow || sampling.takes(&ids);
+                ((is_wanted || is_failed) && queue.admit(!is_wanted)).then_some((
+                    queue,
+                    ids,
+                    trace.state,
+                ))
             },
         );
         if !is_logged && !is_kept && traced.is_none() {
@@ -92,14 +96,23 @@ impl<B: Serving> Recording<'_, B> {
         let node = backend.own_name();
         let handed_over = notes.handed_over.get().map(|at| at.min(ending.at));
         let mut stages = notes.stages.get();
-        if let Some(at) = handed_over.filter(|_| backend.upstream().is_some()) {
-            stages = stages.with(Stage::Forward, ending.at.since(at));
+        // The backend reports no stages for a stream, or for a request that was cancelled.
+        let is_unknown = stages == Stages::default() && matches!(ending.status, 200 | CANCELLED);
+        let rest = handed_over.filter(|_| is_unknown).map(|at| ending.at.since(at));
+        if let Some(rest) = rest.filter(|_| backend.upstream().is_some()) {
+            stages = stages.with(Stage::Forward, rest);
+        } else if let Some(rest) = rest.filter(|_| self.progress.kind.get() == OperationKind::List)
+        {
+            stages = stages.with(Stage::Scan, rest);
         }
         let duration_us = micros(ending.at.since(self.arrived));
         let received = handed_over.map_or(duration_us, |at| micros(at.since(self.arrived)));
         let name = |number| backend.node_name(number).unwrap_or_else(|| format!("#{number}"));
-        let (stages, blame) =
+        let (stages, mut blame) =
             Timeline { node: &node, duration: duration_us, received, stages }.lay_out(name);
+        if ending.status == CANCELLED && blame.stage == "other" {
+            blame.stage = "unknown".to_owned();
+        }
         let (name, key, batch_size) = match notes.subject.take() {
             Subject::Nothing => (KeyName::default(), None, None),
             Subject::Key(key) => (KeyName::of(key.as_bytes()), Some(key), None),

@@ -92,8 +92,8 @@ pub(crate) struct Answer {
     pub(crate) rest: Option<Box<Events>>,
     /// An earlier attempt of the same call may have been applied.
     pub(crate) may_be_repeated: bool,
-    /// The first server that gave no answer to an earlier attempt of a routing client.
-    pub(crate) unanswered: Option<Box<Endpoint>>,
+    /// The last server that gave no answer to an earlier attempt of a routing client, and when that attempt ended.
+    pub(crate) unanswered: Option<Box<(Endpoint, Instant)>>,
     /// The endpoint that responded.
     pub(crate) endpoint: Endpoint,
 }

@@ -45,7 +45,7 @@ pub struct Envelope<'a> {
     pub(crate) trace: Option<&'a Trace>,
     pub(crate) headers: &'a [(HeaderName, HeaderValue)],
     pub(crate) scope: &'a str,
-    pub(crate) unanswered: Option<&'a OnceLock<Endpoint>>,
+    pub(crate) unanswered: Option<&'a OnceLock<(Endpoint, Duration)>>,
 }
 
 impl<'a> Envelope<'a> {
@@ -79,9 +79,9 @@ impl<'a> Envelope<'a> {
         Self { scope, ..self }
     }
 
-    /// Has a call for keys note the first server that gives no answer to one of its attempts.
+    /// Has a call for keys note the last server that gave no answer to an attempt, and how long the call had taken by then.
     #[must_use]
-    pub fn noting_unanswered(self, server: &'a OnceLock<Endpoint>) -> Self {
+    pub fn noting_unanswered(self, server: &'a OnceLock<(Endpoint, Duration)>) -> Self {
         Self { unanswered: Some(server), ..self }
     }
 }

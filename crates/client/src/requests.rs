@@ -11,6 +11,7 @@ use ringfort_types::request::{
     BatchResults, Condition, Consistency, Done, Found, Got, Identity, Operation, OperationResult,
 };
 use ringfort_types::{Key, SessionId, Version, format_duration};
+use tokio::time::Instant;
 
 use crate::call::{Answer, Bounds, Call};
 use crate::client::{Client, is_success};
@@ -160,11 +161,12 @@ impl Requester<'_> {
     ) -> Result<Answer, Error> {
         let result = self.client.execute_for(self.bounds, key, call, accepts).await;
         let unanswered = match &result {
-            Ok(answer) => answer.unanswered.as_deref(),
-            Err(error) => error.unanswered(),
+            Ok(answer) => answer.unanswered.as_deref().map(|(endpoint, at)| (endpoint, *at)),
+            Err(error) => error.unanswered().map(|endpoint| (endpoint, Instant::now())),
         };
-        if let (Some(note), Some(endpoint)) = (self.envelope.unanswered, unanswered) {
-            note.get_or_init(|| endpoint.clone());
+        if let (Some(note), Some((endpoint, at))) = (self.envelope.unanswered, unanswered) {
+            let left = self.bounds.deadline.saturating_duration_since(at);
+            note.get_or_init(|| (endpoint.clone(), self.bounds.timeout.saturating_sub(left)));
         }
         result
     }

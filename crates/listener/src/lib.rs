@@ -22,5 +22,4 @@ mod log_throttle;
 pub mod metrics;
 pub mod options;
 pub mod panics;
-pub mod pauses;
 pub mod random;

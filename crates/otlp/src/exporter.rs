@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use opentelemetry::KeyValue;
 use opentelemetry_sdk::Resource;
@@ -13,11 +13,13 @@ use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use ringfort_api::diagnostics::{TraceQueue, TracedRequest};
 
 use crate::http_client::HttpClient;
-use crate::options::{ExportOptions, OptionError};
+use crate::options::{ExportOptions, OptionError, Transport};
 use crate::spans;
 
 /// A request waits at most this long for others to be exported with.
 const BATCH_DELAY: Duration = Duration::from_millis(500);
+/// After a failure, an export without spans finds out when the collector is back.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// A stop waits at most this long for the last exports.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
@@ -42,15 +44,17 @@ impl Exporter {
         };
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refused)?;
-        let mut over_http = None;
-        let library = runtime.block_on(async { options.exporter(&mut over_http) })?;
+        let transport = runtime.block_on(async { options.transport() })?;
         let (queue, (is_running, running)) = (Arc::<TraceQueue>::default(), sync_channel(0));
-        let mut thread =
-            Thread { options, library, over_http, queue: Arc::clone(&queue), is_failing: false };
+        let thread = Thread {
+            options,
+            transport,
+            queue: Arc::clone(&queue),
+            failed: None,
+            has_warned: false,
+        };
         let work = move || {
-            while let Some(batch) = thread.queue.take(BATCH_DELAY) {
-                runtime.block_on(thread.export(&batch));
-            }
+            runtime.block_on(thread.run());
             drop(is_running);
             runtime.shutdown_background();
         };
@@ -78,28 +82,66 @@ impl Exporter {
 
 struct Thread {
     options: ExportOptions,
-    library: opentelemetry_otlp::SpanExporter,
-    over_http: Option<HttpClient>,
+    transport: Transport,
     queue: Arc<TraceQueue>,
-    is_failing: bool,
+    /// When the last export has failed, if it has.
+    failed: Option<Instant>,
+    has_warned: bool,
+}
+
+impl Drop for Thread {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.queue.handle_export(
+                0,
+                Err("traces are lost, because their exporter has panicked: restart the process"
+                    .into()),
+            );
+        }
+    }
 }
 
 impl Thread {
+    async fn run(mut self) {
+        loop {
+            // Meanwhile the runtime serves the connection, and notices if the collector closes it.
+            let queue = Arc::clone(&self.queue);
+            let taken = tokio::task::spawn_blocking(move || queue.take(BATCH_DELAY)).await;
+            let Ok(Some(batch)) = taken else { return };
+            self.export(&batch).await;
+        }
+    }
+
     /// Exports a batch, which may be empty, and logs when traces begin or cease to be lost.
     async fn export(&mut self, batch: &[TracedRequest]) {
-        if !batch.is_empty() {
-            let result = self.send(batch).await.map_err(|error| self.explain(error));
+        if !batch.is_empty() || self.failed.is_some_and(|at| at.elapsed() >= PROBE_INTERVAL) {
+            // The library's timeout leaves out connecting, and the handshake of TLS.
+            let sent = tokio::time::timeout(self.options.timeout * 2, self.send(batch)).await;
+            let mut result = sent
+                .unwrap_or(Err(OTelSdkError::InternalFailure("no answer in time".into())))
+                .map_err(|error| self.explain(error));
+            self.failed = result.is_err().then(Instant::now);
+            if result.is_err() {
+                // The connection may be dead without a sign, and the certificates may have been renewed.
+                match self.options.transport() {
+                    Ok(transport) => self.transport = transport,
+                    Err(error) => {
+                        result =
+                            Err(self.explain(OTelSdkError::InternalFailure(error.to_string())));
+                    }
+                }
+            }
             self.queue.handle_export(batch.len(), result);
         }
         let warning = self.queue.status().warning;
-        match (&warning, self.is_failing) {
+        match (&warning, self.has_warned) {
             (Some(warning), false) => tracing::warn!(event = "traces_lost", "{warning}"),
             (None, true) => {
-                tracing::info!(event = "traces_back", "the collector takes traces again")
+                tracing::info!(event = "traces_back", "the collector takes traces again");
             }
             _ => {}
         }
-        self.is_failing = warning.is_some();
+        self.has_warned = warning.is_some();
     }
 
     /// The library has one resource for each export, so each node's spans are one.
@@ -110,9 +152,12 @@ impl Thread {
                 by_node.entry((node != request.record.node, node)).or_default().push(span);
             }
         }
+        if batch.is_empty() {
+            return self.transport.library.export(Vec::new()).await;
+        }
         for ((is_other, node), spans) in by_node {
-            self.library.set_resource(&self.resource(node, is_other));
-            self.library.export(spans).await?;
+            self.transport.library.set_resource(&self.resource(node, is_other));
+            self.transport.library.export(spans).await?;
         }
         Ok(())
     }
@@ -130,14 +175,16 @@ impl Thread {
             .with_attributes(
                 (!is_other).then(|| KeyValue::new("service.version", options.version.clone())),
             )
-            .with_attributes(given.map(|(key, value)| KeyValue::new(key.clone(), value.clone())))
+            .with_attributes(
+                given.map(|(key, value)| KeyValue::new(key.clone(), decoded(&value.as_str()))),
+            )
             .with_service_name(options.service.clone())
             .build()
     }
 
     fn explain(&self, error: OTelSdkError) -> String {
         let cause =
-            self.over_http.as_ref().and_then(HttpClient::last_error).unwrap_or_else(
+            self.transport.over_http.as_ref().and_then(HttpClient::last_error).unwrap_or_else(
                 || match error {
                     OTelSdkError::InternalFailure(cause) => cause,
                     other => other.to_string(),
@@ -148,4 +195,9 @@ impl Thread {
             "traces are lost, because the collector at {endpoint} does not take them ({cause:.300}): start it, or correct tracing.endpoint and tracing.protocol"
         )
     }
+}
+
+/// The library leaves values of `OTEL_RESOURCE_ATTRIBUTES` percent-encoded.
+fn decoded(value: &str) -> String {
+    percent_encoding::percent_decode_str(value).decode_utf8_lossy().into_owned()
 }

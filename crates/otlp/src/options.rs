@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig};
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 
 use crate::http_client::HttpClient;
 
@@ -63,6 +65,12 @@ pub(crate) struct Files {
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
+/// The way to a collector.
+pub(crate) struct Transport {
+    pub(crate) library: SpanExporter,
+    pub(crate) over_http: Option<HttpClient>,
+}
+
 impl ExportOptions {
     /// Checks the files. It does not connect.
     ///
@@ -73,11 +81,8 @@ impl ExportOptions {
     }
 
     /// Creates the library's exporter, within a runtime. It connects with its first export.
-    pub(crate) fn exporter(
-        &self,
-        over_http: &mut Option<HttpClient>,
-    ) -> Result<SpanExporter, OptionError> {
-        let (files, builder) = (self.files()?, SpanExporter::builder());
+    pub(crate) fn transport(&self) -> Result<Transport, OptionError> {
+        let (files, builder, mut over_http) = (self.files()?, SpanExporter::builder(), None);
         let built = match self.protocol {
             Protocol::Http => builder
                 .with_http()
@@ -93,7 +98,10 @@ impl ExportOptions {
                 if self.is_tls() { builder.with_tls_config(tls_of(files)) } else { builder }.build()
             }
         };
-        built.map_err(|error| OptionError::new("tracing.endpoint", error))
+        Ok(Transport {
+            library: built.map_err(|error| OptionError::new("tracing.endpoint", error))?,
+            over_http,
+        })
     }
 
     pub(crate) fn is_tls(&self) -> bool {
@@ -116,6 +124,16 @@ impl ExportOptions {
                 read::<PrivateKeyDer<'_>>("tracing.key", key, "private key")?,
             )),
         };
+        // The HTTP client would panic.
+        if let Some((cert, key)) = &identity {
+            let unfit = |why: &dyn std::fmt::Display| {
+                OptionError::new("tracing.key", format_args!("does not fit tracing.cert: {why}"))
+            };
+            let chain = CertificateDer::pem_slice_iter(cert).flatten().collect();
+            let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| unfit(&error))?;
+            CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())
+                .map_err(|error| unfit(&error))?;
+        }
         Ok(Files { ca, identity })
     }
 }

@@ -26,6 +26,7 @@ mod local;
 mod logging;
 mod output;
 mod paths;
+mod pauses;
 #[cfg(test)]
 mod reference;
 mod scheduling;

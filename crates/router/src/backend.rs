@@ -20,7 +20,7 @@ use ringfort_listener::inflight::BytesInFlight;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Stages, Write,
+    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Stage, Stages, Write,
 };
 use ringfort_types::request::Trace;
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, SessionId, ShardId};
@@ -40,8 +40,8 @@ const TRACE_STATE: HeaderName = HeaderName::from_static("tracestate");
 pub(crate) struct RouterBackend {
     pub(crate) shared: Arc<Shared>,
     pub(crate) number: usize,
-    /// The node that gave no answer in the call that has just returned.
-    pub(crate) unanswered: Cell<Option<Endpoint>>,
+    /// Of the call that has just returned.
+    pub(crate) stages: Cell<Stages>,
 }
 
 impl RouterBackend {
@@ -59,6 +59,7 @@ impl RouterBackend {
         context: &Context,
         call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
     ) -> Result<T, Refusal> {
+        self.stages.take();
         let proof = match &context.principal.0 {
             None => HeaderValue::from_static(FORWARDED_ANONYMOUS),
             Some(proof) => HeaderValue::from_str(proof).map_err(|error| {
@@ -68,22 +69,39 @@ impl RouterBackend {
                 )
             })?,
         };
-        let _place = self.worker().admission.enter(time_left(context.deadline)).await?;
+        let place = self.worker().admission.enter(time_left(context.deadline)).await;
+        let _place = place.inspect_err(|_| self.stages.set(Stages::default()))?;
+        let began = clock::now();
         let state =
             context.trace.state.as_deref().and_then(|state| HeaderValue::from_str(state).ok());
         let count = 1 + usize::from(state.is_some());
         let headers =
             [(AUTHORIZATION, proof), (TRACE_STATE, state.unwrap_or(HeaderValue::from_static("")))];
         let (trace, unanswered) = (Trace(context.trace.parent.clone()), OnceLock::new());
-        let envelope = Envelope::new(time_left(context.deadline))
+        let envelope = Envelope::new(context.deadline.since(began))
             .with_trace(&trace)
             .with_headers(&headers[..count])
             .with_scope(forwarded_scope(&context.principal))
             .noting_unanswered(&unanswered);
         // Boxed: idle connections and requests that are shed do not pay for its state.
         let result = Box::pin(call(self.gateway(), envelope)).await;
-        self.unanswered.set(unanswered.into_inner());
+        self.stages.set(self.stages_of(clock::now().since(began), unanswered.into_inner()));
         result.map_err(Into::into)
+    }
+
+    /// The stages of a call that took this long. A router numbers nodes by their position in the health of its gateway.
+    fn stages_of(&self, time: Duration, unanswered: Option<(Endpoint, Duration)>) -> Stages {
+        let Some((endpoint, lost)) = unanswered else {
+            return Stages::default().with(Stage::Forward, time);
+        };
+        let mut stages = Stages::default()
+            .with(Stage::FindLeader, lost)
+            .with(Stage::Forward, time.saturating_sub(lost));
+        let position =
+            self.gateway().health().nodes.iter().position(|node| node.endpoint == endpoint);
+        stages.unanswered_by =
+            position.and_then(|position| position.try_into().ok()).map(NodeNumber);
+        stages
     }
 }
 
@@ -111,15 +129,8 @@ impl Keys for RouterBackend {
             .map(Into::into)
     }
 
-    /// A router numbers nodes by their position in the health of its gateway.
     fn take_stages(&self) -> Stages {
-        let mut stages = Stages::default();
-        stages.unanswered_by = self.unanswered.take().and_then(|endpoint| {
-            let position =
-                self.gateway().health().nodes.iter().position(|node| node.endpoint == endpoint)?;
-            position.try_into().ok().map(NodeNumber)
-        });
-        stages
+        self.stages.take()
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {

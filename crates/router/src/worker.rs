@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use ringfort_listener::connections::{self, Stop};
 use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
-use ringfort_listener::pauses;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
@@ -45,8 +44,8 @@ impl Worker {
     }
 
     async fn serve(&self, listeners: Vec<ClientListener>) {
-        let (shared, unanswered) = (Arc::clone(&self.shared), Cell::default());
-        let backend = Rc::new(RouterBackend { shared, number: self.number, unanswered });
+        let (shared, stages) = (Arc::clone(&self.shared), Cell::default());
+        let backend = Rc::new(RouterBackend { shared, number: self.number, stages });
         let (stop, open) = (self.shared.stop.clone(), &self.state().connections);
         let reached = move |step| reached(stop.clone(), step);
         let mut serving =
@@ -60,18 +59,7 @@ impl Worker {
 
     async fn run_background(self: Rc<Self>) {
         let accounts = self.shared.accounts.follow(&self.state().gateway);
-        let pauses = async {
-            if self.number == 0 {
-                pauses::watch().await;
-            }
-        };
-        tokio::join!(
-            accounts,
-            pauses,
-            self.follow_tls(),
-            self.sample_saturation(),
-            self.log_readiness()
-        );
+        tokio::join!(accounts, self.follow_tls(), self.sample_saturation(), self.log_readiness());
     }
 
     async fn follow_tls(&self) {

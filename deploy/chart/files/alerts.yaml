@@ -73,7 +73,7 @@ groups:
           summary: 'The disk of {{ $labels.instance }} is full'
           runbook: docs/operate/alerts.md#ringfortdiskfull
       - alert: RingfortDiskAlmostFull
-        expr: 'ringfort_disk_free_bytes < 2 * ringfort_disk_reserve_bytes'
+        expr: 'ringfort_disk_free_bytes < 2 * ringfort_disk_reserve_bytes unless increase(ringfort_keys_evicted_total[1d]) > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -87,7 +87,7 @@ groups:
           summary: 'The memory of {{ $labels.instance }} is full'
           runbook: docs/operate/alerts.md#ringfortmemoryfull
       - alert: RingfortMemoryAlmostFull
-        expr: '(ringfort_memory_limit_bytes > 0) - ringfort_memory_used_bytes < 2 * ringfort_memory_reserve_bytes'
+        expr: '(ringfort_memory_limit_bytes > 0) - ringfort_memory_used_bytes < 2 * ringfort_memory_reserve_bytes unless increase(ringfort_keys_evicted_total[1d]) > 0'
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -67,6 +67,7 @@ const SLEEPS: &[(&str, &str)] = &[
         "crates/ringfort/src/commands/dev_router.rs",
         "asks the router at intervals whether it is ready",
     ),
+    ("crates/ringfort/src/pauses.rs", "a sleep that lasts too long is a pause"),
     ("crates/router/src/accounts.rs", "the interval between refreshes"),
     ("crates/router/src/router.rs", "router.stop_delay"),
     ("crates/router/src/worker.rs", "samples load and readiness at intervals"),

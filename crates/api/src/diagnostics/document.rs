@@ -45,7 +45,7 @@ pub struct DiagnosticsReport {
 }
 
 impl DiagnosticsReport {
-    /// Removes the keys that may not be shown. Their shards and tokens stay.
+    /// Removes the keys that may not be shown. Their shards stay, and the hashes of those that are busy.
     pub fn keep_keys(&mut self, may_show: impl Fn(&[u8]) -> bool) {
         let requests = self.requests.slowest.iter_mut().chain(&mut self.requests.failed);
         let of_traffic = self.traffic.keys.iter_mut().map(|traffic| &mut traffic.name);
@@ -54,6 +54,7 @@ impl DiagnosticsReport {
                 *name = KeyName::default();
             }
         }
+        self.traffic.keys.retain(|key| key.is_busy() || key.name != KeyName::default());
     }
 }
 

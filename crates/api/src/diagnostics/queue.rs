@@ -54,10 +54,11 @@ pub struct TraceQueue {
 }
 
 impl TraceQueue {
-    /// Whether one more request fits. If not, it is counted as dropped.
-    pub(crate) fn admit(&self) -> bool {
+    /// Whether one more request fits. If not, it is counted as dropped. A flood of failures leaves a quarter of the queue to other requests.
+    pub(crate) fn admit(&self, is_only_failed: bool) -> bool {
         let mut state = locked(&self.state);
-        let fits = state.waiting.len() < REQUESTS_MAX;
+        let fits =
+            state.waiting.len() < REQUESTS_MAX - if is_only_failed { REQUESTS_MAX / 4 } else { 0 };
         if !fits {
             state.status.dropped += 1;
             state.overflowed = Some(Instant::now());
@@ -114,7 +115,7 @@ mod tests {
     #[test]
     fn a_full_queue_drops_and_says_so() {
         let queue = TraceQueue::default();
-        for _ in (0..REQUESTS_MAX + 5).filter(|_| queue.admit()) {
+        for _ in (0..REQUESTS_MAX + 5).filter(|_| queue.admit(false)) {
             let (record, ids) = (RequestRecord::default(), SpanIds::new(1, None));
             queue.push(TracedRequest {
                 record,

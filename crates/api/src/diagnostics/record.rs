@@ -79,7 +79,7 @@ pub struct StageRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Blame {
-    /// The stage, or `other` for time outside of all stages.
+    /// The stage, `other` for time outside of all stages, or `unknown` if the client left before they were reported.
     pub stage: String,
     /// The node that it waited for, or else the one on which it ran.
     pub node: String,

@@ -27,9 +27,7 @@ impl Timeline<'_> {
         for stage in Stage::ALL.into_iter().filter(|stage| time(*stage) > 0) {
             let (node, waited_for) = match stage {
                 Stage::FindLeader => (self.node, stages.unanswered_by.map(&name)),
-                Stage::Forward => {
-                    (self.node, server.clone().or_else(|| stages.unanswered_by.map(&name)))
-                }
+                Stage::Forward => (self.node, server.clone()),
                 Stage::Replicate => {
                     (server.as_deref().unwrap_or(self.node), stages.acknowledged_by.map(&name))
                 }

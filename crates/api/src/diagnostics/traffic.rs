@@ -50,6 +50,14 @@ pub struct KeyTraffic {
     pub per_second: u64,
 }
 
+impl KeyTraffic {
+    /// Whether its hash may be shown without the right to read it. A short key can be guessed from that.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.per_second >= 50
+    }
+}
+
 impl TrafficView {
     /// All operations per second.
     #[must_use]

@@ -37,7 +37,7 @@ struct Execution<'a> {
     error: Option<Box<Error>>,
     /// The pause before the next round.
     backoff: Duration,
-    unanswered: Option<Box<Endpoint>>,
+    unanswered: Option<Box<(Endpoint, Instant)>>,
 }
 
 impl Routing {
@@ -168,8 +168,9 @@ impl<'a> Execution<'a> {
         self.round.has_lost |=
             matches!(error.failure, Failure::Lost(_) | Failure::TimedOut { sent: true, .. });
         self.round.retry_after = self.round.retry_after.max(retry::retry_after(&error.failure));
-        self.unanswered =
-            self.unanswered.take().or_else(|| error.unanswered().cloned().map(Box::new));
+        if let Some(endpoint) = error.unanswered() {
+            self.unanswered = Some(Box::new((endpoint.clone(), Instant::now())));
+        }
         self.round.tried.push(Arc::clone(node));
         self.error = Some(Box::new(error));
         let RetryDecision::Retry { after } = decision else { return false };

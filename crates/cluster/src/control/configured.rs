@@ -45,6 +45,9 @@ impl Configured {
             ("capacity", weight(self.capacity).to_string(), weight(info.capacity).to_string()),
         ];
         let differ = rows.into_iter().filter(|(_, configured, used)| configured != used);
+        // A node without a zone of its own leaves it to the operator's command.
+        let differ = differ
+            .filter(|(name, configured, _)| (*name, configured.as_str()) != ("zone", "default"));
         warnings.extend(differ.map(|(name, configured, used)| {
             format!(
                 "node.{name} is configured as {configured}, but the cluster uses {used}: run `ringfort cluster set-node {} --{name} {configured}`, or change the configuration",

@@ -177,13 +177,15 @@ impl<W> Worker<W> {
         disk_read.map_or(none, |time| none.with(Stage::ReadDisk, time))
     }
 
-    /// Refuses requests that their replica has not answered. A write counts as waiting for the own log if that has made nothing durable
-    /// since, and else for the followers.
+    /// Refuses requests that their replica has not answered. A write counts as waiting for the own log if that is stalled,
+    /// and else for the followers.
     pub(super) fn answer_unfinished(&mut self, refused: Vec<(Waiting<Waiter<W>>, Refusal)>) {
         for (waiting, refusal) in refused {
             let stage = match waiting.kind {
                 Kind::Read => Stage::Confirm,
-                Kind::Write if self.submissions.is_stalled_since(waiting.since) => Stage::LogSync,
+                Kind::Write if self.submissions.is_stalled_since(self.now, waiting.since) => {
+                    Stage::LogSync
+                }
                 Kind::Write => Stage::Replicate,
             };
             let mut stages = Stages::default().with(stage, self.now.since(waiting.since));
@@ -209,7 +211,7 @@ impl<W> Worker<W> {
                 self.requests.push(host, result, stages, bytes);
             }
             Waiter::Peer { node, id, shards } => {
-                self.answer_peer((node, id), shards, result, stages)
+                self.answer_peer((node, id), shards, result, stages);
             }
             Waiter::Part { gathering, position } => {
                 let left = bytes_max.saturating_sub(self.requests.read_bytes());

@@ -73,7 +73,8 @@ impl<W> Forwarding<W> {
             attempt.stages.unwrap_or_default().with(Stage::Forward, now.since(attempt.sent));
         stages.forwarded_to = Some(attempt.node);
         // The first attempt leaves in the next turn.
-        let search = self.search(attempt.sent);
+        let search =
+            Search { time: attempt.sent.since(self.since), unanswered_by: self.unanswered_by };
         match search.unanswered_by.is_some() || search.time >= SEARCH_MIN {
             true => search.before(stages),
             false => stages.with(Stage::Forward, search.time),

@@ -24,7 +24,9 @@ use std::time::Duration;
 use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
-use ringfort_request::{Batch, Code, Context, Identity, Operation, Refusal, Request, Write};
+use ringfort_request::{
+    Batch, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, Write,
+};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::requests::{Place, growth_of, refused};
@@ -317,8 +319,9 @@ impl<W> Worker<W> {
     }
 
     fn refuse_waiting(&mut self, commands: Vec<Waiting<W>>, code: Code, detail: &str) {
-        for Waiting { waiter, kind, .. } in commands {
-            self.answer(waiter, Err(refused(kind, code, detail.to_owned())));
+        for Waiting { waiter, kind, since, .. } in commands {
+            let stages = Stages::default().with(Stage::Queue, self.now.since(since));
+            self.answer_after(stages, waiter, Err(refused(kind, code, detail.to_owned())));
         }
     }
 

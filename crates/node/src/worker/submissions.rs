@@ -3,12 +3,16 @@
 //! The writes of one group keep their order: while a large write of a group is under way, its later writes follow in the second queue.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_raft::PersistId;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::flush::Record;
+
+/// A healthy disk never takes this long.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
 
 /// What follows once a submission is durable.
 #[derive(Debug)]
@@ -100,9 +104,9 @@ impl Submissions {
         self.ready.push_back(Submission { source, id, writes, operations });
     }
 
-    /// Whether the log has work, and has made nothing durable after this time.
-    pub(super) fn is_stalled_since(&self, time: Monotonic) -> bool {
-        self.last_durable <= time
+    /// Whether the log has work, and has made nothing durable after this time, or for long.
+    pub(super) fn is_stalled_since(&self, now: Monotonic, time: Monotonic) -> bool {
+        (self.last_durable <= time || now.since(self.last_durable) >= SLOW_SYNC)
             && !(self.small.under_way.is_empty() && self.bulk.under_way.is_empty())
     }
 

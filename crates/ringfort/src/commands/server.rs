@@ -21,7 +21,7 @@ use crate::config::{Effective, Problems, Role, Sources};
 use crate::exit::{Exit, Failure};
 use crate::host::{self, Certificates};
 use crate::logging::{self, Logging, Output};
-use crate::{allocator, diagnostics, output, scheduling, service_manager};
+use crate::{allocator, diagnostics, output, pauses, scheduling, service_manager};
 
 pub(crate) fn run(arguments: &ServerArguments) -> Result<Exit, Failure> {
     // Before any thread is started.
@@ -101,6 +101,7 @@ fn serve(
 ) -> Result<Exit, Failure> {
     let (sender, events) = mpsc::channel();
     monitor_signals(sender.clone())?;
+    spawn("pauses", pauses::watch)?;
     if stop_with_stdin {
         monitor_parent(sender.clone())?;
     }

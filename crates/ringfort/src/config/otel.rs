@@ -47,8 +47,9 @@ impl Otel {
             let names =
                 ["", "TRACES_"].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{suffix}"));
             for (name, value) in names.iter().filter_map(|name| Some((name, get(name)?))) {
-                let is_plain = is("OTEL_EXPORTER_OTLP_INSECURE", "true")
-                    || is("OTEL_EXPORTER_OTLP_TRACES_INSECURE", "true");
+                let insecure = get("OTEL_EXPORTER_OTLP_TRACES_INSECURE")
+                    .or(get("OTEL_EXPORTER_OTLP_INSECURE"));
+                let is_plain = insecure.is_some_and(|word| word.eq_ignore_ascii_case("true"));
                 let value = match suffix {
                     "TIMEOUT" => value + "ms",
                     "ENDPOINT" if !value.contains("://") => {
@@ -75,6 +76,25 @@ impl Otel {
             |all: String| all.split(',').all(|one| !one.trim().eq_ignore_ascii_case("otlp"));
         if get("OTEL_TRACES_EXPORTER").is_some_and(lacks_otlp) {
             otel.assign("tracing.endpoint", "off".into(), "OTEL_TRACES_EXPORTER");
+            if !is("OTEL_TRACES_EXPORTER", "none") {
+                otel.warnings.push(
+                    "no trace is exported: OTEL_TRACES_EXPORTER lacks otlp, the only exporter"
+                        .into(),
+                );
+            }
+        }
+        for name in ["OTEL_EXPORTER_OTLP_COMPRESSION", "OTEL_EXPORTER_OTLP_TRACES_COMPRESSION"] {
+            if get(name).is_some() && !is(name, "gzip") && !is(name, "none") {
+                otel.warnings.push(format!("{name} is ignored: only gzip is supported"));
+            }
+        }
+        // The library reads the headers.
+        let specific = "OTEL_EXPORTER_OTLP_TRACES_HEADERS";
+        if environment.iter().any(|(name, _)| name == specific)
+            && get(specific).is_none()
+            && get("OTEL_EXPORTER_OTLP_HEADERS").is_some()
+        {
+            otel.warnings.push(format!("OTEL_EXPORTER_OTLP_HEADERS is ignored, because {specific} is set and empty: unset that"));
         }
         if is("OTEL_SDK_DISABLED", "true") {
             otel.assign("tracing.endpoint", "off".into(), "OTEL_SDK_DISABLED");
@@ -88,7 +108,7 @@ impl Otel {
             "always_off" => self.assign("tracing.endpoint", "off".into(), VARIABLE),
             "parentbased_always_off" => self.assign("tracing.sample", "0".into(), VARIABLE),
             "always_on" | "parentbased_always_on" => {
-                self.assign("tracing.sample", "1".into(), VARIABLE)
+                self.assign("tracing.sample", "1".into(), VARIABLE);
             }
             "traceidratio" | "parentbased_traceidratio" => {
                 self.assign(
@@ -108,7 +128,7 @@ impl Otel {
             .map(|setting| (setting.set)(&mut Settings::default(), &Value::Text(value.clone())));
         match tried {
             Some(Err(what)) => {
-                self.warnings.push(format!("{variable} is ignored: as {key}, it {what}"))
+                self.warnings.push(format!("{variable} is ignored: as {key}, it {what}"));
             }
             _ => self.assignments.push((key, value, variable.to_owned())),
         }

@@ -129,7 +129,7 @@ fn a_full_disk_is_named() {
             .shim(ShimOptions::default())
     });
     patient.application.step = |client, step| {
-        (0..4).for_each(|key| drop(client.put(&format!("{step}/{key}"), &[7; 30_000])))
+        (0..4).for_each(|key| drop(client.put(&format!("{step}/{key}"), &[7; 30_000])));
     };
     patient.cluster.node(1).set_quota_reached(true).unwrap();
     patient.await_output("doctor", &["critical  n1: its disk is full"]).exits(1);
@@ -150,7 +150,7 @@ fn an_expiring_certificate_and_a_setting_that_differs_are_named() {
         let names = vec![SanType::DnsName(node_id(node).try_into().unwrap())];
         let left = time::Duration::days(if node == 2 { 3 } else { 300 });
         let files = authority.sign(names, |of| {
-            (of.not_before, of.not_after) = (now - time::Duration::days(100), now + left)
+            (of.not_before, of.not_after) = (now - time::Duration::days(100), now + left);
         });
         files
             .unwrap()

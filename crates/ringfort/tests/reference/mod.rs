@@ -69,6 +69,8 @@ fn the_metrics_that_operators_are_told_about_exist() {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let mut named: BTreeSet<_> = words
         .filter(|word| word.starts_with("ringfort_") || word.starts_with("process_"))
+        // An event and a target of the log.
+        .filter(|word| !["process_paused", "ringfort_api"].contains(word))
         .map(|word| word.strip_suffix("_bucket").unwrap_or(word))
         .collect();
     assert!(named.len() >= 10, "{named:?}");

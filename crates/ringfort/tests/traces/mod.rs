@@ -296,7 +296,7 @@ fn a_collector_that_hangs_costs_no_request_and_is_visible_until_it_is_back() {
     }
     let logged = |text: &str| {
         wait_until(text, PATIENCE, || Ok(target.server.log_text().contains(text).then_some(())))
-            .unwrap()
+            .unwrap();
     };
     logged("traces_lost");
     assert!(

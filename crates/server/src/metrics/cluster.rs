@@ -8,9 +8,6 @@ use ringfort_api::health::{Health, State};
 use ringfort_api::{ClusterReport, ShardView};
 use ringfort_listener::metrics::encoding::{Encoded, gauge};
 
-/// Keys with fewer operations per second get no series, so that an even load does not create new ones all the time.
-const BUSY_PER_SECOND: u64 = 50;
-
 /// What this node knows about the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterMetrics {
@@ -73,7 +70,7 @@ impl ClusterMetrics {
         let all = self.traffic.per_second();
         gauge(encoder, "ringfort_key_operations_per_second", help, all)?;
         let busy =
-            self.traffic.keys.iter().filter(|key| key.per_second >= BUSY_PER_SECOND.max(all / 10));
+            self.traffic.keys.iter().filter(|key| key.is_busy() && key.per_second >= all / 10);
         let busy: Vec<_> =
             busy.map(|key| (key, format!("{:016x}", key.hash.0), key.shard.to_string())).collect();
         let series = busy.iter().map(|(key, hash, shard)| {

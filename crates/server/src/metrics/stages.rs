@@ -35,7 +35,8 @@ impl StageMetrics {
         for (latencies, (_, parts)) in self.stages.iter_mut().zip(LABELS) {
             let micros: u64 =
                 parts.iter().filter(is_own).map(|stage| u64::from(stages.micros(*stage))).sum();
-            if micros > 0 {
+            let is_unfinished = stages.is_sync_unfinished && parts == [Stage::LogSync];
+            if micros > 0 && !is_unfinished {
                 latencies.observe(Duration::from_micros(micros));
             }
         }
@@ -48,7 +49,7 @@ impl StageMetrics {
     }
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
-        let help = "Time that requests spent in each stage, of those that were not answered at once: waiting to be proposed, until a quorum had them, until a replica knew that it may answer, at other nodes, until the own log had them, and for reads from the disk";
+        let help = "Time that requests spent in each stage, of those that were not answered at once: waiting to be proposed, until a quorum had them, until a replica knew that it may answer, at other nodes, until the own log had them if that was first, and for reads from the disk";
         let name = "ringfort_request_stage_duration";
         let mut metric =
             encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Histogram)?;

@@ -23,7 +23,7 @@ pub(crate) async fn watch(host: Rc<Host>) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut looks, mut needed, mut since) = (0, LOOKS_AT_START, clock::now());
-    while !host.is_stopping.get() {
+    while !host.is_stopping.get() && host.shared.map().member(host.shared.info.number).is_some() {
         if let Some(loss) = loss(&host) {
             looks = u32::saturating_add(looks, 1);
             if looks == needed {
@@ -44,14 +44,10 @@ pub(crate) async fn watch(host: Rc<Host>) {
 /// What lacks a majority of nodes that this one reaches, if anything does.
 fn loss(host: &Host) -> Option<String> {
     let (map, me) = (host.shared.map(), host.shared.info.number);
-    map.member(me)?;
     let contacts = readiness::contacts(host, clock::now());
     let is_up = |node| node == me || contacts.get(&node) == Some(&Contact::Direct);
     let away = map.members().filter(|member| !is_up(member.number));
     let away: Vec<_> = away.map(|member| member.info.name.id.as_str()).collect();
-    if away.is_empty() {
-        return None;
-    }
     let lacks = |group: &&ShardPlacement| {
         let up = group.voters().filter(|voter| !voter.quarantined && is_up(voter.id.node()));
         up.count() * 2 <= group.voters().count()
@@ -62,8 +58,15 @@ fn loss(host: &Host) -> Option<String> {
         (false, shards) => format!("{shards} of {} shards", map.shards().len()),
         (true, shards) => format!("the catalog and {shards} of {} shards", map.shards().len()),
     };
-    let away = join_names(&away, "and");
-    Some(format!(
-        "the majority is lost for {what}: this node does not reach {away}; start them, or repair the network"
-    ))
+    let cause = match away.is_empty() {
+        true => {
+            "replicas are damaged, or their nodes were removed; `ringfort cluster status` has more"
+                .to_owned()
+        }
+        false => format!(
+            "this node does not reach {}; start them, or repair the network",
+            join_names(&away, "and")
+        ),
+    };
+    Some(format!("the majority is lost for {what}: {cause}"))
 }

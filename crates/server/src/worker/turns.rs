@@ -197,11 +197,17 @@ impl Turns {
         pass(&mut host.driver(), clock::now(), input);
     }
 
-    /// Does what the driver asks for. Its poll has taken `turn_time`.
+    /// Does what the driver asks for. Its poll has taken `turn_time`, which a core cannot measure: it counts as applying.
     fn perform(&self, driver: &mut Driver<Waiter>, output: Output<Waiter>, turn_time: Duration) {
         let host = &*self.host;
         match output {
-            Output::Frame(to, channel, frame) => {
+            Output::Frame(to, channel, mut frame) => {
+                let stages =
+                    frame.responses.iter_mut().filter_map(|response| response.stages.as_mut());
+                for stages in stages.filter(|stages| stages.apply_us > 0) {
+                    let turn_us = turn_time.as_micros().try_into().unwrap_or(u32::MAX);
+                    stages.apply_us = stages.apply_us.saturating_add(turn_us);
+                }
                 // A frame that no link takes comes back before the turn ends.
                 if let Err((frame, why)) = host.peers.send(to, channel, *frame) {
                     pass(driver, clock::now(), Input::Unsent { to, channel, frame, why });
@@ -226,7 +232,6 @@ impl Turns {
                 self.engine_jobs.run(job, done);
             }
             Output::Response { waiter, result, mut stages } => {
-                // A core has no clock, so it cannot see how long its own turn takes.
                 if stages.forwarded_to.is_none() && stages.micros(Stage::Apply) > 0 {
                     stages = stages.with(Stage::Apply, turn_time);
                 }

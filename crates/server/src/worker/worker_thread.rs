@@ -11,7 +11,6 @@ use ringfort_cluster::control::ControlPlane;
 use ringfort_listener::connections::{self, Stop};
 use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
-use ringfort_listener::pauses;
 use ringfort_node::host::GroupWrite;
 use ringfort_node::{Driver, Input, Member, OpenError, WorkerPart};
 use tokio::sync::watch;
@@ -149,7 +148,6 @@ impl WorkerStart {
         if host.number == 0 {
             tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
             tokio::task::spawn_local(majority::watch(Rc::clone(&host)));
-            tokio::task::spawn_local(pauses::watch());
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
             host.handle(Input::StartEviction);

@@ -22,6 +22,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "kv" | "kv/{key}" if matches!(method, "GET" | "HEAD") => "read",
         "kv/{key}" | "batch" => "write",
         "cluster"
+        | "diagnostics"
         | "cluster/settings"
         | "cluster/init"
         | "cluster/upgrade/finish"

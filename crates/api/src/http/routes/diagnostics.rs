@@ -57,5 +57,5 @@ pub(crate) async fn serve<B: Serving>(
         report.metrics = backend.metrics(MetricsFormat::Prometheus).await;
     }
     report.keep_keys(|key| caller.rights.allows(Verb::Read, key));
-    Ok(Reply { is_secret: true, ..Reply::json(render(&report)) })
+    Ok(Reply::json(render(&report)))
 }

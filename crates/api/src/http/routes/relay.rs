@@ -51,7 +51,7 @@ pub(super) async fn to_node(
     node: &NodeId,
 ) -> Result<Reply, Refusal> {
     let response = upstream.relay(context, Some(node), request(call.parts, Bytes::new())).await?;
-    Ok(Reply { is_secret: true, ..reply(response)? })
+    reply(response)
 }
 
 fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {

@@ -216,7 +216,7 @@ impl Stage {
                 FormationEffect::SendResponse { response, .. } => self.answered.push(response.kind),
                 FormationEffect::Persist(state) => self.persist = Some(state),
                 FormationEffect::Warning(finding) | FormationEffect::Notice(finding) => {
-                    self.said.push(finding)
+                    self.said.push(finding);
                 }
                 FormationEffect::Admit { to, node, request } => {
                     self.admit.push((to, node, request));

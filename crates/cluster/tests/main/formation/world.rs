@@ -400,7 +400,9 @@ impl World {
             FormationEffect::SaveCatalog(_) => panic!("no node is admitted"),
             FormationEffect::Resolve { .. } => panic!("no seed is in DNS"),
             FormationEffect::Discovered { .. } => {}
-            FormationEffect::Notice(_) => {}
+            FormationEffect::Notice(step) => {
+                self.nodes[node].findings.push(format!("Notice: {step}"));
+            }
             FormationEffect::Warning(finding) => {
                 assert!(!self.nodes[node].findings.contains(&finding) || run > 1, "said once");
                 self.nodes[node].findings.push(finding);

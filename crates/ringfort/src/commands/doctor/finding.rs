@@ -6,6 +6,10 @@ use serde::Serialize;
 
 use crate::output;
 
+/// The words with which the remedies of servers begin.
+const IMPERATIVES: &str = "add change check choose correct create delete enlarge free give look lower make move open put raise remove \
+    renew replace restart run see set start stop use";
+
 /// How much a finding weighs, the heaviest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -44,10 +48,19 @@ impl Finding {
         }
     }
 
-    /// A finding from a sentence of a server, which has its remedy behind the last colon, or else behind the first semicolon.
+    /// A finding from a sentence of a server. Its remedy begins with the first imperative behind a colon or a semicolon.
     pub(super) fn of_sentence(severity: Severity, check: &str, sentence: &str) -> Self {
-        let parts = sentence.rsplit_once(": ").or_else(|| sentence.split_once("; "));
-        let (summary, remedy) = parts.unwrap_or((sentence, "the log of the node has more"));
+        let mut parts = sentence
+            .match_indices([':', ';'])
+            .map(|(at, _)| (&sentence[..at], sentence[at + 1..].trim_start()));
+        let is_remedy = |(_, rest): &(&str, &str)| {
+            IMPERATIVES.split(' ').any(|verb| rest.split(' ').next() == Some(verb))
+        };
+        let unknown = (
+            sentence,
+            "correct what it names; the log and \"Troubleshooting\" in the manual have more",
+        );
+        let (summary, remedy) = parts.find(is_remedy).unwrap_or(unknown);
         Self::new(severity, check, summary).remedy(remedy)
     }
 
@@ -86,4 +99,30 @@ impl fmt::Display for Finding {
 /// Text of a server, without characters that a terminal would obey. Keys within it are escaped already.
 pub(super) fn printable(text: &str) -> String {
     text.split('\\').map(|part| output::escape(part.as_bytes())).collect::<Vec<_>>().join("\\")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sentence_is_split_where_its_remedy_begins() {
+        let split = |sentence| {
+            let Finding { summary, remedy, .. } =
+                Finding::of_sentence(Severity::Warning, "", sentence);
+            format!("{summary}|{remedy}")
+        };
+        assert_eq!(
+            split("it fails (error: 5): free space; see a: b"),
+            "it fails (error: 5)|free space; see a: b"
+        );
+        assert_eq!(
+            split("it is 5: the cluster uses 3; run this"),
+            "it is 5: the cluster uses 3|run this"
+        );
+        assert!(
+            split("they are kept: no such file")
+                .starts_with("they are kept: no such file|correct what it names")
+        );
+    }
 }

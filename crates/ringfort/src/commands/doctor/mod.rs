@@ -32,7 +32,7 @@ async fn examine(arguments: &DoctorArguments) -> Result<Exit, Failure> {
     let findings = checks::all(&survey);
     match arguments.connection.output {
         Format::Json => {
-            output::print_json(&json!({ "answered": survey.answered(), "findings": findings }))?
+            output::print_json(&json!({ "answered": survey.answered(), "findings": findings }))?;
         }
         Format::Table => output::print(text(&survey, &findings).as_bytes())?,
     }

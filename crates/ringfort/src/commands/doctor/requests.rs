@@ -111,6 +111,7 @@ fn blame(request: &RequestRecord, findings: &[Finding]) -> String {
         ("replicate", false) => format!("the followers of {node}"),
         ("queue", _) => format!("earlier writes on {node}"),
         ("confirm", _) => format!("{node} had to confirm that it may answer"),
+        ("unknown", _) => "the client left before the stages were reported".to_owned(),
         _ => format!("work on {node}"),
     };
     let concerns = |of: &&Finding| of.node.as_deref() == Some(node) && CAUSES.contains(&&*of.check);

@@ -1,4 +1,4 @@
-//! Asks the endpoints, and then every other node, all at the same time. So one that hangs costs one timeout, and hides no other.
+//! Asks the endpoints, and then every other node, all at the same time. So those that hang cost about one timeout together, and hide no other.
 
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use crate::exit::Failure;
 
 /// An ordinary election is over after this time.
 const ELECTION: Duration = Duration::from_secs(2);
+/// After the first view of the cluster, the other endpoints get this time before the nodes are asked. One of them may be a router.
+const GRACE: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How much is asked for.
@@ -30,29 +32,44 @@ pub(super) enum Depth {
 pub(super) struct Survey {
     /// The view of a node that has a majority, if one has. `None`: no node shows one.
     pub(super) cluster: Option<ClusterReport>,
+    /// Why no node shows one.
+    pub(super) cluster_error: Option<String>,
+    /// Endpoints of another cluster than the first endpoint, each with that cluster's id. They are not examined.
+    pub(super) foreign: Vec<(Endpoint, String)>,
     /// The answers of nodes and routers. Several routers have their endpoints in their names.
     pub(super) reports: Vec<DiagnosticsReport>,
     pub(super) missing: Vec<Missing>,
 }
 
 /// A process that has not given its diagnostics.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Missing {
     /// The node's id, or else the endpoint.
     pub(super) name: String,
+    /// The port, if it is an endpoint that may be any process.
+    pub(super) port: Option<u16>,
     pub(super) code: Option<Code>,
     pub(super) error: String,
     /// Its failed checks of `/readyz`, which needs neither credentials nor a majority.
     pub(super) not_ready: Vec<String>,
 }
 
+/// What is asked at one endpoint.
+#[derive(Clone)]
+struct Question {
+    endpoint: Endpoint,
+    /// The node that is asked for. `None`: whatever answers there.
+    node: Option<String>,
+    is_relayed: bool,
+    wants_cluster: bool,
+    depth: Depth,
+}
+
 /// The answers at one endpoint.
 struct Visit {
     client: Client,
-    endpoint: Endpoint,
-    /// The node that was asked for.
-    node: Option<String>,
-    cluster: Option<ClusterReport>,
+    question: Question,
+    cluster: Option<Result<ClusterReport, Error>>,
     report: Result<DiagnosticsReport, Error>,
     not_ready: Vec<String>,
 }
@@ -62,30 +79,65 @@ impl Survey {
     /// No endpoint says anything, or the credentials are refused.
     pub(super) async fn take(connection: &Connection, depth: Depth) -> Result<Self, Failure> {
         let access = connection.access()?;
-        let visit = |endpoint: &Endpoint, node: Option<String>, wants_cluster| {
-            let only = Access { endpoints: vec![endpoint.clone()], ..access.clone() };
-            Ok::<_, Failure>(Visit::of(
-                connection.client_at(&only)?,
-                endpoint.clone(),
-                node,
-                (depth, wants_cluster),
-            ))
+        let visit = |question: Question| {
+            let only = Access { endpoints: vec![question.endpoint.clone()], ..access.clone() };
+            Ok::<_, Failure>(Visit::of(connection.client_at(&only)?, question))
         };
-        let first = access.endpoints.iter().map(|endpoint| visit(endpoint, None, true));
-        let mut visits = first.collect::<Result<JoinSet<_>, _>>()?.join_all().await;
+        let first = access.endpoints.iter().cloned().map(|endpoint| {
+            visit(Question { endpoint, node: None, is_relayed: false, wants_cluster: true, depth })
+        });
+        let mut running = first.collect::<Result<JoinSet<_>, _>>()?;
+        let mut visits = first_answers(&mut running).await;
         if visits.iter().all(Visit::is_empty) {
             let errors = visits.iter().filter_map(|visit| visit.report.as_ref().err());
             if let Some(error) = errors.max_by_key(|error| error.code().is_some()) {
                 return Err(Failure::of_call(error, connection.output));
             }
         }
-        let is_router =
-            |visit: &&Visit| visit.report.as_ref().is_ok_and(|report| report.role == "router");
-        let router = visits.iter().filter(is_router).max_by_key(|visit| visit.cluster.is_some());
-        let router = router.map(|visit| visit.endpoint.clone());
-        let cluster = best(&mut visits).and_then(|visit| visit.cluster.clone()).unwrap_or_default();
-        let (mut others, mut missing) = (JoinSet::new(), Vec::new());
-        // An id becomes part of a URL and of file names.
+        let mut survey = Self::default();
+        visits.sort_by_key(|visit| {
+            access.endpoints.iter().position(|given| *given == visit.question.endpoint)
+        });
+        survey.set_foreign_aside(&mut visits);
+        for question in survey.questions(&visits, &access.endpoints, depth) {
+            running.spawn(visit(question)?);
+        }
+        visits.extend(running.join_all().await);
+        survey.set_foreign_aside(&mut visits);
+        survey.cluster_error = visits
+            .iter()
+            .find_map(|visit| Some(visit.cluster.as_ref()?.as_ref().err()?.to_string()));
+        if let Some(visit) = visits.iter().max_by_key(|visit| visit.knowledge()) {
+            survey.cluster = visit.settled_cluster().await;
+        }
+        Ok(survey.with(visits))
+    }
+
+    fn set_foreign_aside(&mut self, visits: &mut Vec<Visit>) {
+        let id = |visit: &Visit| visit.cluster().map(|cluster| cluster.cluster_id.clone());
+        let own = visits.iter().find_map(id);
+        for visit in visits.extract_if(.., |visit| id(visit).is_some() && id(visit) != own) {
+            self.foreign.push((visit.question.endpoint.clone(), id(&visit).unwrap_or_default()));
+        }
+    }
+
+    /// The questions for the nodes that are not among the endpoints.
+    fn questions(
+        &mut self,
+        visits: &[Visit],
+        endpoints: &[Endpoint],
+        depth: Depth,
+    ) -> Vec<Question> {
+        let best = visits.iter().max_by_key(|visit| visit.knowledge());
+        let Some(cluster) = best.and_then(Visit::cluster) else { return Vec::new() };
+        let reports =
+            || visits.iter().filter_map(|visit| Some((visit, visit.report.as_ref().ok()?)));
+        let routers =
+            reports().filter(|(_, report)| report.role == "router").map(|(visit, _)| visit);
+        let router =
+            routers.max_by_key(|visit| visit.knowledge()).map(|visit| &visit.question.endpoint);
+        let mut questions = Vec::new();
+        // An id becomes a part of a URL.
         for node in cluster
             .nodes
             .iter()
@@ -94,42 +146,42 @@ impl Survey {
             let own = node
                 .client
                 .parse::<Endpoint>()
-                .map(|own| own.with_tls(access.endpoints.iter().any(Endpoint::is_tls)));
-            let is_asked = |visit: &&mut Visit| match &visit.report {
-                Ok(report) => report.node == node.id && report.role == "node",
-                Err(_) => own.as_ref() == Ok(&visit.endpoint),
-            };
-            let asked =
-                visits.iter_mut().filter(is_asked).map(|visit| visit.node = Some(node.id.clone()));
-            match router.clone().map_or(own.clone(), Ok) {
-                _ if asked.count() > 0 => {}
-                // A node on the other side of a partition may have the majority.
-                Ok(endpoint) => drop(others.spawn(visit(
-                    &endpoint,
-                    Some(node.id.clone()),
-                    cluster.quorum == Some(false),
-                )?)),
-                Err(error) => missing.push(Missing {
-                    name: node.id.clone(),
-                    code: None,
-                    error: error.to_string(),
-                    not_ready: Vec::new(),
-                }),
+                .map(|own| own.with_tls(endpoints.iter().any(Endpoint::is_tls)));
+            if reports().any(|(_, report)| report.node == node.id && report.role == "node") {
+                continue;
+            }
+            match router.cloned().map_or(own, Ok) {
+                Ok(endpoint) => {
+                    // A node on the other side of a partition may have the majority.
+                    let (node, wants_cluster) =
+                        (Some(node.id.clone()), cluster.quorum == Some(false));
+                    questions.push(Question {
+                        endpoint,
+                        node,
+                        is_relayed: router.is_some(),
+                        wants_cluster,
+                        depth,
+                    });
+                }
+                Err(error) => {
+                    let (name, error) = (node.id.clone(), error.to_string());
+                    self.missing.push(Missing { name, error, ..Missing::default() });
+                }
             }
         }
-        visits.extend(others.join_all().await);
-        let cluster = match best(&mut visits) {
-            Some(visit) => visit.settled_cluster().await,
-            None => None,
-        };
-        Ok(Self { cluster, missing, reports: Vec::new() }.with(visits))
+        questions
     }
 
     fn with(mut self, mut visits: Vec<Visit>) -> Self {
-        visits.sort_by_key(|visit| (visit.report.is_err(), visit.endpoint.to_string()));
+        visits.sort_by_key(|visit| (visit.report.is_err(), visit.question.node.is_none()));
         let routers =
             visits.iter().flat_map(|visit| &visit.report).filter(|of| of.role == "router").count();
-        for Visit { endpoint, node, report, not_ready, .. } in visits {
+        let nodes = self.cluster.as_ref().map(|cluster| cluster.nodes.clone()).unwrap_or_default();
+        for Visit { question: Question { endpoint, node, .. }, report, not_ready, .. } in visits {
+            let node = node.or_else(|| {
+                Some(nodes.iter().find(|node| node.client == endpoint.authority())?.id.clone())
+            });
+            let port = node.is_none().then(|| endpoint.port());
             let name = match &report {
                 Ok(report) if report.role == "router" && routers > 1 => {
                     format!("router {}", endpoint.authority())
@@ -143,6 +195,7 @@ impl Survey {
                 Ok(report) => self.reports.push(DiagnosticsReport { node: name, ..report }),
                 Err(error) => self.missing.push(Missing {
                     name,
+                    port,
                     code: error.code(),
                     error: error.to_string(),
                     not_ready,
@@ -163,37 +216,61 @@ impl Survey {
     }
 }
 
+/// The visits that end until a moment after the first view of the cluster, or else all.
+async fn first_answers(running: &mut JoinSet<Visit>) -> Vec<Visit> {
+    let (mut visits, mut end) = (Vec::new(), None);
+    loop {
+        let next = match end {
+            None => running.join_next().await,
+            Some(end) => tokio::time::timeout_at(end, running.join_next()).await.ok().flatten(),
+        };
+        let Some(joined) = next else { return visits };
+        // No task is cancelled.
+        let visit = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        end = end.or(visit.cluster().map(|_| Instant::now() + GRACE));
+        visits.push(visit);
+    }
+}
+
 impl Visit {
-    async fn of(
-        client: Client,
-        endpoint: Endpoint,
-        node: Option<String>,
-        (depth, wants_cluster): (Depth, bool),
-    ) -> Self {
-        let asked = node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
-        let target = format!("/v1/diagnostics?full={}{asked}", depth == Depth::Full);
-        // Without the cluster, the error of the diagnostics or the checks of readiness say why.
-        let cluster =
-            async { if wants_cluster { client.document("/v1/cluster").await.ok() } else { None } };
+    async fn of(client: Client, question: Question) -> Self {
+        let asked = question.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
+        let target = format!("/v1/diagnostics?full={}{asked}", question.depth == Depth::Full);
+        let cluster = async {
+            if question.wants_cluster { Some(client.document("/v1/cluster").await) } else { None }
+        };
         let (cluster, report) = tokio::join!(cluster, client.document(&target));
         let mut not_ready = Vec::new();
+        // A router would answer with its own readiness.
         if report.as_ref().is_err_and(|error| {
             matches!(error.code(), Some(Code::Unavailable | Code::RouteNotFound))
-        }) && let Ok(readiness) = client.ready().await
+        }) && !question.is_relayed
+            && let Ok(readiness) = client.ready().await
         {
             let failed = readiness.checks.iter().filter(|check| !readiness.ready && !check.ok);
             not_ready.extend(failed.map(|check| format!("{}: {}", check.name, check.detail)));
         }
-        Self { client, endpoint, node, cluster, report, not_ready }
+        Self { client, question, cluster, report, not_ready }
+    }
+
+    fn cluster(&self) -> Option<&ClusterReport> {
+        self.cluster.as_ref()?.as_ref().ok()
     }
 
     fn is_empty(&self) -> bool {
-        self.cluster.is_none() && self.report.is_err() && self.not_ready.is_empty()
+        self.cluster().is_none() && self.report.is_err() && self.not_ready.is_empty()
+    }
+
+    /// Orders visits by how much their view of the cluster can be trusted.
+    fn knowledge(&self) -> Option<(bool, u64, usize)> {
+        let cluster = self.cluster()?;
+        let serving = cluster.shards.iter().filter(|shard| shard.state == "serving").count();
+        Some((cluster.quorum != Some(false), cluster.epoch, serving))
     }
 
     /// The cluster, after elections that have no lost node as their cause are over. Leaders also move in a healthy one.
-    async fn settled_cluster(&mut self) -> Option<ClusterReport> {
-        let (mut cluster, end) = (self.cluster.take()?, Instant::now() + ELECTION);
+    async fn settled_cluster(&self) -> Option<ClusterReport> {
+        let (mut cluster, end) = (self.cluster()?.clone(), Instant::now() + ELECTION);
         let mut polls = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
         while cluster.nodes.iter().all(|node| !matches!(&*node.state, "down" | "suspect"))
             && (cluster.quorum == Some(false)
@@ -205,13 +282,4 @@ impl Visit {
         }
         Some(cluster)
     }
-}
-
-/// The visit whose node knows most.
-fn best(visits: &mut [Visit]) -> Option<&mut Visit> {
-    visits.iter_mut().max_by_key(|visit| {
-        let cluster = visit.cluster.as_ref()?;
-        let serving = cluster.shards.iter().filter(|shard| shard.state == "serving").count();
-        Some((cluster.quorum != Some(false), cluster.epoch, serving))
-    })
 }

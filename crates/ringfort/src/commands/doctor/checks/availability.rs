@@ -6,10 +6,31 @@ use ringfort_api::{ClusterReport, ShardView};
 
 use crate::commands::doctor::finding::Finding;
 use crate::commands::doctor::finding::Severity::{Critical, Warning};
+use crate::commands::doctor::survey::Survey;
 
 /// More shards than these are counted, not named.
 const NAMED_MAX: usize = 8;
 const RECOVER: &str = "if they are lost for good, see `ringfort cluster recover --help`";
+
+/// The endpoints show no cluster, or several.
+pub(super) fn views(survey: &Survey) -> Vec<Finding> {
+    let Some(cluster) = &survey.cluster else {
+        let finding = Finding::new(
+            Warning,
+            "cluster_unknown",
+            "no endpoint shows the cluster, so its other nodes were not examined",
+        )
+        .evidence(survey.cluster_error.as_deref().unwrap_or_default())
+        .remedy("try again, or give each node as an --endpoint");
+        return vec![finding];
+    };
+    let foreign = survey.foreign.iter().map(|(endpoint, id)| {
+        Finding::new(Critical, "other_cluster", format!("{endpoint} belongs to another cluster, and was not examined"))
+            .evidence(format!("its cluster is {id}, and that of {} is {}", cluster.answered_by, cluster.cluster_id))
+            .remedy("correct --endpoint; if it should be a member, keep clients away from it, and see \"Failures and recovery\" in the manual")
+    });
+    foreign.collect()
+}
 
 pub(super) fn majority(cluster: &ClusterReport) -> Option<Finding> {
     let evidence =
@@ -32,6 +53,7 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
     let closed = such(&|shard| shard.state == "closed").map(|(count, named, first)| {
         Finding::new(Critical, "shards_closed", format!("{count} are closed, and their keys get 503"))
             .evidence(format!("{named}: {}", first.reason))
+            .on(first.replicas.first().map_or(&cluster.answered_by, |replica| &replica.node))
             .remedy("stop the node, and put back the damaged files from a copy; without one, see `ringfort cluster recover --help`")
     });
     let leaderless = such(&|shard| shard.state == "no_leader").map(|(count, named, _)| {
@@ -42,7 +64,10 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
     let short = such(&|shard| cluster.lacks_copies(shard)).map(|(count, named, _)| {
         Finding::new(Warning, "under_replicated", format!("{count} lack copies, and may not survive another failure"))
             .evidence(named + &away(cluster))
-            .remedy("start or replace the nodes that are down, and stop no other; `ringfort cluster status` shows the repair")
+            .remedy(match away(cluster).is_empty() {
+                true => "stop no node until the copies are made; `ringfort cluster status` shows the progress, and what it waits for",
+                false => "bring back or replace the nodes that are down, and stop no other; `ringfort cluster status` shows the repair",
+            })
     });
     let fragile = cluster.fragility().map(|sentence| {
         let evidence = format!(

@@ -12,10 +12,10 @@ use super::survey::Survey;
 
 /// All findings, the heaviest first. Of equal weight, causes come before their effects.
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mut findings = availability::views(survey);
     if let Some(cluster) = &survey.cluster {
         findings.extend(availability::majority(cluster));
-        findings.extend(nodes::lost(cluster));
+        findings.extend(nodes::lost(cluster, survey));
         findings.extend(nodes::problems(cluster, survey));
     }
     findings.extend(nodes::resources(survey));

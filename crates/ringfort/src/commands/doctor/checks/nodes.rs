@@ -1,7 +1,7 @@
 //! What is wrong with single nodes and routers.
 
 use ringfort_api::diagnostics::DiagnosticsReport;
-use ringfort_api::{ClusterReport, Room};
+use ringfort_api::{ClusterReport, NodeView, Room};
 use ringfort_types::{Code, FullDisk, FullMemory, Lagging};
 
 use crate::commands::doctor::finding::Finding;
@@ -10,26 +10,46 @@ use crate::commands::doctor::survey::{Missing, Survey};
 use crate::output::{date, human_size};
 
 const FREE_DISK: &str = "free space on it, enlarge it, delete keys, or add a node";
-const FREE_MEMORY: &str = "delete keys, give the node more memory, or add a node";
+
+/// The remedy for a node with this engine.
+fn free_memory(engine: Option<&str>) -> &'static str {
+    match engine {
+        Some("lsm" | "rocksdb") => "lower storage.cache_bytes, or give the node more memory",
+        _ => "delete keys, give the node more memory, or add a node",
+    }
+}
 
 /// Nodes that are down or suspect.
-pub(super) fn lost(cluster: &ClusterReport) -> Vec<Finding> {
-    let lost = cluster.nodes.iter().filter(|node| is_lost(&node.state));
-    lost.map(|node| {
+pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
+    let finding = |node: &NodeView| {
         let condition = cluster.conditions.iter().find(|condition| condition.node == node.id);
         let reason = condition.map_or("it does not answer", |condition| &condition.reason);
-        let since = condition.and_then(|condition| i64::try_from(condition.since_unix_ms? / 1000).ok());
+        let since =
+            condition.and_then(|condition| i64::try_from(condition.since_unix_ms? / 1000).ok());
         let since = since.map(|seconds| format!(" since {}", date(seconds))).unwrap_or_default();
-        let (severity, check) = if node.state == "down" { (Critical, "node_down") } else { (Warning, "node_suspect") };
-        Finding::new(severity, check, format!("the node is {}{since}", node.state))
-            .on(&node.id)
-            .evidence(format!("{} says: {reason}", cluster.answered_by))
-            .remedy(format!(
-                "look at its process, its log and the network to {}, and start it; if it is lost for good, replace it (cluster.replace)",
-                node.peer
-            ))
-    })
-    .collect()
+        let NodeView { id, peer, .. } = node;
+        let remedy = if survey.report_of(id).is_some() {
+            format!(
+                "it runs: open the way to {peer}, or correct its listen.advertise_peer and its certificates; its log has more"
+            )
+        } else if node.replicas == 0 {
+            format!("it holds no data: run `ringfort cluster remove {id}`, or start it again")
+        } else {
+            format!(
+                "look at its process, its log and the network to {peer}, and start it; if it is lost for good, replace it (cluster.replace), or run `ringfort cluster remove {id}`"
+            )
+        };
+        let severity = if node.state == "down" && node.replicas > 0 { Critical } else { Warning };
+        Finding::new(
+            severity,
+            &format!("node_{}", node.state),
+            format!("the node is {}{since}", node.state),
+        )
+        .on(id)
+        .evidence(format!("{} says: {reason}", cluster.answered_by))
+        .remedy(remedy)
+    };
+    cluster.nodes.iter().filter(|node| is_lost(&node.state)).map(finding).collect()
 }
 
 /// What nodes have announced about their disks, processors and clocks.
@@ -71,17 +91,16 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
 /// Disks, memory, certificates and the export of traces, of the processes that have answered.
 pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for DiagnosticsReport { node, resources, trace_warning, .. } in &survey.reports {
+    for DiagnosticsReport { node, resources, trace_warning, settings, .. } in &survey.reports {
         let own = "the process says so itself";
-        findings.extend(
-            resources.disk.and_then(|disk| room("disk", disk, FREE_DISK)).map(|of| of.on(node)),
-        );
-        findings.extend(
-            resources
-                .memory
-                .and_then(|memory| room("memory", memory, FREE_MEMORY))
-                .map(|of| of.on(node)),
-        );
+        let setting = |key: &str| settings.get(key)?.as_str();
+        // A node that evicts is meant to be almost full.
+        let matters = |room: &Room| room.full || setting("storage.when_full") != Some("evict");
+        let disk = resources.disk.filter(matters).and_then(|disk| room("disk", disk, FREE_DISK));
+        let memory = resources.memory.filter(matters);
+        let memory = memory
+            .and_then(|memory| room("memory", memory, free_memory(setting("storage.engine"))));
+        findings.extend(disk.into_iter().chain(memory).map(|finding| finding.on(node)));
         for warning in &resources.certificate_warnings {
             let severity = if warning.contains("has expired") { Critical } else { Warning };
             let evidence = "the certificates that the process has in use; `ringfort certs show FILE` has the dates";
@@ -121,10 +140,19 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
         answered.chain(survey.missing.iter().map(|missing| (&missing.name, &missing.not_ready)));
     all.filter(|(_, checks)| !checks.is_empty() && !is_explained)
         .map(|(name, checks)| {
-            Finding::new(Critical, "not_ready", "it runs, but cannot serve")
-                .on(name)
-                .evidence(checks.join("; "))
-                .remedy("start the nodes that it misses, or repair the network to them; a node that reads its log needs time")
+            let fails = |check: &str| checks.iter().any(|failed| failed.starts_with(check));
+            let (severity, remedy) = if fails("stays:") {
+                (Notice, "it is stopping: wait until it has ended, or is back")
+            } else if fails("joined:") {
+                (Critical, "do what the evidence says: it is no member of a cluster")
+            } else if fails("replayed:") {
+                (Warning, "wait until it has read its log")
+            } else if fails("nodes:") {
+                (Critical, "start the nodes, or correct router.nodes, the certificates or the network; its log has more")
+            } else {
+                (Critical, "start the nodes that it misses, or repair the network to them")
+            };
+            Finding::new(severity, "not_ready", "it runs, but cannot serve").on(name).evidence(checks.join("; ")).remedy(remedy)
         })
         .collect()
 }
@@ -132,17 +160,21 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
 /// Processes that were not examined, unless another finding says why.
 pub(super) fn missing(survey: &Survey) -> Vec<Finding> {
     let nodes = survey.cluster.iter().flat_map(|cluster| &cluster.nodes);
+    // An endpoint may be another name for a lost node.
+    let may_be = |missing: &Missing, node: &NodeView| {
+        node.id == missing.name
+            || missing.port.is_some_and(|port| node.client.ends_with(&format!(":{port}")))
+    };
     let is_news = |missing: &&Missing| {
         missing.not_ready.is_empty()
-            && !nodes.clone().any(|node| node.id == missing.name && is_lost(&node.state))
+            && !nodes.clone().any(|node| may_be(missing, node) && is_lost(&node.state))
     };
     let finding = |missing: &Missing| {
         match missing.code {
-        Some(Code::RouteNotFound) => {
-            Finding::new(Notice, "not_examined", "its version gives no diagnostics").remedy("upgrade it")
-        }
+        Some(Code::RouteNotFound) => Finding::new(Notice, "not_examined", "its version gives no diagnostics")
+            .remedy("upgrade it; if it is a router, no node can be asked through it until then"),
         _ => Finding::new(Warning, "unreachable", "it does not answer this command, so it was not examined")
-            .remedy("look at its process and its listen.advertise_client; from another network, use a router as --endpoint"),
+            .remedy("if its address cannot be reached from here, as within a container, give a router of this version as --endpoint; otherwise look at its process"),
     }
     };
     survey
@@ -158,9 +190,9 @@ pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
     let evidence = format!("{} shows it in `ringfort cluster status`", cluster.answered_by);
     let finding = |warning: &String| {
         let disk = FullDisk::parse(warning).map(|full| (full.node, "disk", FREE_DISK));
-        if let Some((node, what, remedy)) =
-            disk.or(FullMemory::parse(warning).map(|full| (full.node, "memory", FREE_MEMORY)))
-        {
+        if let Some((node, what, remedy)) = disk.or(FullMemory::parse(warning).map(|full| {
+            (full.node, "memory", free_memory(cluster.engines.get(full.node).map(String::as_str)))
+        })) {
             let resources = survey.report_of(node).map(|report| &report.resources);
             let own =
                 resources.and_then(
@@ -168,6 +200,9 @@ pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
                 );
             let full = room(what, Room { full: true, ..Room::default() }, remedy)?.on(node);
             return (!own.is_some_and(|own| own.full)).then_some(full);
+        }
+        if warning.contains(" shards are closed; ") {
+            return None;
         }
         if let Some(lagging) = Lagging::parse(warning) {
             let remedy = "stop no other node until it has caught up; limits.snapshot_bytes_per_second sets the pace";

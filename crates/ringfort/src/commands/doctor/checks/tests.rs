@@ -54,7 +54,7 @@ fn healthy() -> Survey {
         shards,
         ..ClusterReport::default()
     };
-    Survey { cluster: Some(cluster), reports: NODES.map(report).into(), missing: Vec::new() }
+    Survey { cluster: Some(cluster), reports: NODES.map(report).into(), ..Survey::default() }
 }
 
 /// The checks that fire after a change, each with its node.
@@ -76,7 +76,7 @@ fn found(change: impl FnOnce(&mut ClusterReport, &mut Survey)) -> Vec<String> {
 
 fn silence(survey: &mut Survey, code: Option<Code>) {
     let name = survey.reports.remove(1).node;
-    survey.missing.push(Missing { name, code, error: "no answer".into(), not_ready: Vec::new() });
+    survey.missing.push(Missing { name, code, error: "no answer".into(), ..Missing::default() });
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn only_the_most_specific_cause_of_an_uneven_load_is_found() {
 fn two_zones_are_not_enough() {
     let zones = |names: [&str; 3]| {
         found(|cluster, _| {
-            cluster.nodes.iter_mut().zip(names).for_each(|(node, zone)| node.zone = zone.into())
+            cluster.nodes.iter_mut().zip(names).for_each(|(node, zone)| node.zone = zone.into());
         })
     };
     assert_eq!(
@@ -175,4 +175,26 @@ fn versions_and_shared_settings_have_to_agree() {
         survey.reports[2].settings.insert("security.peer_cert".into(), json!(null));
     };
     assert_eq!(found(differ), ["mixed_versions -", "settings_differ -", "settings_differ -"]);
+}
+
+#[test]
+fn a_cluster_that_was_not_seen_or_is_one_of_two_is_a_finding() {
+    let unseen = Survey { cluster: None, cluster_error: Some("429".into()), ..healthy() };
+    assert_eq!(all(&unseen)[0].check, "cluster_unknown");
+    assert_eq!(
+        found(|_, survey| survey.foreign.push((Default::default(), "1f".into()))),
+        ["other_cluster -"]
+    );
+}
+
+#[test]
+fn a_node_that_evicts_may_be_almost_full() {
+    let evicting = |_: &mut ClusterReport, survey: &mut Survey| {
+        for report in &mut survey.reports {
+            report.resources.memory =
+                Some(Room { free_bytes: 150, reserve_bytes: 100, full: false });
+            report.settings.insert("storage.when_full".into(), json!("evict"));
+        }
+    };
+    assert_eq!(found(evicting), [""; 0]);
 }

@@ -50,6 +50,12 @@ impl<W> Pending<W> {
         Self { waiting: BTreeMap::new(), last: 0, disk_read: None }
     }
 
+    /// The stages of a request that is answered while it is executed.
+    pub(crate) fn stages_so_far(&self) -> Stages {
+        let none = Stages::default();
+        self.disk_read.map_or(none, |time| none.with(Stage::ReadDisk, time))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }

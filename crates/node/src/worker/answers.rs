@@ -18,6 +18,7 @@ use ringfort_types::{NodeNumber, Outcome, ShardId};
 
 use super::Worker;
 use super::forwarding::Search;
+use super::peer_requests::fit_for_peer;
 use super::request_table::read_bytes;
 use crate::listing::merge_pages;
 use crate::pending::{Kind, Waiting};
@@ -168,13 +169,7 @@ impl<W> Worker<W> {
 
     /// Delivers an answer to its waiter.
     pub(super) fn answer(&mut self, waiter: Waiter<W>, result: RequestResult) {
-        self.answer_after(self.stages_so_far(), waiter, result);
-    }
-
-    /// The stages of a request that is answered while it is executed.
-    pub(super) fn stages_so_far(&self) -> Stages {
-        let (none, disk_read) = (Stages::default(), self.requests.pending.disk_read);
-        disk_read.map_or(none, |time| none.with(Stage::ReadDisk, time))
+        self.answer_after(self.requests.pending.stages_so_far(), waiter, result);
     }
 
     /// Refuses requests that their replica has not answered. A write counts as waiting for the own log if that is stalled,
@@ -225,7 +220,7 @@ impl<W> Worker<W> {
                         self.requests.push(host, whole, stages, bytes);
                     }
                     Some((waiter @ Waiter::Peer { node, .. }, whole, stages)) => {
-                        let whole = self.fit_for_peer(node, whole);
+                        let whole = fit_for_peer(&self.outbox, node, whole);
                         self.answer_after(stages, waiter, whole);
                     }
                     Some((waiter, whole, stages)) => self.answer_after(stages, waiter, whole),

@@ -12,6 +12,7 @@ use super::forwarding::Forwarding;
 use super::{Waiter, Worker};
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
+use crate::outbox::Outbox;
 
 /// Refuses another node's read, because too many bytes of answers wait for that node.
 const TOO_MANY_ANSWERS: &str =
@@ -258,51 +259,51 @@ impl<W> Worker<W> {
             Ok(response) => ForwardResult::Served { response, shards },
             Err(refusal) => ForwardResult::Refused(refusal),
         };
-        self.reply_after(stages, node, RequestId(id), result);
-    }
-
-    /// Limits the values in the answer to several operations. If they do not fit, each value is replaced by a refusal; the results of
-    /// writes are kept, because those were executed.
-    pub(super) fn fit_for_peer(&self, to: NodeNumber, result: RequestResult) -> RequestResult {
-        let response = result?;
-        match self.outbox.fits(to, response.read_bytes()) {
-            true => Ok(response),
-            false => response.limit_values(0, &Refusal::new(Code::Overloaded, TOO_MANY_ANSWERS)),
-        }
+        queue_reply(&mut self.outbox, stages, node, RequestId(id), result);
     }
 
     fn reply(&mut self, to: NodeNumber, id: RequestId, result: ForwardResult) {
-        self.reply_after(self.stages_so_far(), to, id, result);
+        queue_reply(&mut self.outbox, self.requests.pending.stages_so_far(), to, id, result);
     }
+}
 
-    fn reply_after(
-        &mut self,
-        stages: Stages,
-        to: NodeNumber,
-        id: RequestId,
-        result: ForwardResult,
-    ) {
-        let mut bytes = match &result {
-            ForwardResult::Served { response, .. } => response.read_bytes(),
-            ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
-        };
-        let result = match result {
-            // A read can be repeated safely, and the node that forwarded it does so after a pause.
-            ForwardResult::Served { response: Response::Read(_) | Response::Page(_), .. }
-                if !self.outbox.fits(to, bytes) =>
-            {
-                bytes = 0;
-                ForwardResult::Refused(Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS))
-            }
-            result => result,
-        };
-        let stages = (stages != Stages::default()).then(|| stages.into());
-        self.outbox.answer(
-            to,
-            bytes,
-            peer::Response { stages, ..ForwardedResponse { id, result }.into() },
-        );
+/// Limits the values in the answer to several operations. If they do not fit, each value is replaced by a refusal; the results of
+/// writes are kept, because those were executed.
+pub(super) fn fit_for_peer(
+    outbox: &Outbox,
+    to: NodeNumber,
+    result: RequestResult,
+) -> RequestResult {
+    let response = result?;
+    match outbox.fits(to, response.read_bytes()) {
+        true => Ok(response),
+        false => response.limit_values(0, &Refusal::new(Code::Overloaded, TOO_MANY_ANSWERS)),
     }
+}
+
+fn queue_reply(
+    outbox: &mut Outbox,
+    stages: Stages,
+    to: NodeNumber,
+    id: RequestId,
+    result: ForwardResult,
+) {
+    let mut bytes = match &result {
+        ForwardResult::Served { response, .. } => response.read_bytes(),
+        ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
+    };
+    let result = match result {
+        // A read can be repeated safely, and the node that forwarded it does so after a pause.
+        ForwardResult::Served { response: Response::Read(_) | Response::Page(_), .. }
+            if !outbox.fits(to, bytes) =>
+        {
+            bytes = 0;
+            ForwardResult::Refused(Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS))
+        }
+        result => result,
+    };
+    let stages = (stages != Stages::default()).then(|| stages.into());
+    outbox.answer(to, bytes, peer::Response { stages, ..ForwardedResponse { id, result }.into() });
 }
 
 fn peer_waiter<W>(node: NodeNumber, id: RequestId, request: &Request) -> Waiter<W> {

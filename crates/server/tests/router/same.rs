@@ -66,6 +66,8 @@ fn essence(target: &str, response: &Response) -> (u16, Vec<String>, String) {
     let body = match response.json() {
         Value::Null if target == "/metrics" => String::new(),
         Value::Null => response.body.escape_ascii().to_string(),
+        // Each process describes itself.
+        _ if target == "/v1/diagnostics" => String::new(),
         // The refusal names the cluster.
         document if target == "/v1/cluster/init" => {
             format!("{} {}", document["code"], document["outcome"])

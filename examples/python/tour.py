@@ -71,6 +71,26 @@ def single_keys(kv: KVStub) -> None:
     print("version of an absent key:", kv.Get(kv_pb2.GetRequest(key=key), timeout=TIMEOUT).version)
 
 
+def counters(kv: KVStub) -> None:
+    """Counts, changes the time to live without the value, and removes the key by its value."""
+    key = b"tour/visits"
+    counted = kv.Increment(kv_pb2.IncrementRequest(key=key, by=5, max=9), timeout=TIMEOUT)
+    expire = kv_pb2.ExpireRequest(key=key)
+    expire.ttl.FromTimedelta(timedelta(minutes=5))
+    kv.Expire(expire, timeout=TIMEOUT)
+    kv.PutKeepingTtl(kv_pb2.PutRequest(key=key, value=b"0"), timeout=TIMEOUT)
+    got = kv.Get(kv_pb2.GetRequest(key=key), timeout=TIMEOUT)
+    print("counted:", counted.value, "reset:", got.value, "expires:", got.HasField("ttl"))
+
+    delete = kv_pb2.Operation.Delete(key=key)
+    ops = [
+        kv_pb2.Operation(conditional=kv_pb2.Operation.Conditional(if_value=value, delete=delete))
+        for value in (b"5", b"0")
+    ]
+    results = kv.Batch(kv_pb2.BatchRequest(ops=ops), timeout=TIMEOUT).results
+    print("deleted if 5, if 0:", *(result.delete.deleted for result in results))
+
+
 def safe_retries(kv: KVStub) -> None:
     """Sends writes twice, as after a lost answer. Each is applied once."""
     session = kv.OpenSession(kv_pb2.OpenSessionRequest(), timeout=TIMEOUT).session
@@ -160,6 +180,7 @@ def main() -> None:
     with connect(arguments.address, arguments.ca, arguments.token_file) as channel:
         kv = KVStub(channel)
         single_keys(kv)
+        counters(kv)
         safe_retries(kv)
         many_keys(kv)
         administration(ClusterStub(channel))

@@ -54,6 +54,10 @@ fn generate_peer(root: &Path) -> anyhow::Result<Files> {
         ".ringfort.peer.v1.Response.what.refusal",
         ".ringfort.peer.v1.BatchResult.result.refusal",
         ".ringfort.peer.v1.StreamOpen.list",
+        ".ringfort.peer.v1.Put.condition",
+        ".ringfort.peer.v1.Delete.condition",
+        ".ringfort.peer.v1.Increment.condition",
+        ".ringfort.peer.v1.Expire.condition",
     ] {
         // Boxed, so that the other variants are not as large.
         config.boxed(large_and_rare);

@@ -81,7 +81,7 @@ impl Keys for Null {
                 let removed = self.values.borrow_mut().remove(&key);
                 Done::Deleted(removed.map(|_| self.next_version()))
             }
-            Operation::Get { .. } => return Self::unsupported(),
+            _ => return Self::unsupported(),
         };
         let replayed = false;
         Ok(OperationResult { done, replayed })

@@ -131,6 +131,7 @@ impl<'a> Access<'a> {
             let is_outdated = result.as_ref().is_err_and(|refusal| {
                 matches!(refusal.code, Code::Unauthenticated | Code::Conflict)
                     && refusal.outcome != Some(Outcome::Unknown)
+                    && !refusal.is_remembered()
             });
             let Some(upstream) = backend.upstream().filter(|_| is_outdated && renewed.is_none())
             else {
@@ -196,6 +197,19 @@ impl<'a> Access<'a> {
         Ok(())
     }
 
+    /// A write whose result tells something about the value needs both permissions.
+    fn check_operation(
+        &self,
+        backend: &impl Serving,
+        operation: &Operation,
+    ) -> Result<(), Refusal> {
+        if operation.is_write() && operation.reveals_value() {
+            self.caller()?.check(Verb::Read, operation.key().as_bytes())?;
+        }
+        let verb = if operation.is_write() { Verb::Write } else { Verb::Read };
+        self.check(backend, verb, operation.key())
+    }
+
     /// Notes the stages of the backend's call that has just returned this result.
     fn noted<T>(&self, backend: &impl Keys, result: T) -> T {
         if let Some(notes) = self.notes {
@@ -247,7 +261,7 @@ impl<'a> Access<'a> {
             };
             return Box::pin(self.forward(backend, context, call)).await;
         }
-        self.check(backend, verb_of(&write.operation), write.operation.key())?;
+        self.check_operation(backend, &write.operation)?;
         self.noted(backend, backend.write(context, write).await)
     }
 
@@ -269,7 +283,7 @@ impl<'a> Access<'a> {
             Box::pin(self.forward(backend, context, call)).await?
         } else {
             for (position, operation) in batch.operations.iter().enumerate() {
-                self.check(backend, verb_of(operation), operation.key())
+                self.check_operation(backend, operation)
                     .map_err(|refusal| Refusal { failed_op: Some(position), ..refusal })?;
             }
             self.noted(backend, backend.batch(context, batch).await)?
@@ -370,10 +384,6 @@ impl<'a> Access<'a> {
         }
         audit::refused(&actor, &action(), refusal);
     }
-}
-
-fn verb_of(operation: &Operation) -> Verb {
-    if operation.is_write() { Verb::Write } else { Verb::Read }
 }
 
 /// A router and a node that still disagree about a role will agree in a moment.

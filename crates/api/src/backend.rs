@@ -39,6 +39,10 @@ pub enum OperationKind {
     Put,
     /// DELETE of a key.
     Delete,
+    /// An increment.
+    Increment,
+    /// A change of the time to live.
+    Expire,
     /// A listing.
     List,
     /// A batch.
@@ -49,8 +53,16 @@ pub enum OperationKind {
 
 impl OperationKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 6] =
-        [Self::Get, Self::Put, Self::Delete, Self::List, Self::Batch, Self::Other];
+    pub const ALL: [Self; 8] = [
+        Self::Get,
+        Self::Put,
+        Self::Delete,
+        Self::Increment,
+        Self::Expire,
+        Self::List,
+        Self::Batch,
+        Self::Other,
+    ];
 
     /// The kind as a label.
     #[must_use]
@@ -59,6 +71,8 @@ impl OperationKind {
             Self::Get => "get",
             Self::Put => "put",
             Self::Delete => "delete",
+            Self::Increment => "increment",
+            Self::Expire => "expire",
             Self::List => "list",
             Self::Batch => "batch",
             Self::Other => "other",

@@ -84,6 +84,8 @@ impl<B: Serving> Recording<'_, B> {
             let route = self.rpc.unwrap_or(match self.progress.kind.get() {
                 OperationKind::List => "/v1/kv",
                 OperationKind::Batch => "/v1/batch",
+                OperationKind::Increment => "/v1/increment/{key}",
+                OperationKind::Expire => "/v1/expire/{key}",
                 _ => "/v1/kv/{key}",
             });
             queue.push(TracedRequest { record, ids, state, method: self.method.clone(), route });

@@ -213,6 +213,10 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ("/v1/kv/{key}", "PUT", "/v1/kv/a", "Content-Encoding: gzip\r\n", "1"),
     ("/v1/kv/{key}", "DELETE", "/v1/kv/a", "", ""),
     ("/v1/kv/{key}", "DELETE", "/v1/kv/LONG", "", ""),
+    ("/v1/increment/{key}", "POST", "/v1/increment/a", "", ""),
+    ("/v1/increment/{key}", "POST", "/v1/increment/LONG", "", ""),
+    ("/v1/expire/{key}", "POST", "/v1/expire/a?ttl=1s", "", ""),
+    ("/v1/expire/{key}", "POST", "/v1/expire/LONG?ttl=1s", "", ""),
     ("/v1/kv", "GET", "/v1/kv?keys_only=true&consistency=stale", "", ""),
     ("/v1/kv", "GET", "/v1/kv?prefix=LONG", "", ""),
     (
@@ -342,6 +346,9 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
             codes.push(Code::SessionExpired);
         }
     }
+    if matches!(path, "/v1/expire/{key}" | "/v1/batch") {
+        codes.push(Code::KeyNotFound);
+    }
     if path.contains("cluster") && !path.ends_with("init") && !matches!(method, "GET" | "HEAD") {
         codes.push(Code::Conflict);
     }
@@ -399,8 +406,9 @@ fn the_document_has_the_statuses_that_are_served() {
                     answers.push(house.ask(method, &target, headers, body.as_bytes()).await);
                 }
                 answers.push(special(&house, path, method, &target, headers).await);
-                for answer in
-                    answers.iter().filter(|answer| answer.status != 404 || *path == "/v1/kv/{key}")
+                for answer in answers
+                    .iter()
+                    .filter(|answer| answer.status != 404 || answer.code() == "key_not_found")
                 {
                     note(&mut seen, path, method, answer, &document);
                 }

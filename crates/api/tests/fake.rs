@@ -179,6 +179,13 @@ impl Fake {
                 check(condition)?;
                 Done::Deleted(all.remove(&key).map(|_| self.next_version()))
             }
+            // Real nodes test what these do.
+            Operation::PutKeepingTtl { .. } | Operation::Expire { .. } => {
+                Done::Put(self.next_version())
+            }
+            Operation::Increment { step, .. } => {
+                Done::Incremented { value: step.by, version: self.next_version() }
+            }
         })
     }
 

@@ -66,6 +66,34 @@ pub enum Operation {
     },
     /// Reads the key.
     Get,
+    /// Adds 1 to a counter. Its result is [`Outcome::Found`], with the new number.
+    Increment {
+        /// The highest result that is allowed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        max: Option<u64>,
+        /// The TTL in milliseconds, if the key is created.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ttl_ms: Option<u64>,
+    },
+    /// Sets or removes the TTL of a counter.
+    Expire {
+        /// The TTL in milliseconds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ttl_ms: Option<u64>,
+    },
+    /// Puts a number again if the counter has it, and keeps the deadline.
+    Rewrite {
+        /// The number.
+        value: u64,
+    },
+}
+
+impl Operation {
+    /// Whether it is a write of a counter.
+    #[must_use]
+    pub fn is_of_counter(&self) -> bool {
+        matches!(self, Self::Increment { .. } | Self::Expire { .. } | Self::Rewrite { .. })
+    }
 }
 
 /// The condition of a write.
@@ -109,9 +137,9 @@ pub enum Outcome {
         /// The new version of the key.
         version: u64,
     },
-    /// The key did not exist, for a get or a delete.
+    /// The key did not exist, for a get, a delete or an expire.
     Absent,
-    /// A get found the key.
+    /// A get found the key, or an increment took effect.
     Found {
         /// The value.
         value: String,
@@ -141,7 +169,7 @@ impl Event {
     pub fn condition(&self) -> Condition {
         match self.operation {
             Operation::Put { condition, .. } | Operation::Delete { condition } => condition,
-            Operation::Get => Condition::Always,
+            _ => Condition::Always,
         }
     }
 
@@ -150,7 +178,7 @@ impl Event {
     pub fn put_value(&self) -> Option<&str> {
         match &self.operation {
             Operation::Put { value, .. } => Some(value),
-            Operation::Delete { .. } | Operation::Get => None,
+            _ => None,
         }
     }
 

@@ -25,11 +25,14 @@
 //!
 //! If a search reaches its limit, its keys are undecided, and the report does not pass.
 //!
+//! A key that is incremented repeats its values, so it has other rules: see `counters`.
+//!
 //! # Requirements
 //! No value is put twice on the same key, so each value identifies its put. All times are from one clock. The history contains all
 //! writes of its keys.
 
 mod attempts;
+mod counters;
 mod decide;
 mod event;
 mod facts;
@@ -83,6 +86,10 @@ pub fn check_with(history: &[Event], options: &Options) -> Report {
     report.violations.extend(joined::malformed(&merged));
     let mut decided = BTreeMap::new();
     for (key, events) in &by_key {
+        if events.iter().any(|event| event.operation.is_of_counter()) {
+            counters::check(events, &mut report);
+            continue;
+        }
         match facts::facts(events) {
             Ok(facts) => {
                 report.count(&facts);

@@ -348,7 +348,7 @@ fn part<'a>(fact: Fact<'a>, key: usize, options: &Options) -> Part<'a> {
                 },
             )
         }
-        (Operation::Delete { .. } | Operation::Get, _) => Effect::Delete(version),
+        _ => Effect::Delete(version),
     };
     Part { event, key, effect }
 }

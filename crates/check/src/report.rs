@@ -26,6 +26,8 @@ pub enum Rule {
     StaleWithinBound,
     /// Atomic batches take effect as a whole. Each key has an order by itself, but the keys together do not.
     AllOrNothing,
+    /// A counter has each acknowledged increment once, and each one of unknown outcome at most once.
+    CountIsExact,
 }
 
 /// A violation of a rule.

@@ -6,13 +6,21 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use http::StatusCode;
-use ringfort_types::request::{BatchResults, Condition, Done, Found, Operation, OperationResult};
-use ringfort_types::{Code, Outcome, Refusal, Version, format_duration};
+use ringfort_request::{Condition, Done, Found, Operation, OperationResult, Step};
+use ringfort_types::{Code, FeatureLevel, Outcome, Refusal, Version, format_duration};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Answer;
-use crate::wire::{bytes_of, code_of_status, json, outcome};
+use crate::wire::{bytes_of, code_of_status, counter, json, outcome};
 use crate::{generated, protobuf};
+
+/// The results of a batch, in the order of its operations.
+pub(crate) type BatchResults = Vec<Result<OperationResult, Refusal>>;
+
+/// Whether earlier releases lack this operation, or lack its condition in a batch.
+pub(crate) fn is_new(operation: &Operation) -> bool {
+    operation.level() > FeatureLevel::FIRST || *operation.condition() == Condition::Exists
+}
 
 pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
     let ops = operations.iter().map(OperationRequest::of).collect::<Result<_, _>>()?;
@@ -61,6 +69,18 @@ struct OperationRequest {
     ttl: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     if_version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_exists: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_value_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max: Option<i64>,
 }
 
 /// Encodes bytes as text, or as base64 if that is shorter. Escapes could make a batch six times as large, and so exceed the node's limit.
@@ -83,39 +103,41 @@ fn compact(bytes: &[u8]) -> (Option<String>, Option<String>) {
 impl OperationRequest {
     fn of(operation: &Operation) -> Result<Self, String> {
         let (key, key_b64) = compact(operation.key().as_bytes());
-        let base = Self { key, key_b64, ..Self::default() };
-        Ok(match operation {
+        let (value, value_b64) = operation.value().map(|value| compact(value)).unwrap_or_default();
+        let ttl = operation.ttl().map(format_duration);
+        let mut base = Self { key, key_b64, value, value_b64, ttl, ..Self::default() };
+        match operation.condition() {
+            Condition::Exists => base.if_exists = Some(true),
+            Condition::ValueIs(value) => (base.if_value, base.if_value_b64) = compact(value),
+            condition => base.if_version = version_asked(condition)?,
+        }
+        Ok(match *operation {
             Operation::Get { .. } => Self { op: "get", ..base },
-            Operation::Delete { condition, .. } => {
-                Self { op: "delete", if_version: version_asked(condition)?, ..base }
+            Operation::Delete { .. } => Self { op: "delete", ..base },
+            Operation::Put { .. } => Self { op: "put", ..base },
+            Operation::PutKeepingTtl { .. } => Self { op: "put", ttl: Some("keep".into()), ..base },
+            Operation::Increment { step: Step { by, min, max }, .. } => Self {
+                op: "increment",
+                by: (by != 1).then_some(by),
+                min: (min != i64::MIN).then_some(min),
+                max: (max != i64::MAX).then_some(max),
+                ..base
+            },
+            Operation::Expire { ttl: None, .. } => {
+                Self { op: "expire", ttl: Some("none".into()), ..base }
             }
-            Operation::Put { value, ttl, condition, .. } => {
-                let (value, value_b64) = compact(value);
-                Self {
-                    op: "put",
-                    value,
-                    value_b64,
-                    ttl: ttl.map(format_duration),
-                    if_version: version_asked(condition)?,
-                    ..base
-                }
-            }
+            Operation::Expire { .. } => Self { op: "expire", ..base },
         })
     }
 }
 
-/// Converts a condition to `if_version`, the only condition that batches support. 0: the key is absent.
+/// Converts a condition to `if_version`. 0: the key is absent.
 pub(crate) fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
     match condition {
         Condition::Always => Ok(None),
         Condition::Absent => Ok(Some(0)),
-        Condition::VersionIn(versions) => match &**versions {
-            [version] => Ok(Some(version.0)),
-            _ => Err("an operation of a batch supports only one version as its condition".into()),
-        },
-        Condition::Exists | Condition::VersionNotIn(_) => {
-            Err("an operation of a batch supports only a version as its condition".into())
-        }
+        Condition::VersionIn(versions) if versions.len() == 1 => Ok(Some(versions[0].0)),
+        _ => Err("an operation of a batch supports only one version as its condition".into()),
     }
 }
 
@@ -176,7 +198,7 @@ impl generated::OperationResult {
         self,
         operation: &Operation,
         may_be_repeated: bool,
-    ) -> Result<crate::BatchResult, String> {
+    ) -> Result<Result<Done, Refusal>, String> {
         let absent = self.status == 404 && !operation.is_write();
         if absent {
             return Ok(Ok(Done::Got(None)));
@@ -187,7 +209,12 @@ impl generated::OperationResult {
         let version = self.version.map(Version);
         let needed = || version.ok_or("a result has no version");
         Ok(Ok(match operation {
-            Operation::Put { .. } => Done::Put(needed()?),
+            Operation::Put { .. } | Operation::PutKeepingTtl { .. } | Operation::Expire { .. } => {
+                Done::Put(needed()?)
+            }
+            Operation::Increment { .. } => {
+                Done::Incremented { value: counter(self.value.as_deref())?, version: needed()? }
+            }
             Operation::Delete { .. } if self.deleted == Some(false) => Done::Deleted(None),
             Operation::Delete { .. } => Done::Deleted(Some(needed()?)),
             Operation::Get { .. } => Done::Got(Some(Found {
@@ -206,16 +233,16 @@ impl generated::OperationResult {
         let code =
             self.code.as_deref().and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
         let outcome = outcome(self.outcome.as_deref(), status);
-        let remembered = matches!(code, Code::PreconditionFailed | Code::IdempotencyMismatch);
-        Refusal {
-            outcome: write.then_some(if may_be_repeated && !remembered {
-                Outcome::Unknown
-            } else {
-                outcome
-            }),
+        let refusal = Refusal {
             current_version: self.current_version.map(Version),
             replayed: self.replayed,
             ..Refusal::new(code, self.detail.unwrap_or_else(|| format!("status {}", self.status)))
+        };
+        let is_open =
+            may_be_repeated && !ringfort_request::Refusal::from(refusal.clone()).is_remembered();
+        Refusal {
+            outcome: write.then_some(if is_open { Outcome::Unknown } else { outcome }),
+            ..refusal
         }
     }
 }

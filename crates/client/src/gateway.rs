@@ -112,6 +112,17 @@ impl Gateway {
         envelope: Envelope<'_>,
         write: &Write,
     ) -> Result<OperationResult, Refusal> {
+        let operation = write.operation.clone().into();
+        Ok(self.client.requester_for(envelope).write(&operation, &write.identity).await?.into())
+    }
+
+    /// As [`Gateway::write`], with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_write(
+        &self,
+        envelope: Envelope<'_>,
+        write: &ringfort_request::Write,
+    ) -> Result<ringfort_request::OperationResult, Refusal> {
         Ok(self.client.requester_for(envelope).write(&write.operation, &write.identity).await?)
     }
 
@@ -121,8 +132,23 @@ impl Gateway {
         envelope: Envelope<'_>,
         batch: &Batch,
     ) -> Result<BatchResults, Refusal> {
+        let operations: Vec<_> = batch.operations.iter().cloned().map(Into::into).collect();
         let requester = self.client.requester_for(envelope);
-        Ok(Box::pin(requester.batch(&batch.operations, batch.atomic, &batch.identity)).await?)
+        let results = Box::pin(requester.batch(&operations, batch.atomic, &batch.identity)).await?;
+        Ok(results.into_iter().map(|result| result.map(Into::into)).collect())
+    }
+
+    /// As [`Gateway::batch`], with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_batch(
+        &self,
+        envelope: Envelope<'_>,
+        batch: &ringfort_request::Batch,
+    ) -> Result<ringfort_request::BatchResults, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        let results =
+            Box::pin(requester.batch(&batch.operations, batch.atomic, &batch.identity)).await?;
+        Ok(results.into_iter().map(|result| result.map_err(Into::into)).collect())
     }
 
     /// Returns one page of a listing.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_types::request::{Condition, Consistency, Done, Got, Identity, Item, Operation};
+use ringfort_request as request;
+use ringfort_types::request::{
+    Condition, Consistency, Done, Got, Identity, Item, Operation, OperationResult,
+};
 use ringfort_types::{Key, Refusal, Version};
 
 use crate::client::Client;
@@ -106,13 +109,15 @@ impl Client {
         value: Bytes,
         options: &PutOptions,
     ) -> Result<Written, Error> {
-        let (key, ttl, condition) = (key.clone(), options.ttl, options.condition.clone());
+        let (key, ttl, condition) = (key.clone(), options.ttl, options.condition.clone().into());
         let identity = identity(options.idempotency_key.as_deref());
         let result = self
             .requester()
-            .write(&Operation::Put { key, value, ttl, condition }, &identity)
+            .write(&request::Operation::Put { key, value, ttl, condition }, &identity)
             .await?;
-        let Done::Put(version) = result.done else { unreachable!("the request was a put") };
+        let request::Done::Put(version) = result.done else {
+            unreachable!("the request was a put")
+        };
         Ok(Written { version, replayed: result.replayed })
     }
 
@@ -121,10 +126,15 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]. An absent key is not an error.
     pub async fn delete(&self, key: &Key, options: &DeleteOptions) -> Result<Deleted, Error> {
-        let delete = Operation::Delete { key: key.clone(), condition: options.condition.clone() };
+        let delete = request::Operation::Delete {
+            key: key.clone(),
+            condition: options.condition.clone().into(),
+        };
         let identity = identity(options.idempotency_key.as_deref());
         let result = self.requester().write(&delete, &identity).await?;
-        let Done::Deleted(version) = result.done else { unreachable!("the request was a delete") };
+        let request::Done::Deleted(version) = result.done else {
+            unreachable!("the request was a delete")
+        };
         Ok(Deleted { version, replayed: result.replayed })
     }
 
@@ -142,19 +152,21 @@ impl Client {
     /// later operations of the same batch wrote.
     ///
     /// # Errors
-    /// See [`Error`]. An operation of a batch only supports conditions on one version or on the absence of the key.
+    /// See [`Error`]. An operation of a batch only supports conditions on one version, or on whether the key exists.
     pub async fn batch(
         &self,
         operations: &[Operation],
         atomic: bool,
         idempotency_key: Option<&str>,
     ) -> Result<Vec<BatchResult>, Error> {
+        let operations: Vec<_> = operations.iter().cloned().map(Into::into).collect();
         let results =
-            self.requester().batch(operations, atomic, &identity(idempotency_key)).await?;
-        Ok(results.into_iter().map(|result| result.map(|result| result.done)).collect())
+            self.requester().batch(&operations, atomic, &identity(idempotency_key)).await?;
+        let done = |result| OperationResult::from(result).done;
+        Ok(results.into_iter().map(|result| result.map(done)).collect())
     }
 }
 
-fn identity(idempotency_key: Option<&str>) -> Identity {
+pub(crate) fn identity(idempotency_key: Option<&str>) -> Identity {
     idempotency_key.map_or(Identity::None, |key| Identity::IdempotencyKey(key.to_owned().into()))
 }

@@ -17,7 +17,7 @@
 //!
 //! - **Outcomes.** Every error contains the outcome of the write ([`Error::outcome`]). It is `not_applied` only if no attempt can have been
 //!   applied. After one ambiguous attempt, every later failure is `unknown`, except for responses that the write's identity ties to the
-//!   first attempt (412, 422).
+//!   first attempt (412, 422, and every refusal that names the key's version).
 //! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails. The exceptions are a
 //!   server that refuses the TLS handshake, and one that declares over HTTP/2 that it has not processed the request.
 //! - **Deadlines.** A call ends by its deadline. The server receives a slightly earlier one, so that its response arrives in time.
@@ -32,6 +32,7 @@ mod arrivals;
 mod attempt;
 mod auth;
 mod batch_wire;
+mod batches;
 mod builder;
 mod call;
 mod changes;
@@ -46,6 +47,7 @@ mod gateway_scan;
 mod generated;
 mod handshake;
 mod http2;
+mod in_place;
 mod keys;
 mod node_address;
 mod pages;
@@ -61,9 +63,11 @@ mod stream;
 mod tls;
 mod trace;
 mod wire;
+mod write_wire;
 mod writes;
 
 pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
+pub use batches::{Effect, Op};
 pub use builder::Builder;
 pub use changes::{
     ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, EngineTables,
@@ -76,6 +80,7 @@ pub use error::{ConnectError, Error, Failure, Rejection};
 pub use gateway::{Envelope, Gateway};
 pub use gateway_scan::GatewayScan;
 pub use http2::Protocol;
+pub use in_place::{Increment, Incremented, WriteOptions};
 pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,

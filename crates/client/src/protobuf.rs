@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use prost::Message;
-use ringfort_types::request::{Item, Operation};
+use ringfort_request::{Item, Operation};
 use ringfort_types::{Key, Version};
 
 use crate::batch_wire::{self, version_asked};
@@ -57,15 +57,8 @@ impl Unencoded {
     pub(crate) fn new(operations: &[Operation], atomic: bool) -> Result<Self, String> {
         let mut bytes = 0;
         for operation in operations {
-            bytes += operation.key().as_bytes().len();
-            if let Operation::Put { value, .. } = operation {
-                bytes += value.len();
-            }
-            if let Operation::Put { condition, .. } | Operation::Delete { condition, .. } =
-                operation
-            {
-                version_asked(condition)?;
-            }
+            bytes += operation.key().as_bytes().len() + operation.value_bytes();
+            version_asked(operation.condition())?;
         }
         Ok(Self { operations: operations.to_vec(), atomic, bytes })
     }
@@ -118,6 +111,11 @@ fn operation_of(operation: &Operation) -> Result<generated::Operation, String> {
         }),
         Operation::Delete { condition, .. } => {
             Op::Delete(Delete { if_version: version_asked(condition)? })
+        }
+        Operation::PutKeepingTtl { .. }
+        | Operation::Increment { .. }
+        | Operation::Expire { .. } => {
+            return Err("this operation exists only in JSON".into());
         }
     };
     Ok(generated::Operation { key: operation.key().to_bytes(), op: Some(op) })

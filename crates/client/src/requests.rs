@@ -1,18 +1,17 @@
 //! The requests for keys and sessions, as [`Client`] and [`Gateway`](crate::Gateway) share them.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
+use ringfort_request::{Operation, OperationResult};
 use ringfort_retry::RetrySafety;
-use ringfort_types::request::{
-    BatchResults, Condition, Consistency, Done, Found, Got, Identity, Operation, OperationResult,
-};
-use ringfort_types::{Key, SessionId, Version, format_duration};
+use ringfort_types::request::{Consistency, Found, Got, Identity};
+use ringfort_types::{Key, SessionId};
 use tokio::time::Instant;
 
+use crate::batch_wire::BatchResults;
 use crate::call::{Answer, Bounds, Call};
 use crate::client::{Client, is_success};
 use crate::error::Error;
@@ -21,7 +20,7 @@ use crate::keys::{ListPage, ListQuery};
 use crate::protobuf::{self, Unencoded};
 use crate::security::Credentials;
 use crate::trace::TraceContext;
-use crate::{batch_wire, wire};
+use crate::{batch_wire, wire, write_wire};
 
 /// Sends the requests of one call, under one deadline.
 #[derive(Clone)]
@@ -35,7 +34,7 @@ pub(crate) struct Requester<'a> {
 
 impl Requester<'_> {
     pub(crate) async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
-        let mut target = key_target(key);
+        let mut target = wire::key_target("/v1/kv/", key);
         if consistency == Consistency::Stale {
             target.push_str("?consistency=stale");
         }
@@ -95,28 +94,21 @@ impl Requester<'_> {
         })
     }
 
-    /// Sends a put or a delete with exactly this identity.
+    /// Sends a write with exactly this identity.
     pub(crate) async fn send_write(
         &self,
         operation: &Operation,
         identity: &Identity,
     ) -> Result<OperationResult, Error> {
-        let mut target = key_target(operation.key());
-        let (method, body, condition) = match operation {
-            Operation::Put { value, ttl, condition, .. } => {
-                if let Some(ttl) = ttl {
-                    target = target + "?ttl=" + &format_duration(*ttl);
-                }
-                (Method::PUT, value.clone(), condition)
-            }
-            Operation::Delete { condition, .. } => (Method::DELETE, Bytes::new(), condition),
-            Operation::Get { .. } => return Err(Error::invalid("a get is not a write", true)),
-        };
+        let (method, target) = write_wire::request_line(operation)?;
+        let body = operation.value().cloned().unwrap_or_default();
         let mut call = Call { body, ..self.call(method, target, RetrySafety::of_write(identity)) };
-        add_condition(&mut call, condition)?;
-        add_identity(&mut call, identity)?;
-        let answer = self.execute(Some(operation.key()), &call, is_success).await?;
-        let done = self.client.decode(&call, &answer, |answer| done(&call.method, answer))?;
+        write_wire::add_condition(&mut call, operation.condition())?;
+        write_wire::add_identity(&mut call, identity)?;
+        let answer = self.execute(Some(operation.key()), &call, is_success).await;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, [operation]))?;
+        let done =
+            self.client.decode(&call, &answer, |answer| write_wire::done(operation, answer))?;
         Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
     }
 
@@ -134,7 +126,8 @@ impl Requester<'_> {
             if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
         let mut call = self.call_for_many(Method::POST, target.into(), safety);
         let invalid = |why| Error::invalid(why, writes);
-        if self.client.is_gateway() {
+        // An older node would ignore a new field in protobuf. In JSON it refuses it.
+        if self.client.is_gateway() && !operations.iter().any(batch_wire::is_new) {
             call.batch = Some(Arc::new(Unencoded::new(operations, atomic).map_err(invalid)?));
         } else {
             call.headers.push((CONTENT_TYPE, HeaderValue::from_static(wire::JSON)));
@@ -142,11 +135,12 @@ impl Requester<'_> {
         }
         // At the end of a shortened attempt, the node would answer 200 with unfinished operations.
         call.is_slow = !atomic && self.client.is_monitored();
-        add_identity(&mut call, identity)?;
+        write_wire::add_identity(&mut call, identity)?;
         // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
         let key =
             operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
-        let answer = self.execute(key, &call, is_success).await?;
+        let answer = self.execute(key, &call, is_success).await;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, operations))?;
         let results =
             self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
         Ok((results, answer.may_be_repeated))
@@ -213,69 +207,6 @@ fn json_page(body: &Bytes) -> Result<ListPage, String> {
     let wire::PageAnswer { items, next_cursor } = wire::json(body)?;
     let items = items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
     Ok(ListPage { items, next_cursor })
-}
-
-fn done(method: &Method, answer: &Answer) -> Result<Done, String> {
-    if method == Method::PUT {
-        return wire::json(&answer.body)
-            .map(|put: wire::PutAnswer| Done::Put(Version(put.version)));
-    }
-    let deleted: wire::DeleteAnswer = wire::json(&answer.body)?;
-    match (deleted.deleted, deleted.version) {
-        (false, _) => Ok(Done::Deleted(None)),
-        (true, Some(version)) => Ok(Done::Deleted(Some(Version(version)))),
-        (true, None) => Err("the result of the delete has no version".into()),
-    }
-}
-
-fn add_identity(call: &mut Call, identity: &Identity) -> Result<(), Error> {
-    let (name, value) = match identity {
-        Identity::None => return Ok(()),
-        Identity::IdempotencyKey(key) => (wire::IDEMPOTENCY_KEY, key.clone()),
-        Identity::Session { session, sequence, lowest_open } => {
-            let mut text = String::with_capacity(64);
-            write!(text, "{}, {sequence}, {lowest_open}", session.0)
-                .expect("a string takes any text");
-            (wire::SESSION, text.into())
-        }
-    };
-    let value = HeaderValue::from_maybe_shared(value).map_err(|_| {
-        Error::invalid("the idempotency key has characters other than visible ASCII", true)
-    })?;
-    call.headers.push((name, value));
-    Ok(())
-}
-
-fn add_condition(call: &mut Call, condition: &Condition) -> Result<(), Error> {
-    const ANY: HeaderValue = HeaderValue::from_static("*");
-    let tags = |versions: &[Version]| {
-        // A header needs a tag, and "0" matches nothing.
-        let versions = if versions.is_empty() { &[Version::ABSENT] } else { versions };
-        let tags: Vec<_> = versions.iter().map(|version| format!("\"{version}\"")).collect();
-        HeaderValue::try_from(tags.join(", "))
-            .map_err(|error| Error::invalid(error.to_string(), true))
-    };
-    match condition {
-        Condition::Always => {}
-        Condition::Exists => call.headers.push((IF_MATCH, ANY)),
-        Condition::Absent => call.headers.push((IF_NONE_MATCH, ANY)),
-        Condition::VersionIn(versions) => call.headers.push((IF_MATCH, tags(versions)?)),
-        Condition::VersionNotIn(versions) => {
-            call.headers.push((IF_NONE_MATCH, tags(versions)?));
-            if versions.contains(&Version::ABSENT) {
-                // No ETag represents an absent key.
-                call.headers.push((IF_MATCH, ANY));
-            }
-        }
-    }
-    Ok(())
-}
-
-fn key_target(key: &Key) -> String {
-    let mut target = String::with_capacity(key.as_bytes().len() + 48);
-    target.push_str("/v1/kv/");
-    wire::push_path(&mut target, key.as_bytes());
-    target
 }
 
 fn list_target(query: &ListQuery, base64: bool) -> String {

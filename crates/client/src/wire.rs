@@ -44,6 +44,14 @@ fn encode_path(key: &[u8]) -> String {
     path
 }
 
+/// The path of a key below a route.
+pub(crate) fn key_target(route: &str, key: &Key) -> String {
+    let mut target = String::with_capacity(key.as_bytes().len() + 48);
+    target.push_str(route);
+    push_path(&mut target, key.as_bytes());
+    target
+}
+
 /// Appends a key as the rest of a path. The segments `.` and `..` are encoded, so that proxies do not interpret them as directories.
 pub(crate) fn push_path(path: &mut String, key: &[u8]) {
     for (index, segment) in key.split(|byte| *byte == b'/').enumerate() {
@@ -142,15 +150,10 @@ pub(crate) fn version_of_tag(answer: &Answer) -> Result<Version, String> {
     number.map(Version).ok_or_else(|| format!("the ETag {tag:?} is not a version"))
 }
 
-#[derive(Deserialize)]
-pub(crate) struct PutAnswer {
-    pub(crate) version: u64,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct DeleteAnswer {
-    pub(crate) deleted: bool,
-    pub(crate) version: Option<u64>,
+/// The number in the result of an increment.
+pub(crate) fn counter(value: Option<&[u8]>) -> Result<i64, String> {
+    let number = value.and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
+    number.ok_or_else(|| "the result of the increment has no number".into())
 }
 
 #[derive(Deserialize)]

@@ -5,10 +5,12 @@
 
 use std::collections::HashSet;
 
-use ringfort_types::request::{BatchResults, Identity, Operation, OperationResult};
+use ringfort_request::{Operation, OperationResult};
+use ringfort_types::request::Identity;
 use ringfort_types::{Code, Outcome, Refusal};
 use tokio::time::Instant;
 
+use crate::batch_wire::BatchResults;
 use crate::call::Bounds;
 use crate::error::{Error, Failure};
 use crate::requests::Requester;
@@ -18,7 +20,7 @@ use crate::sessions::Ticket;
 const REPLACEMENTS_MAX: u32 = 2;
 
 impl Requester<'_> {
-    /// Executes a put or a delete.
+    /// Executes a write.
     pub(crate) async fn write(
         &self,
         operation: &Operation,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_raft::ProposeError;
-use ringfort_replica::{Answer, Reply, Ticket};
+use ringfort_replica::{Answer, Reply, Ticket, Unsuitable};
 use ringfort_request::{
     Code, Done, OperationResult, Refusal, RequestResult, Response, Stage, Stages,
 };
@@ -147,6 +147,21 @@ fn timeout(kind: Kind) -> Refusal {
     }
 }
 
+fn refusal_of(why: Unsuitable) -> Refusal {
+    let (code, detail) = match why {
+        Unsuitable::Absent => (Code::KeyNotFound, "the key is absent"),
+        Unsuitable::NotANumber => (
+            Code::Conflict,
+            "the value is not a 64-bit decimal number without spaces, line end, plus or leading zeros",
+        ),
+        Unsuitable::Overflow => (Code::Conflict, "the result would not fit into 64 bits"),
+        Unsuitable::OutOfBounds => {
+            (Code::PreconditionFailed, "the result would be below min or above max")
+        }
+    };
+    Refusal::not_applied(code, detail)
+}
+
 /// The result of an applied command.
 pub(crate) fn result_of(answer: Answer) -> RequestResult {
     let Answer { reply, replayed } = answer;
@@ -158,6 +173,9 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
         }
         Reply::PreconditionFailed { current, operation } => {
             Refusal { failed_op: operation, ..Refusal::precondition(current) }
+        }
+        Reply::Unsuitable { why, current, operation } => {
+            Refusal { current_version: Some(current), failed_op: operation, ..refusal_of(why) }
         }
         Reply::TooLarge => Refusal::not_applied(
             Code::TooLarge,

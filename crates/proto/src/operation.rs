@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{Condition, Identity, Operation};
+use ringfort_request::{Condition, Identity, Operation, Step};
 use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{SessionId, Version};
 
@@ -14,16 +14,19 @@ impl From<Operation> for peer::Operation {
     fn from(operation: Operation) -> Self {
         use peer::operation::What;
         let key = operation.key().to_bytes();
+        let ttl_ms = operation.ttl().map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let condition = condition_to_wire(operation.condition());
         let what = match operation {
             Operation::Get { .. } => What::Read(peer::Read {}),
-            Operation::Put { value, ttl, condition, .. } => What::Put(peer::Put {
-                value,
-                ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
-                condition: condition_to_wire(condition),
-            }),
-            Operation::Delete { condition, .. } => {
-                What::Delete(peer::Delete { condition: condition_to_wire(condition) })
+            Operation::Put { value, .. } => What::Put(peer::Put { value, ttl_ms, condition }),
+            Operation::Delete { .. } => What::Delete(peer::Delete { condition }),
+            Operation::PutKeepingTtl { value, .. } => {
+                What::PutKeepingTtl(peer::Put { value, ttl_ms, condition })
             }
+            Operation::Increment { step: Step { by, min, max }, .. } => {
+                What::Increment(peer::Increment { by, min, max, ttl_ms, condition })
+            }
+            Operation::Expire { .. } => What::Expire(peer::Expire { ttl_ms, condition }),
         };
         Self { key, what: Some(what) }
     }
@@ -46,6 +49,22 @@ impl TryFrom<peer::Operation> for Operation {
             What::Delete(delete) => {
                 Self::Delete { key, condition: condition_of_wire(delete.condition)? }
             }
+            What::PutKeepingTtl(peer::Put { value, condition, .. }) => {
+                Self::PutKeepingTtl { key, value, condition: condition_of_wire(condition)? }
+            }
+            What::Increment(peer::Increment { by, min, max, ttl_ms, condition }) => {
+                Self::Increment {
+                    key,
+                    step: Step { by, min, max },
+                    ttl: ttl_ms.map(lifetime).transpose()?,
+                    condition: condition_of_wire(condition)?,
+                }
+            }
+            What::Expire(peer::Expire { ttl_ms, condition }) => Self::Expire {
+                key,
+                ttl: ttl_ms.map(lifetime).transpose()?,
+                condition: condition_of_wire(condition)?,
+            },
         })
     }
 }
@@ -58,19 +77,21 @@ fn lifetime(ms: u64) -> Result<Duration, DecodeError> {
     }
 }
 
-fn condition_to_wire(condition: Condition) -> Option<peer::Condition> {
-    let (kind, versions) = match condition {
+fn condition_to_wire(condition: &Condition) -> Option<Box<peer::Condition>> {
+    let (kind, versions): (_, &[Version]) = match condition {
         Condition::Always => return None,
-        Condition::Exists => (Kind::Exists, Box::default()),
-        Condition::Absent => (Kind::Absent, Box::default()),
+        Condition::Exists => (Kind::Exists, &[]),
+        Condition::Absent => (Kind::Absent, &[]),
         Condition::VersionIn(versions) => (Kind::VersionIn, versions),
         Condition::VersionNotIn(versions) => (Kind::VersionNotIn, versions),
+        Condition::ValueIs(_) => (Kind::ValueIs, &[]),
     };
     let versions = versions.iter().map(|version| version.0).collect();
-    Some(peer::Condition { kind: kind.into(), versions })
+    let value = condition.value().map(Bytes::copy_from_slice).unwrap_or_default();
+    Some(Box::new(peer::Condition { kind: kind.into(), versions, value }))
 }
 
-fn condition_of_wire(wire: Option<peer::Condition>) -> Result<Condition, DecodeError> {
+fn condition_of_wire(wire: Option<Box<peer::Condition>>) -> Result<Condition, DecodeError> {
     let Some(wire) = wire else { return Ok(Condition::Always) };
     let versions = || wire.versions.iter().copied().map(Version).collect();
     match wire.kind() {
@@ -80,6 +101,7 @@ fn condition_of_wire(wire: Option<peer::Condition>) -> Result<Condition, DecodeE
         Kind::Absent => Ok(Condition::Absent),
         Kind::VersionIn => Ok(Condition::VersionIn(versions())),
         Kind::VersionNotIn => Ok(Condition::VersionNotIn(versions())),
+        Kind::ValueIs => Ok(Condition::ValueIs(wire.value[..].into())),
     }
 }
 

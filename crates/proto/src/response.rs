@@ -140,6 +140,9 @@ impl From<OperationResult> for peer::OperationResult {
             Done::Got(None) => Wire::Missing(peer::Missing {}),
             Done::Put(version) => Wire::Put(version.0),
             Done::Deleted(Some(revision)) => Wire::Deleted(revision.0),
+            Done::Incremented { value, version } => {
+                Wire::Incremented(peer::Incremented { value, version: version.0 })
+            }
             Done::Deleted(None) => Wire::DeletedNothing(peer::Missing {}),
         };
         Self { done: Some(done), replayed: result.replayed }
@@ -157,6 +160,9 @@ impl TryFrom<peer::OperationResult> for OperationResult {
             Wire::Put(version) => Done::Put(Version(version)),
             Wire::Deleted(revision) => Done::Deleted(Some(Version(revision))),
             Wire::DeletedNothing(peer::Missing {}) => Done::Deleted(None),
+            Wire::Incremented(peer::Incremented { value, version }) => {
+                Done::Incremented { value, version: Version(version) }
+            }
         };
         Ok(Self { done, replayed: wire.replayed })
     }

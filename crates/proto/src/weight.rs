@@ -80,7 +80,9 @@ fn field(holder: Holder, tag: u32) -> Option<(Holder, usize)> {
         (Holder::Append, 3) => (Holder::Item, size_of::<peer::Entry>()),
         (Holder::Request, 12 | 14) => (Holder::Operations, 0),
         (Holder::Request, 13) | (Holder::StreamOpen, 5) => (Holder::Item, size_of::<peer::List>()),
-        (Holder::Operations, 1) => (Holder::Item, size_of::<peer::Operation>()),
+        (Holder::Operations, 1) => {
+            (Holder::Item, size_of::<peer::Operation>() + size_of::<peer::Condition>())
+        }
         (Holder::Response, 4) => (Holder::BatchResults, 0),
         (Holder::Response, 5) | (Holder::StreamItem, 2) => (Holder::Page, 0),
         (Holder::Response, 6) | (Holder::BatchResult, 2) => {

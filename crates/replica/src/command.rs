@@ -9,9 +9,16 @@
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
 //!            03 session      principal(v,…)  session(8)  sequence(v)  lowest open(v)  position(2)
-//! operation  kind(1)  condition  data key(v,…)  [put: ttl in ms(v), 0: none;  value(v,…)]
-//! kind       01 get   02 put   03 delete
+//! operation  kind(1)  condition  data key(v,…)  arguments
+//! kind       01 get
+//!            02 put          ttl  value(v,…)
+//!            03 delete
+//!            04 put keeping the deadline   value(v,…)
+//!            05 increment    ttl  by(8)  min(8)  max(8)
+//!            06 set ttl      ttl
+//! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
+//!            05 value is     value(v,…)
 //! ```
 //!
 //! (n): n bytes, little endian. (v): a number in LEB128, at most 10 bytes. (v,…): that many bytes
@@ -21,8 +28,10 @@
 //! `level` is the cluster's active feature level as the leader knew it. A replica that does not
 //! know the level stops, because its state could diverge.
 
+use std::time::Duration;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use ringfort_request::{Condition, Identity, Operation};
+use ringfort_request::{Condition, Identity, Operation, Step};
 use ringfort_types::idempotency::written_otherwise;
 use ringfort_types::{FeatureLevel, NamespaceId, SessionId, ShardTime, Version};
 
@@ -119,6 +128,17 @@ pub enum Action {
     },
     /// Removes the key.
     Delete,
+    /// Sets the value, and keeps the deadline.
+    PutKeepingTtl(Bytes),
+    /// Adds to the number.
+    Increment {
+        /// Time to live in milliseconds, if the key is created.
+        ttl_ms: Option<u64>,
+        /// The amount and the bounds.
+        step: Step,
+    },
+    /// Sets the time to live in milliseconds, or removes it.
+    SetTtl(Option<u64>),
 }
 
 /// A replicated operation.
@@ -126,10 +146,18 @@ pub enum Action {
 pub struct CommandOperation {
     /// The key under which the engine stores the value.
     pub data_key: Bytes,
-    /// The condition on the current version.
+    /// The condition.
     pub condition: Condition,
     /// The effect if the condition holds.
     pub action: Action,
+}
+
+impl CommandOperation {
+    /// Whether it may read the key's value, and not only its head.
+    pub(crate) fn reads_value(&self) -> bool {
+        matches!(self.action, Action::Get | Action::Increment { .. } | Action::SetTtl(_))
+            || self.condition.value().is_some()
+    }
 }
 
 /// Operations with one identity.
@@ -151,8 +179,8 @@ pub struct Operations {
 pub enum Command {
     /// Reads and writes of a client.
     Operations(Operations),
-    /// Removes expired keys if they still have the given versions. Without keys, it only writes a
-    /// time stamp.
+    /// Removes keys if they still have the given versions, and from level 5 also if their deadlines have passed. Without keys, it only
+    /// writes a time stamp.
     Expire(Vec<(Bytes, Version)>),
 }
 
@@ -265,20 +293,30 @@ fn put_identity(out: &mut BytesMut, identity: &CommandIdentity) {
 }
 
 fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operation) {
-    let (kind, condition) = match operation {
-        Operation::Get { .. } => (1, &Condition::Always),
-        Operation::Put { condition, .. } => (2, condition),
-        Operation::Delete { condition, .. } => (3, condition),
+    let (kind, has_ttl) = match operation {
+        Operation::Get { .. } => (1, false),
+        Operation::Put { .. } => (2, true),
+        Operation::Delete { .. } => (3, false),
+        Operation::PutKeepingTtl { .. } => (4, false),
+        Operation::Increment { .. } => (5, true),
+        Operation::Expire { .. } => (6, true),
     };
     out.put_u8(kind);
-    put_condition(out, condition);
+    put_condition(out, operation.condition());
     let key = operation.key().as_bytes();
     put_varint(out, (DATA_PREFIX_BYTES + key.len()) as u64);
     put_data_key(out, namespace, key);
-    if let Operation::Put { value, ttl, .. } = operation {
-        let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
-        put_varint(out, ttl_ms);
+    if has_ttl {
+        let ms = |ttl: Duration| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
+        put_varint(out, operation.ttl().map_or(0, ms));
+    }
+    if let Some(value) = operation.value() {
         put_bytes(out, value);
+    }
+    if let Operation::Increment { step: Step { by, min, max }, .. } = *operation {
+        for number in [by, min, max] {
+            out.put_i64_le(number);
+        }
     }
 }
 
@@ -289,8 +327,12 @@ fn put_condition(out: &mut BytesMut, condition: &Condition) {
         Condition::Absent => (2, None),
         Condition::VersionIn(versions) => (3, Some(versions)),
         Condition::VersionNotIn(versions) => (4, Some(versions)),
+        Condition::ValueIs(_) => (5, None),
     };
     out.put_u8(kind);
+    if let Some(value) = condition.value() {
+        put_bytes(out, value);
+    }
     if let Some(versions) = versions {
         put_varint(out, versions.len() as u64);
         for version in versions {
@@ -338,6 +380,8 @@ pub enum DecodeError {
 pub struct PayloadReader {
     /// The shard's time when the leader proposed the entry.
     pub stamp: ShardTime,
+    /// The feature level by which the entry is applied.
+    pub level: FeatureLevel,
     rest: Bytes,
     total: usize,
 }
@@ -357,7 +401,7 @@ impl PayloadReader {
             return Err(DecodeError::Newer { format, level, known });
         }
         let stamp = ShardTime(payload.get_u64_le());
-        Ok(Self { stamp, rest: payload, total })
+        Ok(Self { stamp, level, rest: payload, total })
     }
 
     /// The next command; `None` at the end.
@@ -434,14 +478,25 @@ fn read_operation(rest: &mut Bytes) -> Option<CommandOperation> {
     let data_key = read_data_key(rest)?;
     let action = match kind {
         1 => Action::Get,
-        2 => {
-            let ttl_ms = read_varint(rest)?;
-            Action::Put { ttl_ms: (ttl_ms > 0).then_some(ttl_ms), value: read_bytes(rest)? }
-        }
+        2 => Action::Put { ttl_ms: ttl_of(read_varint(rest)?), value: read_bytes(rest)? },
         3 => Action::Delete,
+        4 => Action::PutKeepingTtl(read_bytes(rest)?),
+        5 => {
+            let ttl_ms = ttl_of(read_varint(rest)?);
+            let mut number = || rest.try_get_i64_le().ok();
+            Action::Increment {
+                ttl_ms,
+                step: Step { by: number()?, min: number()?, max: number()? },
+            }
+        }
+        6 => Action::SetTtl(ttl_of(read_varint(rest)?)),
         _ => return None,
     };
     Some(CommandOperation { data_key, condition, action })
+}
+
+fn ttl_of(ms: u64) -> Option<u64> {
+    (ms > 0).then_some(ms)
 }
 
 fn read_condition(rest: &mut Bytes) -> Option<Condition> {
@@ -451,6 +506,7 @@ fn read_condition(rest: &mut Bytes) -> Option<Condition> {
         2 => Condition::Absent,
         3 => Condition::VersionIn(read_versions(rest)?),
         4 => Condition::VersionNotIn(read_versions(rest)?),
+        5 => Condition::ValueIs(read_bytes(rest)?[..].into()),
         _ => return None,
     })
 }

@@ -2,14 +2,14 @@
 //! memory. A read that is missing here is correct, but makes the worker wait for the disk.
 //!
 //! Heads come first: puts, deletes and expiry need nothing else. They also tell the sizes of the values
-//! that gets read, which are then fetched within a budget in bytes.
+//! that other operations read, which are then fetched within a budget in bytes.
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_request::Operation;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};
+use crate::command::{Command, CommandIdentity, PayloadReader, SessionWrite};
 use crate::read::ListQuery;
 use crate::session::Session;
 use crate::{batches, layout};
@@ -47,7 +47,8 @@ impl<'a> Fetcher<'a> {
     /// Adds what the leader reads to execute a command.
     pub fn command(&mut self, group: GroupId, identity: &CommandIdentity, of: &[Operation]) {
         let key = |each: &Operation| {
-            (layout::data_key(NamespaceId::default(), each.key().as_bytes()), !each.is_write())
+            let reads_value = each.reveals_value() || matches!(each, Operation::Expire { .. });
+            (layout::data_key(NamespaceId::default(), each.key().as_bytes()), reads_value)
         };
         self.operations(group, identity, of.iter().map(key));
         // An idempotency key may be known in its other spelling.
@@ -172,7 +173,10 @@ pub(crate) fn fetch_entries(
             match command {
                 Command::Operations(command) => {
                     let operations = command.operations.into_iter();
-                    let keys = operations.map(|each| (each.data_key, each.action == Action::Get));
+                    let keys = operations.map(|each| {
+                        let reads_value = each.reads_value();
+                        (each.data_key, reads_value)
+                    });
                     fetcher.operations(group, &command.identity, keys);
                 }
                 Command::Expire(due) => {

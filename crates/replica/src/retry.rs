@@ -7,13 +7,15 @@
 //!              03 deleted version(8)           07 got, absent
 //!              08 part of an atomic batch, which is remembered under its first operation
 //!              04 got: version(8) ttl(8) length(4) value     ttl: ms + 1, 0 for none
+//!              09 incremented: version(8) value(8)
+//!              0a unsuitable: why(1) current(8) operation(2)
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::{Done, Found};
 use ringfort_types::Version;
 
-use crate::machine::Reply;
+use crate::machine::{Reply, Unsuitable};
 
 /// Stands for no position: the command was not an atomic batch.
 const NO_OPERATION: u16 = u16::MAX;
@@ -33,9 +35,11 @@ pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Byte
         }
         Reply::PreconditionFailed { current, operation } => {
             out.put_u8(5);
-            out.put_u64_le(current.0);
-            let operation = operation.map_or(Some(NO_OPERATION), |at| u16::try_from(at).ok());
-            out.put_u16_le(operation?);
+            put_failure(&mut out, *current, *operation)?;
+        }
+        Reply::Unsuitable { why, current, operation } => {
+            out.put_slice(&[10, *why as u8]);
+            put_failure(&mut out, *current, *operation)?;
         }
         Reply::TooLarge
         | Reply::Mismatch
@@ -56,6 +60,18 @@ pub(crate) fn encode_part(fingerprint: u128) -> Bytes {
     out.freeze()
 }
 
+fn put_failure(out: &mut BytesMut, current: Version, operation: Option<usize>) -> Option<()> {
+    out.put_u64_le(current.0);
+    out.put_u16_le(operation.map_or(Some(NO_OPERATION), |at| u16::try_from(at).ok())?);
+    Some(())
+}
+
+fn get_failure(rest: &mut Bytes) -> Option<(Version, Option<usize>)> {
+    let current = Version(rest.try_get_u64_le().ok()?);
+    let operation = Some(rest.try_get_u16_le().ok()?).filter(|at| *at != NO_OPERATION);
+    Some((current, operation.map(usize::from)))
+}
+
 fn put_done(out: &mut BytesMut, done: &Done) {
     match done {
         Done::Put(version) => {
@@ -66,6 +82,11 @@ fn put_done(out: &mut BytesMut, done: &Done) {
         Done::Deleted(Some(version)) => {
             out.put_u8(3);
             out.put_u64_le(version.0);
+        }
+        Done::Incremented { value, version } => {
+            out.put_u8(9);
+            out.put_u64_le(version.0);
+            out.put_i64_le(*value);
         }
         Done::Got(None) => out.put_u8(7),
         Done::Got(Some(found)) => {
@@ -86,9 +107,20 @@ pub(crate) fn decode_remembered(bytes: Bytes) -> Option<(u128, Reply)> {
     let reply = match *rest.first()? {
         5 => {
             rest.advance(1);
-            let current = Version(rest.try_get_u64_le().ok()?);
-            let operation = Some(rest.try_get_u16_le().ok()?).filter(|at| *at != NO_OPERATION);
-            Reply::PreconditionFailed { current, operation: operation.map(usize::from) }
+            let (current, operation) = get_failure(&mut rest)?;
+            Reply::PreconditionFailed { current, operation }
+        }
+        10 => {
+            rest.advance(1);
+            let why = match rest.try_get_u8().ok()? {
+                1 => Unsuitable::Absent,
+                2 => Unsuitable::NotANumber,
+                3 => Unsuitable::Overflow,
+                4 => Unsuitable::OutOfBounds,
+                _ => return None,
+            };
+            let (current, operation) = get_failure(&mut rest)?;
+            Reply::Unsuitable { why, current, operation }
         }
         6 => {
             rest.advance(1);
@@ -117,6 +149,10 @@ fn get_done(rest: &mut Bytes) -> Option<Done> {
             Done::Got(Some(Found { version, value, ttl_ms }))
         }
         7 => Done::Got(None),
+        9 => {
+            let version = Version(rest.try_get_u64_le().ok()?);
+            Done::Incremented { version, value: rest.try_get_i64_le().ok()? }
+        }
         _ => return None,
     })
 }

@@ -1,7 +1,7 @@
 //! The requests, responses and refusals of the server, from the protocol modules to the replicas.
 //!
 //! These types are free to gain variants and fields. Those of the same names in `ringfort_types` are not: they are released, and programs
-//! match on them without a wildcard. A node never converts between the two. A router does, because it calls the client library.
+//! match on them without a wildcard. A node never converts between the two. The client library does.
 //!
 //! Types that need no change are the released ones, exported again. The server imports them from here, so that each can get a definition
 //! of its own later.
@@ -19,7 +19,7 @@ mod stream;
 mod trace;
 
 pub use code::Code;
-pub use operation::{Condition, Done, Operation, OperationResult};
+pub use operation::{Condition, Done, Operation, OperationResult, Step};
 pub use refusal::Refusal;
 pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged};

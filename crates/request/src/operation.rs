@@ -1,9 +1,10 @@
 //! Operations on one key, their conditions and their effects.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_types::{Key, Version};
+use ringfort_types::{FeatureLevel, Key, Version};
 
 use crate::Found;
 
@@ -33,6 +34,35 @@ pub enum Operation {
         /// The condition.
         condition: Condition,
     },
+    /// Sets the value, and keeps the deadline.
+    PutKeepingTtl {
+        /// The key.
+        key: Key,
+        /// The value.
+        value: Bytes,
+        /// The condition.
+        condition: Condition,
+    },
+    /// Adds to the number that the key holds.
+    Increment {
+        /// The key.
+        key: Key,
+        /// The amount and the bounds.
+        step: Step,
+        /// The time to live if the key is created. An existing key keeps its deadline.
+        ttl: Option<Duration>,
+        /// The condition.
+        condition: Condition,
+    },
+    /// Sets or removes the time to live of an existing key.
+    Expire {
+        /// The key.
+        key: Key,
+        /// The time to live. `None`: the key does not expire.
+        ttl: Option<Duration>,
+        /// The condition.
+        condition: Condition,
+    },
 }
 
 impl Operation {
@@ -40,14 +70,113 @@ impl Operation {
     #[must_use]
     pub fn key(&self) -> &Key {
         match self {
-            Self::Get { key } | Self::Put { key, .. } | Self::Delete { key, .. } => key,
+            Self::Get { key }
+            | Self::Put { key, .. }
+            | Self::Delete { key, .. }
+            | Self::PutKeepingTtl { key, .. }
+            | Self::Increment { key, .. }
+            | Self::Expire { key, .. } => key,
         }
     }
 
-    /// Whether it is a put or a delete.
+    /// The condition. A get has none.
+    #[must_use]
+    pub fn condition(&self) -> &Condition {
+        match self {
+            Self::Get { .. } => &Condition::Always,
+            Self::Put { condition, .. }
+            | Self::Delete { condition, .. }
+            | Self::PutKeepingTtl { condition, .. }
+            | Self::Increment { condition, .. }
+            | Self::Expire { condition, .. } => condition,
+        }
+    }
+
+    /// The condition of a write, to change it.
+    pub fn condition_mut(&mut self) -> Option<&mut Condition> {
+        match self {
+            Self::Get { .. } => None,
+            Self::Put { condition, .. }
+            | Self::Delete { condition, .. }
+            | Self::PutKeepingTtl { condition, .. }
+            | Self::Increment { condition, .. }
+            | Self::Expire { condition, .. } => Some(condition),
+        }
+    }
+
+    /// The value that it brings.
+    #[must_use]
+    pub fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { value, .. } | Self::PutKeepingTtl { value, .. } => Some(value),
+            Self::Get { .. }
+            | Self::Delete { .. }
+            | Self::Increment { .. }
+            | Self::Expire { .. } => None,
+        }
+    }
+
+    /// The time to live that it may give its key.
+    #[must_use]
+    pub fn ttl(&self) -> Option<Duration> {
+        match self {
+            Self::Put { ttl, .. } | Self::Increment { ttl, .. } | Self::Expire { ttl, .. } => *ttl,
+            Self::Get { .. } | Self::Delete { .. } | Self::PutKeepingTtl { .. } => None,
+        }
+    }
+
+    /// The size of the values in it: the one to write, and the one to compare.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        self.value().map_or(0, Bytes::len) + self.condition().value().map_or(0, <[u8]>::len)
+    }
+
+    /// Whether it may change the key.
     #[must_use]
     pub fn is_write(&self) -> bool {
         !matches!(self, Self::Get { .. })
+    }
+
+    /// Whether its result tells something about the value, so that it needs the permission to read.
+    #[must_use]
+    pub fn reveals_value(&self) -> bool {
+        matches!(self, Self::Get { .. } | Self::Increment { .. })
+            || self.condition().value().is_some()
+    }
+
+    /// The feature level that every replica must know.
+    #[must_use]
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Get { .. } | Self::Put { .. } | Self::Delete { .. }
+                if self.condition().value().is_none() =>
+            {
+                FeatureLevel::FIRST
+            }
+            _ => FeatureLevel::OPERATIONS,
+        }
+    }
+}
+
+/// What an increment adds, and the bounds of its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The amount. It may be negative.
+    pub by: i64,
+    /// The lowest result that is allowed.
+    pub min: i64,
+    /// The highest result that is allowed.
+    pub max: i64,
+}
+
+impl Step {
+    /// The length of the longest number as text.
+    pub const TEXT_BYTES_MAX: usize = 20;
+
+    /// A step without bounds.
+    #[must_use]
+    pub fn by(by: i64) -> Self {
+        Self { by, min: i64::MIN, max: i64::MAX }
     }
 }
 
@@ -65,6 +194,8 @@ pub enum Condition {
     VersionIn(Box<[Version]>),
     /// The key is at none of these versions. Version 0 in the list excludes an absent key.
     VersionNotIn(Box<[Version]>),
+    /// The key exists with this value.
+    ValueIs(Arc<[u8]>),
 }
 
 impl Condition {
@@ -74,12 +205,21 @@ impl Condition {
         if version == Version::ABSENT { Self::Absent } else { Self::VersionIn(Box::new([version])) }
     }
 
-    /// Whether the condition holds for the current version. 0: the key is absent.
+    /// The value that the key must have.
+    #[must_use]
+    pub fn value(&self) -> Option<&[u8]> {
+        match self {
+            Self::ValueIs(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// Whether the current version meets the condition. 0: the key is absent. The caller compares [`Self::value`].
     #[must_use]
     pub fn holds(&self, current: Version) -> bool {
         match self {
             Self::Always => true,
-            Self::Exists => current != Version::ABSENT,
+            Self::Exists | Self::ValueIs(_) => current != Version::ABSENT,
             Self::Absent => current == Version::ABSENT,
             Self::VersionIn(versions) => current != Version::ABSENT && versions.contains(&current),
             Self::VersionNotIn(versions) => !versions.contains(&current),
@@ -92,10 +232,17 @@ impl Condition {
 pub enum Done {
     /// A get. `None` if the key is absent.
     Got(Option<Found>),
-    /// A put, with the new version.
+    /// A put or a change of the time to live, with the new version.
     Put(Version),
     /// A delete, with the shard's revision. `None` if the key was absent.
     Deleted(Option<Version>),
+    /// An increment.
+    Incremented {
+        /// The new number.
+        value: i64,
+        /// The new version.
+        version: Version,
+    },
 }
 
 /// The result of an operation.
@@ -113,7 +260,7 @@ impl OperationResult {
     pub fn read_bytes(&self) -> usize {
         match &self.done {
             Done::Got(Some(found)) => found.value.len(),
-            Done::Got(None) | Done::Put(_) | Done::Deleted(_) => 0,
+            Done::Got(None) | Done::Put(_) | Done::Deleted(_) | Done::Incremented { .. } => 0,
         }
     }
 }

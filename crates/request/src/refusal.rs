@@ -16,7 +16,7 @@ pub struct Refusal {
     pub detail: Cow<'static, str>,
     /// The outcome of the write. `None` for reads.
     pub outcome: Option<Outcome>,
-    /// With [`Code::PreconditionFailed`]: the current version. 0: the key is absent.
+    /// If the state of the key is the reason: its version. 0: the key is absent.
     pub current_version: Option<Version>,
     /// For an atomic batch: the index of the operation at fault.
     pub failed_op: Option<usize>,
@@ -61,6 +61,13 @@ impl Refusal {
         };
         let refusal = Self::not_applied(Code::PreconditionFailed, detail);
         Self { current_version: Some(current), ..refusal }
+    }
+
+    /// Whether a shard remembers this refusal under the identity of the write. It then holds for all attempts.
+    #[must_use]
+    pub fn is_remembered(&self) -> bool {
+        matches!(self.code, Code::PreconditionFailed | Code::IdempotencyMismatch)
+            || self.current_version.is_some()
     }
 }
 

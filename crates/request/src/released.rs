@@ -1,29 +1,15 @@
-//! Conversions for code that uses the client library: requests to the released types, and results from them.
+//! Conversions between these types and the released ones, for the client library and the router.
 //!
-//! Keys and values are moved, not copied. No conversion has a wildcard, so a new variant or field of a request does not compile until
-//! it has a way through a router.
+//! Keys and values are moved, not copied. No conversion has a wildcard, so a new field of a request does not compile until it has a way
+//! through a router.
 
 use ringfort_types::{Code as ReleasedCode, Refusal as ReleasedRefusal, request as released};
 
-use crate::{
-    Batch, Code, Condition, Done, Get, List, Operation, OperationResult, Page, Refusal, Write,
-};
+use crate::{Code, Condition, Done, Get, List, Operation, OperationResult, Page, Refusal};
 
 impl From<Get> for released::Get {
     fn from(Get { key, consistency }: Get) -> Self {
         Self { key, consistency }
-    }
-}
-
-impl From<Write> for released::Write {
-    fn from(Write { operation, identity }: Write) -> Self {
-        Self { operation: operation.into(), identity }
-    }
-}
-
-impl From<Batch> for released::Batch {
-    fn from(Batch { operations, atomic, identity }: Batch) -> Self {
-        Self { operations: operations.into_iter().map(Into::into).collect(), atomic, identity }
     }
 }
 
@@ -42,38 +28,39 @@ impl From<released::List> for List {
     }
 }
 
-impl From<Operation> for released::Operation {
-    fn from(operation: Operation) -> Self {
+impl From<released::Operation> for Operation {
+    fn from(operation: released::Operation) -> Self {
         match operation {
-            Operation::Get { key } => Self::Get { key },
-            Operation::Put { key, value, ttl, condition } => {
+            released::Operation::Get { key } => Self::Get { key },
+            released::Operation::Put { key, value, ttl, condition } => {
                 Self::Put { key, value, ttl, condition: condition.into() }
             }
-            Operation::Delete { key, condition } => {
+            released::Operation::Delete { key, condition } => {
                 Self::Delete { key, condition: condition.into() }
             }
         }
     }
 }
 
-impl From<Condition> for released::Condition {
-    fn from(condition: Condition) -> Self {
+impl From<released::Condition> for Condition {
+    fn from(condition: released::Condition) -> Self {
         match condition {
-            Condition::Always => Self::Always,
-            Condition::Exists => Self::Exists,
-            Condition::Absent => Self::Absent,
-            Condition::VersionIn(versions) => Self::VersionIn(versions),
-            Condition::VersionNotIn(versions) => Self::VersionNotIn(versions),
+            released::Condition::Always => Self::Always,
+            released::Condition::Exists => Self::Exists,
+            released::Condition::Absent => Self::Absent,
+            released::Condition::VersionIn(versions) => Self::VersionIn(versions),
+            released::Condition::VersionNotIn(versions) => Self::VersionNotIn(versions),
         }
     }
 }
 
-impl From<released::OperationResult> for OperationResult {
-    fn from(released::OperationResult { done, replayed }: released::OperationResult) -> Self {
+/// An increment, which no released operation causes, counts as a put.
+impl From<OperationResult> for released::OperationResult {
+    fn from(OperationResult { done, replayed }: OperationResult) -> Self {
         let done = match done {
-            released::Done::Got(found) => Done::Got(found),
-            released::Done::Put(version) => Done::Put(version),
-            released::Done::Deleted(version) => Done::Deleted(version),
+            Done::Got(found) => released::Done::Got(found),
+            Done::Put(version) | Done::Incremented { version, .. } => released::Done::Put(version),
+            Done::Deleted(version) => released::Done::Deleted(version),
         };
         Self { done, replayed }
     }
@@ -142,14 +129,14 @@ mod tests {
     #[test]
     fn a_condition_keeps_its_meaning() {
         let versions = || Box::new([Version(1)]);
-        for condition in [
-            Condition::Always,
-            Condition::Exists,
-            Condition::Absent,
-            Condition::VersionIn(versions()),
-            Condition::VersionNotIn(versions()),
+        for released in [
+            released::Condition::Always,
+            released::Condition::Exists,
+            released::Condition::Absent,
+            released::Condition::VersionIn(versions()),
+            released::Condition::VersionNotIn(versions()),
         ] {
-            let released = released::Condition::from(condition.clone());
+            let condition = Condition::from(released.clone());
             for current in (0..3).map(Version) {
                 assert_eq!(released.holds(current), condition.holds(current), "{condition:?}");
             }

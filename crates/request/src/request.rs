@@ -27,10 +27,10 @@ pub struct Get {
     pub consistency: Consistency,
 }
 
-/// A write of one key. The operation is a put or a delete.
+/// A write of one key.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// The put or delete.
+    /// Any operation but a get.
     pub operation: Operation,
     /// Identifies the write for retries.
     pub identity: Identity,

@@ -116,10 +116,7 @@ impl RetryState {
             Failure::NotSent | Failure::NotLeader { .. } | Failure::Invalid => false,
             Failure::Lost | Failure::Malformed => true,
             Failure::Refused(refusal) => {
-                // The server remembers these responses under the write's identity, so they apply to all attempts.
-                let is_remembered =
-                    matches!(refusal.code, Code::PreconditionFailed | Code::IdempotencyMismatch);
-                if is_remembered && self.safety == RetrySafety::Idempotent {
+                if refusal.is_remembered() && self.safety == RetrySafety::Idempotent {
                     self.may_be_applied = false;
                 }
                 refusal.outcome != Some(Outcome::NotApplied)

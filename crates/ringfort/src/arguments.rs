@@ -2,7 +2,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use ringfort_types::NodeId;
@@ -16,6 +15,7 @@ mod certs;
 mod cluster;
 mod connection;
 mod doctor;
+pub(crate) mod in_place;
 
 pub(crate) use auth::{
     AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, UserArguments, UserCommand,
@@ -279,6 +279,11 @@ pub(crate) enum KvCommand {
     /// Remove a key; exits 1 if it is absent
     #[command(visible_aliases = ["delete", "rm"])]
     Del(DelArguments),
+    /// Add to a number and print it; exits 1 if the result would be outside the bounds
+    #[command(visible_alias = "increment")]
+    Incr(in_place::IncrArguments),
+    /// Set or remove the time to live of a key; exits 1 if it is absent
+    Expire(in_place::ExpireArguments),
     /// List keys in order
     #[command(visible_aliases = ["list", "ls"], after_help = SCAN_HELP)]
     Scan(ScanArguments),
@@ -291,6 +296,8 @@ impl KvCommand {
             Self::Put(arguments) => arguments.connection.output,
             Self::Get(arguments) => arguments.connection.output,
             Self::Del(arguments) => arguments.connection.output,
+            Self::Incr(arguments) => arguments.connection.output,
+            Self::Expire(arguments) => arguments.connection.output,
             Self::Scan(arguments) => arguments.connection.output,
         }
     }
@@ -303,9 +310,9 @@ pub(crate) struct PutArguments {
     /// The value; - reads it from standard input
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: OsString,
-    /// Let it expire after this time: 250ms, 30s, 1h30m, 7d
-    #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
-    pub(crate) ttl: Option<Duration>,
+    /// Let it expire after this time: 250ms, 30s, 1h30m, 7d; keep: leave its deadline as it is
+    #[arg(long, value_name = "TIME", value_parser = in_place::time_or("keep"))]
+    pub(crate) ttl: Option<in_place::TimeOrWord>,
     /// Only if the key is at this version; 0: only if it is absent
     #[arg(long, value_name = "VERSION")]
     pub(crate) if_version: Option<u64>,

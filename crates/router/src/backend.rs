@@ -111,16 +111,13 @@ impl Keys for RouterBackend {
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.write(envelope, &write.into()).await)
+        self.forward(context, async |nodes, envelope| nodes.forward_write(envelope, &write).await)
             .await
-            .map(Into::into)
     }
 
     async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
-        let results = self
-            .forward(context, async |nodes, envelope| nodes.batch(envelope, &batch.into()).await)
-            .await?;
-        Ok(results.into_iter().map(|result| Ok(result?.into())).collect())
+        self.forward(context, async |nodes, envelope| nodes.forward_batch(envelope, &batch).await)
+            .await
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {

@@ -25,6 +25,7 @@ mod engines;
 mod eviction;
 mod grpc;
 mod guide;
+mod in_place;
 mod lifecycle;
 mod listing;
 mod memory;

@@ -30,6 +30,8 @@ impl FeatureLevel {
     pub const RECOVERY: Self = Self::GOSSIP;
     /// Nodes produce streams for each other.
     pub const STREAMS: Self = Self(5);
+    /// Increments, changes of a time to live, and conditions on values.
+    pub const OPERATIONS: Self = Self::STREAMS;
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(5);
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_request::{
-    Batch, BatchResults, Code, Done, Limits, Operation, OperationResult, Refusal,
+    Batch, BatchResults, Code, Condition, Done, Limits, Operation, OperationResult, Refusal,
 };
 use tonic_types::pb::Status;
 
@@ -13,6 +13,7 @@ use super::v1::operation_result::Response;
 use super::{fields, status, v1};
 use crate::Keys;
 use crate::rules::batch;
+use crate::rules::operation::{condition_of_existence, condition_of_value};
 
 pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
     let limits = call.backend.limits();
@@ -53,8 +54,35 @@ fn operation_of(operation: v1::Operation, limits: Limits) -> Result<Operation, R
         Some(Op::Get(get)) => Ok(Operation::Get { key: fields::key(get.key)? }),
         Some(Op::Put(put)) => fields::put(put, limits),
         Some(Op::Delete(delete)) => fields::delete(delete.key, delete.if_version),
-        None => Err(fields::invalid("the operation has none of get, put and delete")),
+        Some(Op::PutKeepingTtl(put)) => fields::put_keeping_ttl(put, limits),
+        Some(Op::Increment(increment)) => fields::increment(increment),
+        Some(Op::Expire(expire)) => fields::expire(expire),
+        Some(Op::Conditional(conditional)) => conditional_of(conditional, limits),
+        None => {
+            Err(fields::invalid("the operation has none of get, put and delete, and no other op"))
+        }
     }
+}
+
+fn conditional_of(given: v1::operation::Conditional, limits: Limits) -> Result<Operation, Refusal> {
+    use v1::operation::conditional::{Condition as If, Op as Write};
+    let op = given.op.map(|write| match write {
+        Write::Put(put) => Op::Put(put),
+        Write::Delete(delete) => Op::Delete(delete),
+        Write::PutKeepingTtl(put) => Op::PutKeepingTtl(put),
+        Write::Increment(increment) => Op::Increment(increment),
+        Write::Expire(expire) => Op::Expire(expire),
+    });
+    let mut operation = operation_of(v1::Operation { op }, limits)?;
+    let Some(condition @ Condition::Always) = operation.condition_mut() else {
+        return Err(fields::invalid("if_version, if_exists and if_value exclude each other"));
+    };
+    *condition = match given.condition {
+        Some(If::IfExists(exists)) => condition_of_existence(exists),
+        Some(If::IfValue(value)) => condition_of_value(&value, limits.value_bytes_max)?,
+        None => return Err(fields::invalid("conditional has neither if_exists nor if_value")),
+    };
+    Ok(operation)
 }
 
 /// Refuses the gets that do not fit into the answer, which is one message in memory. The writes are done, and keep their results.
@@ -78,6 +106,9 @@ fn result_of(result: Result<OperationResult, Refusal>) -> v1::OperationResult {
         Done::Got(found) => Response::Get(fields::got(found)),
         Done::Put(version) => Response::Put(v1::PutResponse { version: version.0, replayed }),
         Done::Deleted(version) => Response::Delete(fields::deleted(version, replayed)),
+        Done::Incremented { value, version } => {
+            Response::Increment(v1::IncrementResponse { value, version: version.0, replayed })
+        }
     });
     v1::OperationResult { status: Some(status), response }
 }

@@ -9,7 +9,7 @@ use ringfort_types::{Key, SessionId, Version};
 
 use super::v1;
 use crate::rules::identity;
-use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
+use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key, step_of};
 
 const NANOS_PER_MS: u32 = 1_000_000;
 
@@ -39,6 +39,35 @@ pub(super) fn put(put: v1::operation::Put, limits: Limits) -> Result<Operation, 
 
 pub(super) fn delete(bytes: Bytes, if_version: Option<u64>) -> Result<Operation, Refusal> {
     Ok(Operation::Delete { key: key(bytes)?, condition: condition_of(if_version)? })
+}
+
+pub(super) fn put_keeping_ttl(
+    put: v1::operation::Put,
+    limits: Limits,
+) -> Result<Operation, Refusal> {
+    if put.ttl.is_some() {
+        return Err(invalid("a put that keeps the time to live has no ttl"));
+    }
+    check_value(&put.value, limits.value_bytes_max)?;
+    let condition = condition_of(put.if_version)?;
+    Ok(Operation::PutKeepingTtl { key: key(put.key)?, value: put.value, condition })
+}
+
+pub(super) fn increment(increment: v1::operation::Increment) -> Result<Operation, Refusal> {
+    Ok(Operation::Increment {
+        key: key(increment.key)?,
+        step: step_of(increment.by, increment.min, increment.max)?,
+        ttl: increment.ttl.map(ttl).transpose()?,
+        condition: condition_of(increment.if_version)?,
+    })
+}
+
+pub(super) fn expire(expire: v1::operation::Expire) -> Result<Operation, Refusal> {
+    Ok(Operation::Expire {
+        key: key(expire.key)?,
+        ttl: expire.ttl.map(ttl).transpose()?,
+        condition: condition_of(expire.if_version)?,
+    })
 }
 
 /// Rounds up, because a key never expires early.

@@ -16,10 +16,13 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 18] = [
+pub const METHODS: [MethodInfo; 21] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
+    row("/ringfort.v1.KV/PutKeepingTtl", Keys, Method::PutKeepingTtl),
+    row("/ringfort.v1.KV/Increment", Keys, Method::Increment),
+    row("/ringfort.v1.KV/Expire", Keys, Method::Expire),
     row("/ringfort.v1.KV/Batch", Keys, Method::Batch),
     row("/ringfort.v1.KV/Scan", Keys, Method::Scan),
     row("/ringfort.v1.KV/OpenSession", Identity, Method::OpenSession),
@@ -61,6 +64,9 @@ pub(super) enum Method {
     Get,
     Put,
     Delete,
+    PutKeepingTtl,
+    Increment,
+    Expire,
     Batch,
     Scan,
     OpenSession,
@@ -82,7 +88,9 @@ impl Method {
     pub(super) fn kind(self) -> OperationKind {
         match self {
             Self::Get => OperationKind::Get,
-            Self::Put => OperationKind::Put,
+            Self::Put | Self::PutKeepingTtl => OperationKind::Put,
+            Self::Increment => OperationKind::Increment,
+            Self::Expire => OperationKind::Expire,
             Self::Delete => OperationKind::Delete,
             Self::Batch => OperationKind::Batch,
             Self::Scan => OperationKind::List,
@@ -95,6 +103,9 @@ impl Method {
         match self {
             Self::Put
             | Self::Delete
+            | Self::PutKeepingTtl
+            | Self::Increment
+            | Self::Expire
             | Self::Batch
             | Self::OpenSession
             | Self::DrainNode
@@ -123,13 +134,13 @@ impl Method {
 
     /// Whether its request needs admission. The others are small, and bounded by their number.
     pub(super) fn has_values(self) -> bool {
-        matches!(self, Self::Put | Self::Batch)
+        matches!(self, Self::Put | Self::PutKeepingTtl | Self::Batch)
     }
 
     /// The limit of a request message.
     pub(super) fn limit(self, limits: Limits) -> Limit {
         let (bytes_max, setting) = match self {
-            Self::Put => (
+            Self::Put | Self::PutKeepingTtl => (
                 limits.value_bytes_max + FIELDS_BYTES_MAX,
                 "limits.max_value_bytes, and room for the other fields",
             ),

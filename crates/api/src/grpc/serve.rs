@@ -17,7 +17,7 @@ use super::compression::Compression;
 use super::inbox::Inbox;
 use super::method::{self, Method, MethodInfo};
 use super::tally::Tally;
-use super::{batch, cluster, health, kv, metadata, reflection, scan, status};
+use super::{batch, cluster, fields, health, kv, metadata, reflection, scan, status};
 use crate::access::Access;
 use crate::http::connection::link::Link;
 use crate::http::request::head::Head;
@@ -189,7 +189,10 @@ impl<B: Backend> Arrival<B> {
     async fn dispatch(&self, method: Method, call: &mut Call<'_, B>) -> Result<(), Refusal> {
         match method {
             Method::Get => kv::get(call).await,
-            Method::Put => kv::put(call).await,
+            Method::Put => kv::put(call, fields::put).await,
+            Method::PutKeepingTtl => kv::put(call, fields::put_keeping_ttl).await,
+            Method::Increment => kv::increment(call).await,
+            Method::Expire => kv::expire(call).await,
             Method::Delete => kv::delete(call).await,
             Method::Batch => batch::serve(call).await,
             Method::Scan => scan::serve(call).await,

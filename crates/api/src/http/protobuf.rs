@@ -112,6 +112,9 @@ fn result_of(result: Result<OperationResult, Refusal>) -> gateway::OperationResu
                 (Some(found.version.0), Some(found.value), found.ttl_ms);
         }
         Done::Put(version) => result.version = Some(version.0),
+        Done::Incremented { value, version } => {
+            (result.version, result.value) = (Some(version.0), Some(value.to_string().into()));
+        }
         Done::Deleted(version) => {
             (result.deleted, result.version) =
                 (Some(version.is_some()), version.map(|version| version.0));

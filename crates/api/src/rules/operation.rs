@@ -1,9 +1,9 @@
-//! The limits of one operation: key, value, time to live and condition.
+//! The limits of one operation: key, value, time to live, step and condition.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{Code, Condition, Refusal};
+use ringfort_request::{Code, Condition, Refusal, Step};
 use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
 use ringfort_types::{KeyError, Version};
 
@@ -45,4 +45,29 @@ pub(crate) fn condition_of(if_version: Option<u64>) -> Result<Condition, Refusal
             Err(Refusal::not_applied(Code::InvalidArgument, detail))
         }
     }
+}
+
+/// The step of an increment. Without `by` it adds 1.
+pub(crate) fn step_of(
+    by: Option<i64>,
+    min: Option<i64>,
+    max: Option<i64>,
+) -> Result<Step, Refusal> {
+    let step =
+        Step { by: by.unwrap_or(1), min: min.unwrap_or(i64::MIN), max: max.unwrap_or(i64::MAX) };
+    if step.min > step.max {
+        return Err(Refusal::not_applied(Code::InvalidArgument, "min is above max"));
+    }
+    Ok(step)
+}
+
+/// The condition that `if_exists` states.
+pub(crate) fn condition_of_existence(exists: bool) -> Condition {
+    if exists { Condition::Exists } else { Condition::Absent }
+}
+
+/// The condition that `if_value` states.
+pub(crate) fn condition_of_value(value: &Bytes, bytes_max: usize) -> Result<Condition, Refusal> {
+    check_value(value, bytes_max)?;
+    Ok(Condition::ValueIs(value[..].into()))
 }

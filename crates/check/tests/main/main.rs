@@ -4,6 +4,7 @@
 mod batches;
 mod brute;
 mod command;
+mod counters;
 mod generate;
 mod large;
 mod model;

@@ -1,5 +1,5 @@
 //! Parses histories with one event per line. Times are in microseconds:
-//! `times key what [if=VERSION|absent|exists] [ttl=MS] [stale=US] [write=N] [batch=N/POSITION] [each=N/POSITION] => answer`,
+//! `times key what [if=VERSION|absent|exists] [ttl=MS] [max=N] [stale=US] [write=N] [batch=N/POSITION] [each=N/POSITION] => answer`,
 //! `batch` is an atomic batch, and `each` one that is not.
 
 use ringfort_check::{Condition, Event, Member, Operation, Outcome, Rule, check};
@@ -10,15 +10,16 @@ fn parse(line: &str) -> Event {
     let (invoked, returned) = words.next().unwrap().split_once("..").unwrap();
     let key = words.next().unwrap().to_owned();
     let what = words.next().unwrap();
-    let value = (what == "put").then(|| words.next().unwrap().to_owned());
+    let value = matches!(what, "put" | "rewrite").then(|| words.next().unwrap().to_owned());
     let (mut condition, mut ttl_ms, mut batch) = (Condition::Always, None, None);
-    let (mut staleness_us, mut write) = (None, None);
+    let (mut staleness_us, mut write, mut max) = (None, None, None);
     for word in words {
         match word.split_once('=').unwrap() {
             ("if", "absent") => condition = Condition::Absent,
             ("if", "exists") => condition = Condition::Exists,
             ("if", version) => condition = Condition::Version(version.parse().unwrap()),
             ("ttl", ttl) => ttl_ms = Some(ttl.parse().unwrap()),
+            ("max", bound) => max = Some(bound.parse().unwrap()),
             ("stale", bound) => staleness_us = Some(bound.parse().unwrap()),
             ("write", number) => write = Some(number.parse().unwrap()),
             (kind, place) => {
@@ -35,6 +36,11 @@ fn parse(line: &str) -> Event {
         client: 1,
         key,
         operation: match value {
+            Some(value) if what == "rewrite" => {
+                Operation::Rewrite { value: value.parse().unwrap() }
+            }
+            None if what == "increment" => Operation::Increment { max, ttl_ms },
+            None if what == "expire" => Operation::Expire { ttl_ms },
             Some(value) => Operation::Put { value, condition, ttl_ms },
             None if what == "delete" => Operation::Delete { condition },
             None => Operation::Get,

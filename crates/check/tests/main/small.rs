@@ -129,7 +129,7 @@ fn tamper(history: &mut Vec<Event>, random: &mut Random) {
                 }
             }
             Operation::Delete { condition } => *condition = Condition::Exists,
-            Operation::Get => event.staleness_us = None,
+            _ => event.staleness_us = None,
         },
         11 if event.write.is_none() && event.batch.is_none() => {
             history.remove(at);

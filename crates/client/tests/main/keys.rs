@@ -173,7 +173,8 @@ async fn a_batch_has_a_result_for_each_operation() {
 #[tokio::test]
 async fn a_batch_that_cannot_be_written_down_is_not_sent() {
     let fake = Fake::start(Vec::new()).await;
-    let operation = Operation::Delete { key: key(b"a"), condition: Condition::Exists };
+    let condition = Condition::VersionNotIn([Version(1)].into());
+    let operation = Operation::Delete { key: key(b"a"), condition };
     let error = fake.client().batch(&[operation], false, None).await.unwrap_err();
     assert_eq!((error.outcome(), error.attempts), (Some(Outcome::NotApplied), 0));
     assert!(fake.seen().is_empty());

@@ -37,7 +37,7 @@ use eviction::{Action, Orders, Passes};
 pub use layout::{KeyRequest, Layout};
 pub use parts::{Part, PartId, Waiter};
 use parts::{Split, SplitRequests};
-use sessions::{Held, SessionLevel, Sessions};
+use sessions::{Held, LevelReport, LevelState, Sessions};
 use streams::{Leaders, PageRead, Streams};
 pub use streams::{StreamInput, StreamStats};
 use waits::Waits;
@@ -56,11 +56,11 @@ pub struct CoordinatorMessage(Message);
 
 #[derive(Clone, Debug)]
 enum Message {
-    /// A worker asks whether the feature level allows sessions.
+    /// A worker asks which feature levels the cluster has.
     AskLevel {
         from: usize,
     },
-    Level(SessionLevel),
+    Level(LevelReport),
     Survey(Monotonic),
     Surveyed(EvictionSurvey, Holdings),
     Search {
@@ -293,10 +293,11 @@ impl<W: Waiter> Coordinator<W> {
         while let Some(message) = self.own.pop_front() {
             match message {
                 Message::AskLevel { from } => {
-                    let level = member.map(|member| self.waits.session_level(now, member));
-                    self.send(from, Message::Level(level.unwrap_or(SessionLevel::Prevented)));
+                    let level = member.map(|member| self.waits.level_report(now, member));
+                    let unknown = || LevelReport::all(LevelState::Prevented);
+                    self.send(from, Message::Level(level.unwrap_or_else(unknown)));
                 }
-                Message::Level(level) => self.handle_level(now, worker, level),
+                Message::Level(level) => self.handle_level(now, worker, &level),
                 Message::Survey(at) => {
                     self.send(0, Message::Surveyed(worker.eviction_survey(at), worker.holdings()));
                 }
@@ -323,12 +324,12 @@ impl<W: Waiter> Coordinator<W> {
         }
     }
 
-    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker<W>, level: SessionLevel) {
-        let (ended, verdict) = self.sessions.handle_level(now, level);
-        for Held { waiter, context, request, .. } in ended {
-            let at_once = with_waiter(waiter, |waiter| match &verdict {
+    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker<W>, report: &LevelReport) {
+        for (held, verdict) in self.sessions.handle_level(now, report) {
+            let Held { waiter, context, request, .. } = held;
+            let at_once = with_waiter(waiter, |waiter| match verdict {
                 Ok(()) => self.execute(now, worker, &context, request, waiter),
-                Err(refusal) => Some(Err(refusal.clone())),
+                Err(refusal) => Some(Err(refusal)),
             });
             self.effects.extend(at_once);
         }

@@ -1,13 +1,13 @@
-//! Checks the session of a write before it goes to its shards. That needs no other node.
+//! Checks the session of a write, and the feature level that it needs, before it goes to its shards. That needs no other node.
 //!
-//! No write of a session passes before this node has seen the feature level for sessions. Leaders rely on that. Only the first worker knows
-//! whether the level is about to rise, so writes wait here while it is asked.
+//! No write passes before this node has seen the level for its session and its operations. Leaders rely on that. Only the first worker
+//! knows whether the level is about to rise, so writes wait here while it is asked.
 
 use std::time::Duration;
 
 use ringfort_request::{Code, Context, Identity, Operation, Refusal};
 use ringfort_types::limits::VERSION_MAX;
-use ringfort_types::{ClusterId, Monotonic};
+use ringfort_types::{ClusterId, FeatureLevel, Monotonic};
 
 use super::layout::KeyRequest;
 
@@ -18,15 +18,59 @@ const ASK_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) const NO_LEVEL: &str =
     "not all nodes are known to support sessions: start or upgrade them, or use an idempotency key";
 
-/// Whether the feature level allows sessions.
+/// Whether the cluster has a feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SessionLevel {
-    /// It does. It never falls.
+pub(super) enum LevelState {
+    /// It has. The level never falls.
     Reached,
     /// No node is known to keep it from rising.
     Expected,
     /// A node is silent, or runs an earlier version.
     Prevented,
+}
+
+/// What the first worker knows about the levels that writes need.
+#[derive(Clone, Debug)]
+pub(super) struct LevelReport {
+    pub(super) sessions: LevelState,
+    pub(super) operations: LevelState,
+    /// The nodes that prevent the level for operations, as text.
+    pub(super) lacking: String,
+}
+
+impl LevelReport {
+    pub(super) fn all(state: LevelState) -> Self {
+        Self { sessions: state, operations: state, lacking: String::new() }
+    }
+
+    fn state(&self, level: FeatureLevel) -> LevelState {
+        if level > FeatureLevel::SESSIONS { self.operations } else { self.sessions }
+    }
+
+    fn verdict(&self, level: FeatureLevel) -> Result<(), Refusal> {
+        const NEEDS: &str =
+            "increment, expire, ttl=keep and if_value need a version that has them on all nodes";
+        const FINISH: &str = "`ringfort cluster upgrade finish` ends an upgrade that is held";
+        let (code, detail) = match self.state(level) {
+            LevelState::Reached => return Ok(()),
+            // The node that opened the session has seen the level, so the client can go there.
+            _ if level <= FeatureLevel::SESSIONS => (Code::Unavailable, NO_LEVEL.to_owned()),
+            LevelState::Expected => (Code::Unavailable, format!("{NEEDS}; {FINISH}")),
+            LevelState::Prevented => {
+                (Code::Conflict, format!("{NEEDS}: start or upgrade {}; {FINISH}", self.lacking))
+            }
+        };
+        Err(Refusal::not_applied(code, detail))
+    }
+}
+
+/// The feature level that a request needs.
+fn level_of(request: &KeyRequest) -> FeatureLevel {
+    let own = match request.identity() {
+        Some(Identity::Session { .. }) => FeatureLevel::SESSIONS,
+        _ => FeatureLevel::FIRST,
+    };
+    request.operations().iter().map(Operation::level).fold(own, FeatureLevel::max)
 }
 
 /// Until when a request with this deadline waits for the level. Half of its time is left for the write.
@@ -48,7 +92,8 @@ pub(super) struct Held<W> {
 #[derive(Debug)]
 pub(super) struct Sessions<W> {
     cluster: ClusterId,
-    has_level: bool,
+    /// The cluster is known to have this level.
+    level: FeatureLevel,
     /// In order of arrival.
     held: Vec<Held<W>>,
     bytes: usize,
@@ -62,7 +107,15 @@ pub(super) struct Sessions<W> {
 impl<W> Sessions<W> {
     pub(super) fn new(cluster: ClusterId, requests_max: usize, bytes_max: usize) -> Self {
         let (held, ask_due) = (Vec::new(), None);
-        Self { cluster, has_level: false, held, bytes: 0, requests_max, bytes_max, ask_due }
+        Self {
+            cluster,
+            level: FeatureLevel::FIRST,
+            held,
+            bytes: 0,
+            requests_max,
+            bytes_max,
+            ask_due,
+        }
     }
 
     /// Checks the session of a request, if it has one. Returns whether the request may be executed now. Otherwise it has to be held.
@@ -70,8 +123,9 @@ impl<W> Sessions<W> {
     /// # Errors
     /// The write must not be executed.
     pub(super) fn check(&self, context: &Context, request: &KeyRequest) -> Result<bool, Refusal> {
+        let has_level = level_of(request) <= self.level;
         let Some(&Identity::Session { session, sequence, lowest_open }) = request.identity() else {
-            return Ok(true);
+            return Ok(has_level);
         };
         if !(1..=VERSION_MAX).contains(&sequence) {
             let detail = "the sequence number of a write is from 1 to 2^53 - 1";
@@ -86,7 +140,7 @@ impl<W> Sessions<W> {
                 "the sequence number is below the lowest open one; the write was not executed";
             return Err(Refusal::not_applied(Code::SessionExpired, detail));
         }
-        Ok(self.has_level)
+        Ok(has_level)
     }
 
     /// Holds a write until the level is known.
@@ -104,7 +158,7 @@ impl<W> Sessions<W> {
         if self.held.is_empty() {
             self.ask_due = Some(now);
         } else if self.held.len() >= self.requests_max || self.bytes + bytes > self.bytes_max {
-            let detail = "too many writes wait until all nodes are known to support sessions";
+            let detail = "too many writes wait until all nodes are known to support them";
             return Err(Refusal::not_applied(Code::Overloaded, detail));
         }
         self.bytes += bytes;
@@ -123,28 +177,33 @@ impl<W> Sessions<W> {
         self.ask_due.take_if(|due| *due <= now).is_some()
     }
 
-    /// Handles the first worker's answer. Returns the writes that wait no longer, and whether they may be executed.
+    /// Handles the first worker's answer. Returns the writes that wait no longer, each with whether it may be executed.
     pub(super) fn handle_level(
         &mut self,
         now: Monotonic,
-        level: SessionLevel,
-    ) -> (Vec<Held<W>>, Result<(), Refusal>) {
-        self.has_level |= level == SessionLevel::Reached;
-        let ends = |held: &mut Held<W>| level != SessionLevel::Expected || held.until <= now;
-        let ended: Vec<_> = self.held.extract_if(.., ends).collect();
-        self.bytes -= ended.iter().map(|held| held.bytes).sum::<usize>();
+        report: &LevelReport,
+    ) -> Vec<(Held<W>, Result<(), Refusal>)> {
+        for level in [FeatureLevel::SESSIONS, FeatureLevel::OPERATIONS] {
+            if report.state(level) == LevelState::Reached {
+                self.level = self.level.max(level);
+            }
+        }
+        let ends = |held: &mut Held<W>| {
+            report.state(level_of(&held.request)) != LevelState::Expected || held.until <= now
+        };
+        let judge = |held: Held<W>| {
+            self.bytes -= held.bytes;
+            let verdict = report.verdict(level_of(&held.request));
+            (held, verdict)
+        };
+        let ended = self.held.extract_if(.., ends).map(judge).collect();
         self.ask_due = (!self.held.is_empty()).then(|| now + ASK_INTERVAL);
-        // The node that opened the session has seen the level, so the client can go there.
-        let refusal = || Refusal::not_applied(Code::Unavailable, NO_LEVEL);
-        (ended, self.has_level.then_some(()).ok_or_else(refusal))
+        ended
     }
 }
 
 fn bytes_of(operation: &Operation) -> usize {
-    match operation {
-        Operation::Put { key, value, .. } => key.as_bytes().len() + value.len(),
-        Operation::Get { key } | Operation::Delete { key, .. } => key.as_bytes().len(),
-    }
+    operation.key().as_bytes().len() + operation.value_bytes()
 }
 
 #[cfg(test)]
@@ -181,10 +240,11 @@ mod tests {
         held.map_err(|refusal| refusal.code)
     }
 
-    fn answer(sessions: &mut Sessions<u64>, ms: u64, level: SessionLevel) -> (Vec<u64>, bool) {
+    fn answer(sessions: &mut Sessions<u64>, ms: u64, level: LevelState) -> (Vec<u64>, bool) {
         assert!(sessions.poll_question(at(ms)) && !sessions.poll_question(at(ms)));
-        let (ended, verdict) = sessions.handle_level(at(ms), level);
-        (ended.into_iter().map(|held| held.waiter).collect(), verdict.is_ok())
+        let ended = sessions.handle_level(at(ms), &LevelReport::all(level));
+        let passes = ended.iter().any(|(_, verdict)| verdict.is_ok());
+        (ended.into_iter().map(|(held, _)| held.waiter).collect(), passes)
     }
 
     #[test]
@@ -201,21 +261,43 @@ mod tests {
     fn a_write_waits_for_an_expected_level_for_half_its_time_and_three_seconds_at_most() {
         let mut sessions = Sessions::new(CLUSTER, 9, 99);
         [1000, 60_000].into_iter().try_for_each(|ms| hold(&mut sessions, ms)).unwrap();
-        assert_eq!(answer(&mut sessions, 490, SessionLevel::Expected), (vec![], false));
-        assert_eq!(answer(&mut sessions, 500, SessionLevel::Expected), (vec![1000], false));
-        assert_eq!(answer(&mut sessions, 3000, SessionLevel::Expected), (vec![60_000], false));
+        assert_eq!(answer(&mut sessions, 490, LevelState::Expected), (vec![], false));
+        assert_eq!(answer(&mut sessions, 500, LevelState::Expected), (vec![1000], false));
+        assert_eq!(answer(&mut sessions, 3000, LevelState::Expected), (vec![60_000], false));
         assert_eq!(sessions.due(), None);
+    }
+
+    #[test]
+    fn a_new_operation_is_refused_with_the_node_that_lacks_it_while_sessions_pass() {
+        let key = Key::new("k").unwrap();
+        let operation = Operation::Expire { key, ttl: None, condition: Condition::Always };
+        let expire = KeyRequest::Write(Write { operation, identity: Identity::None });
+        let mut sessions = Sessions::new(CLUSTER, 9, 99);
+        sessions.hold(at(0), &context(1000), expire.clone(), || 0).unwrap();
+        hold(&mut sessions, 1000).unwrap();
+        let report = LevelReport {
+            sessions: LevelState::Reached,
+            operations: LevelState::Prevented,
+            lacking: "node3".into(),
+        };
+        let [(_, Err(refusal)), (_, Ok(()))] = &sessions.handle_level(at(0), &report)[..] else {
+            panic!("one write is refused, and one passes");
+        };
+        assert!(refusal.detail.contains("start or upgrade node3"), "{refusal}");
+        assert_eq!(sessions.check(&context(1), &expire), Ok(false));
+        sessions.handle_level(at(1), &LevelReport::all(LevelState::Reached));
+        assert_eq!(sessions.check(&context(1), &expire), Ok(true));
     }
 
     #[test]
     fn waiting_writes_are_limited_and_end_together() {
         for (requests_max, bytes_max, level) in
-            [(2, 99, SessionLevel::Reached), (9, 8, SessionLevel::Prevented)]
+            [(2, 99, LevelState::Reached), (9, 8, LevelState::Prevented)]
         {
             let mut sessions = Sessions::new(CLUSTER, requests_max, bytes_max);
             let held = [1000, 2000, 3000].map(|ms| hold(&mut sessions, ms));
             assert_eq!(held, [Ok(()), Ok(()), Err(Code::Overloaded)]);
-            let passes = level == SessionLevel::Reached;
+            let passes = level == LevelState::Reached;
             assert_eq!(answer(&mut sessions, 0, level), (vec![1000, 2000], passes));
             assert_eq!(sessions.check(&context(1), &write(CLUSTER, 1, 1)), Ok(passes));
             assert_eq!(sessions.bytes, 0);

@@ -11,7 +11,7 @@ use ringfort_types::{
     Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, SessionId, Version, join_names,
 };
 
-use super::sessions::{NO_LEVEL, SessionLevel, level_deadline};
+use super::sessions::{LevelReport, LevelState, NO_LEVEL, level_deadline};
 use crate::member::Member;
 
 /// A node that has not gossiped for this long cannot be reached. Nodes gossip every second.
@@ -152,9 +152,12 @@ impl Waits {
         });
     }
 
-    /// Whether the feature level allows sessions.
-    pub(super) fn session_level(&self, now: Monotonic, member: &Member) -> SessionLevel {
-        Knowledge { now, me: self.me, started: self.started, member }.session_level()
+    /// Whether the cluster has the feature levels that writes need.
+    pub(super) fn level_report(&self, now: Monotonic, member: &Member) -> LevelReport {
+        let knowledge = Knowledge { now, me: self.me, started: self.started, member };
+        let (operations, lacking) = knowledge.level_state(FeatureLevel::OPERATIONS);
+        let (sessions, _) = knowledge.level_state(FeatureLevel::SESSIONS);
+        LevelReport { sessions, operations, lacking: lacking.unwrap_or_default() }
     }
 }
 
@@ -242,25 +245,27 @@ impl Knowledge<'_> {
     }
 
     fn session(&self, principal: &Principal, random: u64) -> Tested {
-        let (level, cluster) = (self.session_level(), self.member.map().cluster_id());
+        let (level, _) = self.level_state(FeatureLevel::SESSIONS);
+        let cluster = self.member.map().cluster_id();
         let result = match level {
-            SessionLevel::Reached => {
+            LevelState::Reached => {
                 Ok(Waited::Session(SessionId::issue(random, cluster, principal)))
             }
             _ => Err(Refusal::not_applied(Code::Conflict, NO_LEVEL)),
         };
-        (result, level != SessionLevel::Expected)
+        (result, level != LevelState::Expected)
     }
 
-    fn session_level(&self) -> SessionLevel {
-        if self.member.map().settings().feature_level >= FeatureLevel::SESSIONS {
-            return SessionLevel::Reached;
+    /// Whether the cluster has a level, and the nodes that prevent it.
+    fn level_state(&self, level: FeatureLevel) -> (LevelState, Option<String>) {
+        if self.member.map().settings().feature_level >= level {
+            return (LevelState::Reached, None);
         }
-        let prevents = |node| match self.member.peer_status(node) {
-            Some(_) => !self.supports(node, FeatureLevel::SESSIONS),
+        let lacking = self.others(|node| match self.member.peer_status(node) {
+            Some(_) => !self.supports(node, level),
             None => !self.is_recent(self.started),
-        };
-        self.others(prevents).map_or(SessionLevel::Expected, |_| SessionLevel::Prevented)
+        });
+        (if lacking.is_some() { LevelState::Prevented } else { LevelState::Expected }, lacking)
     }
 
     /// Whether another node can be reached, and has announced this level.

@@ -66,11 +66,7 @@ impl Forwardable for Request {
 
     fn bytes(&self) -> usize {
         let of = |operation: &Operation| {
-            let value = match operation {
-                Operation::Put { value, .. } => value.len(),
-                Operation::Get { .. } | Operation::Delete { .. } => 0,
-            };
-            size_of::<Operation>() + operation.key().as_bytes().len() + value
+            size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes()
         };
         match self {
             Self::Get(get) => get.key.as_bytes().len(),

@@ -350,9 +350,5 @@ impl<W> Worker<W> {
 
 /// Bytes of the values that operations write to the log.
 fn value_bytes(operations: &[Operation]) -> usize {
-    let of = |operation: &Operation| match operation {
-        Operation::Put { value, .. } => value.len(),
-        Operation::Get { .. } | Operation::Delete { .. } => 0,
-    };
-    operations.iter().map(of).sum()
+    operations.iter().map(Operation::value_bytes).sum()
 }

@@ -6,7 +6,8 @@ use ringfort_log::Headroom;
 use ringfort_replica::ReadResult;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_request::{
-    Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Write,
+    Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Step,
+    Write,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
@@ -325,11 +326,17 @@ impl<W> Worker<W> {
     }
 }
 
-/// Bytes that a command's puts add to a store.
+/// Bytes that a command's writes add to a store.
 pub(super) fn growth_of(operations: &[Operation]) -> u64 {
-    let of = |operation: &Operation| match operation {
-        Operation::Put { key, value, .. } => growth((key.as_bytes().len() + value.len()) as u64),
-        Operation::Get { .. } | Operation::Delete { .. } => 0,
+    let of = |operation: &Operation| {
+        let value = match operation {
+            Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
+            Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
+            Operation::Get { .. } | Operation::Delete { .. } | Operation::Expire { .. } => {
+                return 0;
+            }
+        };
+        growth((operation.key().as_bytes().len() + value) as u64)
     };
     operations.iter().map(of).sum()
 }

@@ -110,6 +110,7 @@ impl State {
                 }
             }
             Operation::Get { .. } => {}
+            other => panic!("the model lacks {other:?}"),
         }
     }
 }

@@ -390,7 +390,7 @@ pub struct Write {
 pub struct Operation {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::What", tags = "2, 3, 4")]
+    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7")]
     pub what: ::core::option::Option<operation::What>,
 }
 /// Nested message and enum types in `Operation`.
@@ -403,7 +403,37 @@ pub mod operation {
         Put(super::Put),
         #[prost(message, tag = "4")]
         Delete(super::Delete),
+        /// This and the following ones need feature level 5. `ttl_ms` is absent.
+        #[prost(message, tag = "5")]
+        PutKeepingTtl(super::Put),
+        #[prost(message, tag = "6")]
+        Increment(super::Increment),
+        #[prost(message, tag = "7")]
+        Expire(super::Expire),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Increment {
+    #[prost(sint64, tag = "1")]
+    pub by: i64,
+    /// The bounds of the result, inclusive.
+    #[prost(sint64, tag = "2")]
+    pub min: i64,
+    #[prost(sint64, tag = "3")]
+    pub max: i64,
+    /// Applies if the key is created.
+    #[prost(uint64, optional, tag = "4")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, boxed, tag = "5")]
+    pub condition: ::core::option::Option<::prost::alloc::boxed::Box<Condition>>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Expire {
+    /// Absent: the key does not expire.
+    #[prost(uint64, optional, tag = "1")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, boxed, tag = "2")]
+    pub condition: ::core::option::Option<::prost::alloc::boxed::Box<Condition>>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Read {}
@@ -415,21 +445,24 @@ pub struct Put {
     #[prost(uint64, optional, tag = "2")]
     pub ttl_ms: ::core::option::Option<u64>,
     /// Absent: no condition.
-    #[prost(message, optional, tag = "3")]
-    pub condition: ::core::option::Option<Condition>,
+    #[prost(message, optional, boxed, tag = "3")]
+    pub condition: ::core::option::Option<::prost::alloc::boxed::Box<Condition>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delete {
-    #[prost(message, optional, tag = "1")]
-    pub condition: ::core::option::Option<Condition>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub condition: ::core::option::Option<::prost::alloc::boxed::Box<Condition>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
     #[prost(enumeration = "condition::Kind", tag = "1")]
     pub kind: i32,
-    /// For the last two kinds.
+    /// For the two kinds about versions.
     #[prost(uint64, repeated, tag = "2")]
     pub versions: ::prost::alloc::vec::Vec<u64>,
+    /// For the last kind.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: ::prost::bytes::Bytes,
 }
 /// Nested message and enum types in `Condition`.
 pub mod condition {
@@ -451,6 +484,8 @@ pub mod condition {
         Absent = 2,
         VersionIn = 3,
         VersionNotIn = 4,
+        /// Needs feature level 5.
+        ValueIs = 5,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -464,6 +499,7 @@ pub mod condition {
                 Self::Absent => "KIND_ABSENT",
                 Self::VersionIn => "KIND_VERSION_IN",
                 Self::VersionNotIn => "KIND_VERSION_NOT_IN",
+                Self::ValueIs => "KIND_VALUE_IS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -474,6 +510,7 @@ pub mod condition {
                 "KIND_ABSENT" => Some(Self::Absent),
                 "KIND_VERSION_IN" => Some(Self::VersionIn),
                 "KIND_VERSION_NOT_IN" => Some(Self::VersionNotIn),
+                "KIND_VALUE_IS" => Some(Self::ValueIs),
                 _ => None,
             }
         }
@@ -614,7 +651,7 @@ pub struct ReadResult {
 pub struct OperationResult {
     #[prost(bool, tag = "6")]
     pub replayed: bool,
-    #[prost(oneof = "operation_result::Done", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "operation_result::Done", tags = "1, 2, 3, 4, 5, 7")]
     pub done: ::core::option::Option<operation_result::Done>,
 }
 /// Nested message and enum types in `OperationResult`.
@@ -627,7 +664,7 @@ pub mod operation_result {
         /// A get of an absent key.
         #[prost(message, tag = "2")]
         Missing(super::Missing),
-        /// A put: the new version.
+        /// A put or an expire: the new version.
         #[prost(uint64, tag = "3")]
         Put(u64),
         /// A delete of a key that was there: the shard's revision.
@@ -636,7 +673,16 @@ pub mod operation_result {
         /// A delete of an absent key.
         #[prost(message, tag = "5")]
         DeletedNothing(super::Missing),
+        #[prost(message, tag = "7")]
+        Incremented(super::Incremented),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Incremented {
+    #[prost(sint64, tag = "1")]
+    pub value: i64,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Missing {}

@@ -138,7 +138,7 @@ type Case<'a> = (u8, &'a [u8], &'a [u8], usize, usize);
 fn a_frame_of_tiny_items_is_refused() {
     let message = size_of::<peer::Consensus>();
     let request = size_of::<peer::Request>();
-    let operation = size_of::<peer::Operation>();
+    let operation = size_of::<peer::Operation>() + size_of::<peer::Condition>();
     let answer = size_of::<peer::Response>();
     let each = size_of::<peer::BatchResult>();
     let refusal = size_of::<peer::Refusal>();
@@ -231,7 +231,7 @@ fn malformed_requests_are_refused_with_the_field() {
     };
     let fine = || put(b"k", |_| ());
     let key = |key: &'static [u8]| Some(Identity::IdempotencyKey(Bytes::from_static(key)));
-    let unknown = peer::Condition { kind: 9, versions: Vec::new() };
+    let unknown = Box::new(peer::Condition { kind: 9, ..Default::default() });
     let part = |positions| {
         What::Part(peer::Operations { operations: vec![fine()], positions, identity: None })
     };

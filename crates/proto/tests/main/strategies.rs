@@ -15,7 +15,7 @@ use ringfort_raft::{
 };
 use ringfort_request::{
     Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
-    OperationResult, Page, Principal, Refusal, Request, Response, Trace, Write,
+    OperationResult, Page, Principal, Refusal, Request, Response, Step, Trace, Write,
 };
 use ringfort_types::{
     Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
@@ -134,17 +134,30 @@ fn condition() -> BoxedStrategy<Condition> {
         Just(Condition::Absent),
         versions().prop_map(Condition::VersionIn),
         versions().prop_map(Condition::VersionNotIn),
+        bytes(0..40).prop_map(|value| Condition::ValueIs(value[..].into())),
     ]
     .boxed()
 }
 
 fn write_operation() -> BoxedStrategy<Operation> {
-    let ttl = option::of((1_u64..=864_000_000_000).prop_map(Duration::from_millis));
+    let ttl = || option::of((1_u64..=864_000_000_000).prop_map(Duration::from_millis));
     prop_oneof![
-        (key(), bytes(0..40), ttl, condition()).prop_map(|(key, value, ttl, condition)| {
+        (key(), bytes(0..40), ttl(), condition()).prop_map(|(key, value, ttl, condition)| {
             Operation::Put { key, value, ttl, condition }
         }),
         (key(), condition()).prop_map(|(key, condition)| Operation::Delete { key, condition }),
+        (key(), bytes(0..40), condition())
+            .prop_map(|(key, value, condition)| Operation::PutKeepingTtl { key, value, condition }),
+        (key(), any::<[i64; 3]>(), ttl(), condition()).prop_map(
+            |(key, [by, min, max], ttl, condition)| {
+                Operation::Increment { key, step: Step { by, min, max }, ttl, condition }
+            }
+        ),
+        (key(), ttl(), condition()).prop_map(|(key, ttl, condition)| Operation::Expire {
+            key,
+            ttl,
+            condition
+        }),
     ]
     .boxed()
 }
@@ -229,6 +242,7 @@ fn answered() -> BoxedStrategy<OperationResult> {
     let done = prop_oneof![
         option::of(found()).prop_map(Done::Got),
         version().prop_map(Done::Put),
+        (any::<i64>(), version()).prop_map(|(value, version)| Done::Incremented { value, version }),
         option::of(version()).prop_map(Done::Deleted),
     ];
     (done, any::<bool>()).prop_map(|(done, replayed)| OperationResult { done, replayed }).boxed()

@@ -1,11 +1,11 @@
 //! The state machine of a shard. It is deterministic: state and answers depend only on the entries.
 //!
 //! Invariants:
-//! - Every applied put or delete increases the revision by one. It never decreases, so a key never
+//! - Every applied write increases the revision by one. It never decreases, so a key never
 //!   has the same version twice.
-//! - No clock is read. A key exists until an Expire command with its version removes it.
+//! - No clock is read. A key exists until an Expire command removes it.
 //! - A write with an idempotency key or a session is executed at most once while its answer is
-//!   remembered. A failed condition is remembered too; a refusal is not.
+//!   remembered. A failed condition or a key that does not suit is remembered too; a refusal is not.
 //! - A failed atomic batch leaves no change.
 
 use std::collections::BTreeMap;
@@ -25,6 +25,7 @@ pub use due::ExpiredKeys;
 pub(crate) use operate::READ_BYTES_MAX;
 pub use recovery::NewHistory;
 
+mod counter;
 mod due;
 mod identity;
 mod operate;
@@ -46,7 +47,16 @@ pub enum Reply {
         /// For an atomic batch: the position of the failed operation, from 0.
         operation: Option<usize>,
     },
-    /// The gets of this entry would read more than an entry may, and nothing changed.
+    /// The key does not suit the operation, and nothing changed.
+    Unsuitable {
+        /// What is wrong.
+        why: Unsuitable,
+        /// The current version; 0 if the key does not exist.
+        current: Version,
+        /// For an atomic batch: the position of the failed operation, from 0.
+        operation: Option<usize>,
+    },
+    /// The operations of this entry would read more than an entry may, and nothing changed.
     TooLarge,
     /// The identity belongs to another request.
     Mismatch,
@@ -56,6 +66,19 @@ pub enum Reply {
     SessionFull,
     /// Expired keys were removed.
     Expired,
+}
+
+/// Why a key does not suit an operation. The numbers are stored in remembered answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unsuitable {
+    /// It does not exist.
+    Absent = 1,
+    /// Its value is not a number.
+    NotANumber = 2,
+    /// The sum does not fit into 64 bits.
+    Overflow = 3,
+    /// The sum is outside the bounds.
+    OutOfBounds = 4,
 }
 
 /// The answer to one command.
@@ -129,7 +152,7 @@ pub struct Machine {
     /// Remembered answers that were repeated since the last batch. Many retries of a few bytes each
     /// may ask for the same large answer, so the copies share memory.
     replayed: BTreeMap<Bytes, Bytes>,
-    /// Bytes that the gets of the current entry have read.
+    /// Bytes of whole values that the current entry has read.
     read_bytes: usize,
     /// No remembered answer expires before this time. `None`: there are no remembered answers.
     next_forget: Option<ShardTime>,
@@ -140,10 +163,11 @@ pub struct Machine {
     removed: Removed,
 }
 
-/// The time of the entry that is being applied.
+/// The time and the feature level of the entry that is being applied.
 #[derive(Clone, Copy, Debug)]
 struct EntryContext {
     stamp: ShardTime,
+    level: FeatureLevel,
 }
 
 /// The group's configuration in its store, as of the applied position. `None` if the store contains
@@ -303,7 +327,7 @@ impl Machine {
         let malformed = |source| MachineError::Entry { index: position.index, source };
         let mut reader = PayloadReader::new(payload.clone(), self.known).map_err(malformed)?;
         self.meta.time = self.meta.time.max(reader.stamp);
-        let at = EntryContext { stamp: self.meta.time };
+        let at = EntryContext { stamp: self.meta.time, level: reader.level };
         if self.next_forget.is_some_and(|due| due <= at.stamp) {
             // Deleting expired answers scans the store, so the staged changes must be written
             // first.
@@ -360,7 +384,7 @@ impl Machine {
             Command::Operations(operations) => self.execute_identified(engine, at, operations),
             Command::Expire(due) => {
                 for (data_key, version) in due {
-                    self.expire(engine, &data_key, version)?;
+                    self.expire(engine, at, &data_key, version)?;
                 }
                 Ok(Answer { reply: Reply::Expired, replayed: false })
             }

@@ -1,12 +1,12 @@
-//! Executes operations on the staged state: gets, puts, deletes and expiry.
+//! Executes operations on the staged state: reads, writes and expiry.
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Done, Found};
+use ringfort_request::{Done, Found, Step};
 use ringfort_types::limits::VERSION_MAX;
-use ringfort_types::{ShardTime, Version};
+use ringfort_types::{FeatureLevel, ShardTime, Version};
 
-use super::{EntryContext, Machine, MachineError, Reply};
+use super::{EntryContext, Machine, MachineError, Reply, Unsuitable, counter};
 use crate::command::{Action, CommandOperation, Operations};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 
@@ -51,23 +51,56 @@ impl Machine {
         operation: CommandOperation,
     ) -> Result<Result<Done, Rejection>, MachineError> {
         let CommandOperation { data_key, condition, action } = operation;
-        let before = self.before(engine, &data_key, action == Action::Get)?;
+        let is_get = action == Action::Get;
+        let mut before = self.before(engine, &data_key, is_get)?;
         let current = before.as_ref().map_or(Version::ABSENT, |before| before.head.version);
         if !condition.holds(current) {
             return Ok(Err(Rejection::Condition(current)));
         }
-        Ok(Ok(match action {
-            Action::Get => {
-                self.read_bytes += before.as_ref().map_or(0, |before| before.value_len);
-                if self.read_bytes > READ_BYTES_MAX {
-                    return Ok(Err(Rejection::TooLarge));
-                }
-                Done::Got(before.map(|before| before.found(at.stamp)))
+        let old_len = before.as_ref().map_or(0, |before| before.value_len);
+        if let Some(wanted) = condition.value() {
+            let is_equal = wanted.len() == old_len
+                && self.before(engine, &data_key, true)?.is_some_and(|old| old.value == wanted);
+            if !is_equal {
+                return Ok(Err(Rejection::Condition(current)));
             }
+        }
+        if is_get || matches!(action, Action::SetTtl(_)) {
+            self.read_bytes += old_len;
+            if self.read_bytes > READ_BYTES_MAX {
+                return Ok(Err(Rejection::TooLarge));
+            }
+        }
+        let old_due = before.as_ref().map(|before| before.head.due);
+        let unsuitable = |why| Ok(Err(Rejection::Unsuitable(why, current)));
+        Ok(Ok(match action {
+            Action::Get => Done::Got(before.map(|before| before.found(at.stamp))),
             Action::Put { ttl_ms, value } => {
-                Done::Put(self.put(at, data_key, (value, ttl_ms), before.as_ref()))
+                Done::Put(self.put(data_key, value, deadline(at, ttl_ms), before.as_ref()))
             }
             Action::Delete => Done::Deleted(before.map(|before| self.delete(&data_key, &before))),
+            Action::PutKeepingTtl(value) => {
+                Done::Put(self.put(data_key, value, old_due.flatten(), before.as_ref()))
+            }
+            Action::Increment { ttl_ms, step } => {
+                // A longer value is no number. It counts as empty, and is not read.
+                if (1..=Step::TEXT_BYTES_MAX).contains(&old_len) {
+                    before = self.before(engine, &data_key, true)?;
+                }
+                let value = match counter::add(before.as_ref().map(|old| &old.value[..]), step) {
+                    Ok(value) => value,
+                    Err(why) => return unsuitable(why),
+                };
+                let due = old_due.unwrap_or_else(|| deadline(at, ttl_ms));
+                let version = self.put(data_key, value.to_string().into(), due, before.as_ref());
+                Done::Incremented { value, version }
+            }
+            Action::SetTtl(ttl_ms) => {
+                let Some(old) = self.before(engine, &data_key, true)? else {
+                    return unsuitable(Unsuitable::Absent);
+                };
+                Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
+            }
         }))
     }
 
@@ -93,14 +126,12 @@ impl Machine {
 
     fn put(
         &mut self,
-        at: EntryContext,
         data_key: Bytes,
-        (value, ttl_ms): (Bytes, Option<u64>),
+        value: Bytes,
+        due: Option<ShardTime>,
         before: Option<&OldValue>,
     ) -> Version {
         let version = self.next_version();
-        // Time stamps are rounded down to milliseconds. The additional one prevents early expiry.
-        let due = ttl_ms.map(|ttl| ShardTime(at.stamp.0.saturating_add(ttl).saturating_add(1)));
         self.remove_old_value(&data_key, before);
         self.meta.keys += 1;
         self.meta.bytes += key_and_value_bytes(&data_key, value.len());
@@ -144,15 +175,22 @@ impl Machine {
         Ok(())
     }
 
-    /// Removes a key if it still has this version.
+    /// Removes a key if it still has this version, or has expired.
+    ///
+    /// The leader takes the version from its store. An increment that is only in the log raises it, but keeps the deadline.
     pub(super) fn expire(
         &mut self,
         engine: &dyn StorageEngine,
+        at: EntryContext,
         data_key: &Bytes,
         version: Version,
     ) -> Result<(), MachineError> {
+        let is_meant = |head: Head| {
+            let has_expired = head.due.is_some_and(|due| due <= at.stamp);
+            head.version == version || (has_expired && at.level >= FeatureLevel::OPERATIONS)
+        };
         let before = self.before(engine, data_key, false)?;
-        if let Some(before) = before.filter(|before| before.head.version == version) {
+        if let Some(before) = before.filter(|before| is_meant(before.head)) {
             let is_early = before.head.due.is_some_and(|due| due > self.meta.time);
             self.removed.evicted_keys += u64::from(is_early);
             self.delete(data_key, &before);
@@ -181,7 +219,12 @@ impl Machine {
     }
 }
 
-/// Limits the bytes of values that the gets of one entry may read. All replicas must agree, so it
+fn deadline(at: EntryContext, ttl_ms: Option<u64>) -> Option<ShardTime> {
+    // Time stamps are rounded down to milliseconds. The additional one prevents early expiry.
+    ttl_ms.map(|ttl| ShardTime(at.stamp.0.saturating_add(ttl).saturating_add(1)))
+}
+
+/// Limits the bytes of values that one entry may read, or write again with another deadline. All replicas must agree, so it
 /// is a constant. A leader already refuses requests that it knows to exceed the limit.
 pub(crate) const READ_BYTES_MAX: usize = 128 << 20;
 
@@ -189,7 +232,9 @@ pub(crate) const READ_BYTES_MAX: usize = 128 << 20;
 enum Rejection {
     /// The condition does not hold for this version.
     Condition(Version),
-    /// The gets of the entry have read too much.
+    /// The key at this version does not suit the operation.
+    Unsuitable(Unsuitable, Version),
+    /// The entry has read too much.
     TooLarge,
 }
 
@@ -197,6 +242,7 @@ impl Rejection {
     fn reply(self, operation: Option<usize>) -> Reply {
         match self {
             Self::Condition(current) => Reply::PreconditionFailed { current, operation },
+            Self::Unsuitable(why, current) => Reply::Unsuitable { why, current, operation },
             Self::TooLarge => Reply::TooLarge,
         }
     }

@@ -58,7 +58,7 @@ impl Machine {
         let confirmed = self.revision();
         self.apply_all(engine, unconfirmed)?;
         self.meta.revision = self.meta.revision.max(history.revision.0);
-        for data_key in self.keys_put(unconfirmed)? {
+        for data_key in self.keys_written(unconfirmed)? {
             self.renew_version(engine, data_key, confirmed)?;
         }
         self.configuration = history.configuration;
@@ -91,8 +91,8 @@ impl Machine {
         result
     }
 
-    /// The data keys of all puts in these entries.
-    fn keys_put(&self, entries: &[Entry]) -> Result<BTreeSet<Bytes>, MachineError> {
+    /// The data keys of all writes in these entries.
+    fn keys_written(&self, entries: &[Entry]) -> Result<BTreeSet<Bytes>, MachineError> {
         let mut keys = BTreeSet::new();
         for entry in entries {
             if entry.payload.is_empty() || !matches!(Configuration::of_entry(entry), Ok(None)) {
@@ -104,8 +104,8 @@ impl Machine {
             while let Some(command) = reader.command().map_err(malformed)? {
                 let Command::Operations(command) = command else { continue };
                 let operations = command.operations.into_iter();
-                let puts = operations.filter(|put| matches!(put.action, Action::Put { .. }));
-                keys.extend(puts.map(|put| put.data_key));
+                let writes = operations.filter(|operation| operation.action != Action::Get);
+                keys.extend(writes.map(|write| write.data_key));
             }
         }
         Ok(keys)

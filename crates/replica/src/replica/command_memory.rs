@@ -30,7 +30,7 @@ const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// Memory that a command needs, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandMemory {
-    /// Values that its gets read.
+    /// Values that it reads.
     pub read: usize,
     /// Its remembered answers.
     pub remembered: u64,
@@ -48,26 +48,29 @@ impl<'a> LargestPuts<'a> {
         operation: &'a Operation,
         stored: impl FnOnce(&Key) -> usize,
     ) -> usize {
-        match operation {
-            Operation::Put { key, value, .. } => {
-                let largest = self.0.entry(key).or_default();
-                *largest = value.len().max(*largest);
-                0
-            }
-            Operation::Delete { .. } => 0,
-            // A conditional put may have no effect.
-            Operation::Get { key } => stored(key).max(self.0.get(key).copied().unwrap_or(0)),
+        let key = operation.key();
+        if let Some(value) = operation.value() {
+            let largest = self.0.entry(key).or_default();
+            *largest = value.len().max(*largest);
+        }
+        // A conditional put may have no effect.
+        match reads_whole_value(operation) {
+            true => stored(key).max(self.0.get(key).copied().unwrap_or(0)),
+            false => 0,
         }
     }
 }
 
+/// A change of the time to live reads the value too, because the engine stores both together.
+fn reads_whole_value(operation: &Operation) -> bool {
+    matches!(operation, Operation::Get { .. } | Operation::Expire { .. })
+}
+
 /// The large values that operations write, with their keys.
 pub(super) fn large_puts(operations: &[Operation]) -> impl Iterator<Item = (Key, usize)> {
-    operations.iter().filter_map(|operation| match operation {
-        Operation::Put { key, value, .. } if value.len() >= LARGE_VALUE_BYTES => {
-            Some((key.clone(), value.len()))
-        }
-        _ => None,
+    operations.iter().filter_map(|operation| {
+        let bytes = operation.value()?.len();
+        (bytes >= LARGE_VALUE_BYTES).then(|| (operation.key().clone(), bytes))
     })
 }
 
@@ -89,7 +92,7 @@ impl Replica {
     ) -> CommandMemory {
         let is_remembered = *identity != CommandIdentity::None;
         let mut memory = CommandMemory::default();
-        let reads = !operations.iter().all(Operation::is_write);
+        let reads = operations.iter().any(reads_whole_value);
         if !is_remembered && !reads {
             return memory;
         }
@@ -102,7 +105,8 @@ impl Replica {
             memory.read += read;
             if is_remembered {
                 let scope = 2 * operation.key().as_bytes().len();
-                memory.remembered += (RECORD_BYTES + scope + read) as u64;
+                let answer = if operation.is_write() { 0 } else { read };
+                memory.remembered += (RECORD_BYTES + scope + answer) as u64;
             }
         }
         memory

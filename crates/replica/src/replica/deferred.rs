@@ -85,11 +85,7 @@ impl DeferredCommands {
 }
 
 fn bytes_of(operation: &Operation) -> usize {
-    let value = match operation {
-        Operation::Put { value, .. } => value.len(),
-        Operation::Get { .. } | Operation::Delete { .. } => 0,
-    };
-    size_of::<Operation>() + operation.key().as_bytes().len() + value
+    size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes()
 }
 
 impl Replica {

@@ -1,4 +1,4 @@
-//! The deadlines of puts that a leader has proposed and not applied yet. The store does not have
+//! The deadlines of writes that a leader has proposed and not applied yet. The store does not have
 //! them, so the leader cannot tell from it which keys have expired.
 
 use std::collections::VecDeque;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringfort_request::Operation;
 use ringfort_types::{Index, ShardTime};
 
-/// Knows the earliest deadline of all pending puts.
+/// Knows the earliest deadline of all pending writes.
 #[derive(Debug, Default)]
 pub(super) struct PendingDeadlines {
     /// The shortest time to live in the queue.
@@ -19,10 +19,8 @@ pub(super) struct PendingDeadlines {
 
 impl PendingDeadlines {
     pub(super) fn handle_queued(&mut self, operations: &[Operation]) {
-        for operation in operations {
-            if let Operation::Put { ttl: Some(ttl), .. } = *operation {
-                self.queued = Some(self.queued.map_or(ttl, |queued| queued.min(ttl)));
-            }
+        for ttl in operations.iter().filter_map(Operation::ttl) {
+            self.queued = Some(self.queued.map_or(ttl, |queued| queued.min(ttl)));
         }
     }
 
@@ -43,7 +41,7 @@ impl PendingDeadlines {
         while self.proposed.pop_front_if(|(proposed, _)| *proposed <= index).is_some() {}
     }
 
-    /// No pending put expires before this time. `None`: none has a time to live.
+    /// No pending write expires before this time. `None`: none has a time to live.
     pub(super) fn earliest(&self) -> Option<ShardTime> {
         self.proposed.front().map(|(_, due)| *due)
     }

@@ -46,9 +46,12 @@ impl Replica {
         atomic: bool,
         operations: &[Operation],
     ) -> Result<(), MachineError> {
+        // The node that accepted the request has seen these levels, even if this node's copy of the catalog is older.
         if matches!(identity, CommandIdentity::Session(_)) {
-            // The node that accepted the request has seen this level, even if this node's copy of the catalog is older.
             self.raise_level(FeatureLevel::SESSIONS);
+        }
+        for operation in operations {
+            self.raise_level(operation.level());
         }
         self.expire_touched(engine, now, operations)?;
         let identity = &*self.canonical_identity(engine, identity, operations)?;

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use ringfort_replica::command::{
     Action, Command, CommandIdentity, DecodeError, PayloadBuilder, PayloadReader, SessionWrite,
 };
-use ringfort_request::{Condition, Operation};
+use ringfort_request::{Condition, Operation, Step};
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
 const NEWEST: FeatureLevel = FeatureLevel::NEWEST;
@@ -31,17 +31,30 @@ fn condition() -> impl Strategy<Value = Condition> {
         Just(Condition::Absent),
         versions().prop_map(Condition::VersionIn),
         versions().prop_map(Condition::VersionNotIn),
+        bytes(40).prop_map(|value| Condition::ValueIs(value[..].into())),
     ]
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
-    let ttl = proptest::option::of((1..u64::MAX / 2).prop_map(Duration::from_millis));
+    let ttl = || proptest::option::of((1..u64::MAX / 2).prop_map(Duration::from_millis));
     prop_oneof![
         key().prop_map(|key| Operation::Get { key }),
-        (key(), bytes(500), ttl, condition()).prop_map(|(key, value, ttl, condition)| {
+        (key(), bytes(500), ttl(), condition()).prop_map(|(key, value, ttl, condition)| {
             Operation::Put { key, value, ttl, condition }
         }),
         (key(), condition()).prop_map(|(key, condition)| Operation::Delete { key, condition }),
+        (key(), bytes(500), condition())
+            .prop_map(|(key, value, condition)| Operation::PutKeepingTtl { key, value, condition }),
+        (key(), any::<[i64; 3]>(), ttl(), condition()).prop_map(
+            |(key, [by, min, max], ttl, condition)| {
+                Operation::Increment { key, step: Step { by, min, max }, ttl, condition }
+            }
+        ),
+        (key(), ttl(), condition()).prop_map(|(key, ttl, condition)| Operation::Expire {
+            key,
+            ttl,
+            condition
+        }),
     ]
 }
 
@@ -84,15 +97,16 @@ proptest! {
             for (read, built) in read.operations.iter().zip(operations) {
                 prop_assert_eq!(&read.data_key[..5], [1, 0, 0, 0, 3]);
                 prop_assert_eq!(&read.data_key[5..], built.key().as_bytes());
-                match (built, &read.action) {
-                    (Operation::Get { .. }, Action::Get) | (Operation::Delete { .. }, Action::Delete) => {}
-                    (Operation::Put { value, ttl, condition, .. }, Action::Put { ttl_ms, value: read_value }) => {
-                        prop_assert_eq!(value, read_value);
-                        prop_assert_eq!(ttl.map(|ttl| ttl.as_millis()), ttl_ms.map(u128::from));
-                        prop_assert_eq!(condition, &read.condition);
-                    }
-                    other => panic!("{other:?}"),
-                }
+                prop_assert_eq!(&read.condition, built.condition());
+                let ttl_ms = built.ttl().map(|ttl| u64::try_from(ttl.as_millis()).unwrap());
+                prop_assert_eq!(&read.action, &match built.clone() {
+                    Operation::Get { .. } => Action::Get,
+                    Operation::Delete { .. } => Action::Delete,
+                    Operation::Put { value, .. } => Action::Put { ttl_ms, value },
+                    Operation::PutKeepingTtl { value, .. } => Action::PutKeepingTtl(value),
+                    Operation::Increment { step, .. } => Action::Increment { ttl_ms, step },
+                    Operation::Expire { .. } => Action::SetTtl(ttl_ms),
+                });
             }
         }
         prop_assert_eq!(reader.command().unwrap(), None);

@@ -8,6 +8,7 @@ mod codec;
 mod counting;
 mod determinism;
 mod idempotency;
+mod in_place;
 mod machine;
 mod on_disk;
 mod recovery;

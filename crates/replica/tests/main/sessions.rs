@@ -26,12 +26,12 @@ fn pass(bench: &mut Bench, millis: u64) {
     bench.machine = machine(&bench.engine, 2);
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 /// The records of the store from a kind on.
-fn records(bench: &Bench, kind: u8) -> Vec<String> {
+pub(crate) fn records(bench: &Bench, kind: u8) -> Vec<String> {
     let mut records = Vec::new();
     let mut add = |key: &[u8], value: &[u8]| {
         records.push(format!("{}={}", hex(key), hex(value)));

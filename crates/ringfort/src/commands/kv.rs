@@ -3,13 +3,17 @@
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_client::{DeleteOptions, ListQuery, PutOptions, random_idempotency_key};
+use ringfort_client::{
+    DeleteOptions, Increment, ListQuery, PutOptions, WriteOptions, random_idempotency_key,
+};
 use ringfort_types::request::{Condition, Consistency, Item};
 use ringfort_types::{Key, Version};
 use serde_json::{Map, json};
 
+use crate::arguments::in_place::{ExpireArguments, IncrArguments, TimeOrWord};
 use crate::arguments::{DelArguments, GetArguments, KvCommand, PutArguments, ScanArguments};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -29,6 +33,8 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
         KvCommand::Put(arguments) => put(arguments).await,
         KvCommand::Get(arguments) => get(arguments).await,
         KvCommand::Del(arguments) => delete(arguments).await,
+        KvCommand::Incr(arguments) => increment(arguments).await,
+        KvCommand::Expire(arguments) => expire(arguments).await,
         KvCommand::Scan(arguments) => scan(arguments).await,
     };
     ended.map_err(|failure| failure.in_format(format))
@@ -48,24 +54,73 @@ fn identity() -> Result<Option<String>, Failure> {
 async fn put(arguments: PutArguments) -> Result<Exit, Failure> {
     let key = key(arguments.key)?;
     let format = arguments.connection.output;
-    if arguments.ttl.is_some_and(|ttl| ttl.is_zero()) {
-        return Err(Failure::usage("--ttl: at least 1ms"));
-    }
+    let ttl = positive(arguments.ttl.and_then(TimeOrWord::time), "--ttl")?;
     let client = arguments.connection.client()?;
     let value = value(arguments.value)?;
-    let condition = match (arguments.if_absent, arguments.if_version) {
-        (true, _) => Condition::Absent,
-        (_, Some(version)) => Condition::version(Version(version)),
-        _ => Condition::Always,
+    let if_version = if arguments.if_absent { Some(0) } else { arguments.if_version };
+    let written = if arguments.ttl == Some(TimeOrWord::Word) {
+        let options = write_options(if_version)?;
+        let put = async || client.put_keeping_ttl(&key, value.clone(), &options).await;
+        arguments.connection.call(&client, put).await?
+    } else {
+        let options =
+            PutOptions { ttl, condition: condition(if_version), idempotency_key: identity()? };
+        let put = async || client.put(&key, value.clone(), &options).await;
+        arguments.connection.call(&client, put).await?
     };
-    let options = PutOptions { ttl: arguments.ttl, condition, idempotency_key: identity()? };
-    let put = async || client.put(&key, value.clone(), &options).await;
-    let version = arguments.connection.call(&client, put).await?.version;
+    Ok(say_version(written.version, format))
+}
+
+fn say_version(version: Version, format: Format) -> Exit {
     match format {
         Format::Table => output::say(&format!("version {version}")),
         Format::Json => output::print_answer(&json!({ "version": version.0 })),
     }
+    Exit::Done
+}
+
+fn positive(ttl: Option<Duration>, name: &str) -> Result<Option<Duration>, Failure> {
+    match ttl {
+        Some(Duration::ZERO) => Err(Failure::usage(format_args!("{name}: at least 1ms"))),
+        ttl => Ok(ttl),
+    }
+}
+
+fn condition(if_version: Option<u64>) -> Condition {
+    if_version.map(|version| Condition::version(Version(version))).unwrap_or_default()
+}
+
+fn write_options(if_version: Option<u64>) -> Result<WriteOptions, Failure> {
+    let options = WriteOptions::default().condition(condition(if_version));
+    Ok(identity()?.into_iter().fold(options, WriteOptions::idempotency_key))
+}
+
+async fn increment(arguments: IncrArguments) -> Result<Exit, Failure> {
+    let key = key(arguments.key)?;
+    let (min, max) = (arguments.min.unwrap_or(i64::MIN), arguments.max.unwrap_or(i64::MAX));
+    if min > max {
+        return Err(Failure::usage("--min is above --max"));
+    }
+    let mut step = Increment::by(arguments.by).min(min).max(max);
+    if let Some(ttl) = positive(arguments.ttl, "--ttl")? {
+        step = step.ttl(ttl);
+    }
+    let (client, options) = (arguments.connection.client()?, write_options(arguments.if_version)?);
+    let increment = async || client.increment(&key, step, &options).await;
+    let result = arguments.connection.call(&client, increment).await?;
+    output::print_answer(&match arguments.connection.output {
+        Format::Table => json!(result.value),
+        Format::Json => json!({ "value": result.value.to_string(), "version": result.version.0 }),
+    });
     Ok(Exit::Done)
+}
+
+async fn expire(arguments: ExpireArguments) -> Result<Exit, Failure> {
+    let (key, ttl) = (key(arguments.key)?, positive(arguments.ttl.time(), "TIME")?);
+    let (client, options) = (arguments.connection.client()?, write_options(arguments.if_version)?);
+    let expire = async || client.expire(&key, ttl, &options).await;
+    let written = arguments.connection.call(&client, expire).await?;
+    Ok(say_version(written.version, arguments.connection.output))
 }
 
 /// The value as it was given, or all of standard input for `-`.
@@ -134,9 +189,8 @@ async fn delete(arguments: DelArguments) -> Result<Exit, Failure> {
     let key = key(arguments.key)?;
     let format = arguments.connection.output;
     let client = arguments.connection.client()?;
-    let condition = arguments.if_version.map(|version| Condition::version(Version(version)));
     let options =
-        DeleteOptions { condition: condition.unwrap_or_default(), idempotency_key: identity()? };
+        DeleteOptions { condition: condition(arguments.if_version), idempotency_key: identity()? };
     let delete = async || client.delete(&key, &options).await;
     let version = arguments.connection.call(&client, delete).await?.version;
     match (version, format) {

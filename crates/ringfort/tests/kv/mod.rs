@@ -235,3 +235,22 @@ fn an_interrupted_bench_cleans_up() {
         assert_eq!(String::from_utf8_lossy(&keys()), "");
     }
 }
+
+#[test]
+fn counters_and_times_to_live_change_in_place() {
+    let target = Target::start();
+    let ttl_ms =
+        || target.run(&["kv", "get", "n", "-o", "json"]).exits(0).json()["ttl_ms"].as_u64();
+    target.run(&["kv", "expire", "n", "1h"]).exits(1);
+    assert_eq!(target.run(&["kv", "incr", "n", "--ttl", "1h"]).exits(0).text(), "1\n");
+    let lowered = target.run(&["kv", "incr", "n", "--by", "-3", "--min", "-2", "-o", "json"]);
+    assert_eq!(lowered.exits(0).json()["value"], "-2");
+    target.run(&["kv", "incr", "n", "--by", "-1", "--min", "-2"]).exits(1);
+    target.run(&["kv", "incr", "n", "--min", "2", "--max", "1"]).exits(2);
+    target.run(&["kv", "put", "n", "text", "--ttl", "keep"]).exits(0);
+    assert!(ttl_ms().is_some());
+    assert!(target.run(&["kv", "incr", "n"]).exits(3).stderr.contains("not a 64-bit decimal"));
+    target.run(&["kv", "expire", "n", "0s"]).exits(2);
+    target.run(&["kv", "expire", "n", "none"]).exits(0);
+    assert_eq!(ttl_ms(), None);
+}

@@ -1,5 +1,6 @@
 //! The client library with real nodes.
 
+mod counters;
 mod nginx;
 mod streams;
 

@@ -41,6 +41,8 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv put", "k v", Permission, 0),
     ("kv get", "k", Permission, 0),
     ("kv scan", "k", Permission, 0),
+    ("kv incr", "kn", Permission, 0),
+    ("kv expire", "kn 1h", Permission, 0),
     ("kv del", "k", Permission, 0),
     ("bench", "--requests 2 --connections 1 --warmup 0ms", Permission, 0),
     ("doctor", "", Permission, 0),

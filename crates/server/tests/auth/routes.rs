@@ -20,7 +20,8 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "auth/token" => "password",
         "/metrics" => "metrics",
         "kv" | "kv/{key}" if matches!(method, "GET" | "HEAD") => "read",
-        "kv/{key}" | "batch" => "write",
+        "kv/{key}" | "expire/{key}" | "batch" => "write",
+        "increment/{key}" => "read+write",
         "cluster"
         | "diagnostics"
         | "cluster/settings"
@@ -41,6 +42,8 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
     let target = path.replace("{key}", "a").replace("{name}", "spare").replace("{id}", "999");
     let (body, status) = match (path, method) {
         ("/v1/cluster/route", _) => return (target + "?key=a", Value::Null, 200),
+        ("/v1/increment/{key}", _) => return (target + "?by=-1&min=0", Value::Null, 412),
+        ("/v1/expire/{key}", _) => return (target + "?ttl=1s", Value::Null, 404),
         ("/v1/batch", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
         ("/v1/cluster/nodes/{id}", "PATCH") => (json!({"zone": "a"}), 400),
@@ -61,15 +64,18 @@ pub(super) fn expect_routes(client: &mut HttpClient, has: &[&str]) -> Result<()>
         for (method, _) in route.methods {
             let (target, body, allowed) = sample(route.path, method);
             let needed = needed(route.path, method)?;
-            let expected = match needed == "nothing" || has.contains(&needed) {
-                true => allowed,
-                false if has.is_empty() => 401,
-                false => 403,
-            };
+            let expected =
+                match needed == "nothing" || needed.split('+').all(|verb| has.contains(&verb)) {
+                    true => allowed,
+                    false if has.is_empty() => 401,
+                    false => 403,
+                };
             let response = send(client, method, &target, &body)?;
             let (status, text) = (response.status, response.text());
             ensure!(status == expected, "{method} {target} with {has:?}: {status} {text}");
-            let names_verb = text.contains(needed) || *method == "HEAD" || needed == "password";
+            let names_verb = needed.split('+').any(|verb| text.contains(verb))
+                || *method == "HEAD"
+                || needed == "password";
             ensure!(status != 403 || names_verb, "{text}");
         }
     }

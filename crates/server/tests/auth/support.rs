@@ -16,11 +16,11 @@ use tempfile::TempDir;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(super) fn password(user: &str) -> String {
+pub(crate) fn password(user: &str) -> String {
     format!("secret of {user}")
 }
 
-pub(super) fn basic(user: &str) -> String {
+pub(crate) fn basic(user: &str) -> String {
     basic_with(user, &password(user))
 }
 
@@ -29,13 +29,13 @@ pub(super) fn basic_with(user: &str, password: &str) -> String {
 }
 
 /// A client with credentials.
-pub(super) fn client(server: &Server, authorization: &str) -> HttpClient {
+pub(crate) fn client(server: &Server, authorization: &str) -> HttpClient {
     let client = server.client().with_timeout(PATIENCE).with_header("Ringfort-Timeout-Ms", "30000");
     client.with_header("Authorization", authorization)
 }
 
 /// Sends JSON, or no body for `null`.
-pub(super) fn send(
+pub(crate) fn send(
     client: &mut HttpClient,
     method: &str,
     target: &str,
@@ -47,7 +47,7 @@ pub(super) fn send(
 }
 
 /// A request of `root` to a route under `/v1/auth`, which has to succeed.
-pub(super) fn manage(server: &Server, method: &str, rest: &str, body: &Value) -> Result<Value> {
+pub(crate) fn manage(server: &Server, method: &str, rest: &str, body: &Value) -> Result<Value> {
     let response =
         send(&mut client(server, &basic("root")), method, &format!("/v1/auth/{rest}"), body)?;
     ensure!(response.status == 200, "{method} {rest}: {}", response.text());

@@ -35,6 +35,7 @@ usage: cluster [options]
   --jobs N           threads (1)
   --on-disk          all nodes have an engine on disk (default: the seed chooses)
   --outages          nodes flap, stay away and move, and are repaired (default: the seed chooses)
+  --counters         clients also increment, expire and rewrite counters
   --full             run 5000 seeds of 720 s; fails also if rare events are missing
   --sum FILE...      add up the figures of several parts, and apply the rules of --full
   --commit NAME      the name of the build, for --json
@@ -60,6 +61,7 @@ struct Arguments {
     jobs: u64,
     on_disk: bool,
     outages: bool,
+    counters: bool,
     gossip: Option<usize>,
     scale: Option<usize>,
     shards: Option<u32>,
@@ -118,6 +120,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--jobs" => arguments.jobs = number(&value()?)?,
             "--on-disk" => arguments.on_disk = true,
             "--outages" => arguments.outages = true,
+            "--counters" => arguments.counters = true,
             "--gossip" => arguments.gossip = Some(within(&value()?, 20..=128)?),
             "--scale" => arguments.scale = Some(within(&value()?, 4..=64)?),
             "--shards" => arguments.shards = Some(within(&value()?, 8..=4096)?),
@@ -168,6 +171,7 @@ impl Arguments {
             mutant,
             on_disk: self.on_disk,
             outages: self.outages,
+            counters: self.counters,
             trace: self.trace,
         }
     }
@@ -200,8 +204,9 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     println!("seed {seed}, at {} ms: {violation}", outcome.totals.of(Count::VirtualMillis));
     let on_disk = if arguments.on_disk { " --on-disk" } else { "" };
     let outages = if arguments.outages { " --outages" } else { "" };
+    let counters = if arguments.counters { " --counters" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters} --trace"
     );
     true
 }

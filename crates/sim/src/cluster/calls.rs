@@ -13,6 +13,7 @@ use ringfort_request::{
 use ringfort_types::{Key, Version};
 
 use super::clients::Call;
+use super::counters;
 use super::listings::Listing;
 use super::mix::Mix;
 use super::node::Reply;
@@ -110,7 +111,7 @@ fn choose_condition(random: &mut Random, known: Option<&u64>) -> Condition {
 fn condition(operation: &Operation) -> Condition {
     match operation {
         Operation::Put { condition, .. } | Operation::Delete { condition } => *condition,
-        Operation::Get => Condition::Always,
+        _ => Condition::Always,
     }
 }
 
@@ -183,8 +184,11 @@ fn value_bytes(name: &str) -> Vec<u8> {
     bytes
 }
 
-/// The name of a value. If any byte is wrong, the result is a name that no call uses.
+/// The name of a value, or the number of a counter. If any byte is wrong, the result is a name that no call uses.
 pub(super) fn name_of(bytes: &[u8]) -> String {
+    if !bytes.is_empty() && bytes.iter().all(u8::is_ascii_digit) {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
     let bar = bytes.iter().position(|byte| *byte == b'|').unwrap_or(0);
     let name = String::from_utf8_lossy(&bytes[..bar]).into_owned();
     if value_bytes(&name) == bytes { name } else { format!("damaged: {name}") }
@@ -231,6 +235,9 @@ fn operation_of(key: &str, operation: &Operation) -> request::Operation {
     let key = Key::new(key.as_bytes().to_vec()).expect("keys of calls are short");
     match operation {
         Operation::Get => request::Operation::Get { key },
+        Operation::Increment { .. } | Operation::Expire { .. } | Operation::Rewrite { .. } => {
+            counters::request_of(key, operation)
+        }
         Operation::Delete { condition } => {
             request::Operation::Delete { key, condition: condition_of(*condition) }
         }
@@ -275,7 +282,7 @@ pub(super) fn outcomes(call: &Call, reply: &Reply) -> Result<Vec<Outcome>, Viola
 
 /// Whether an answer is a remembered one. Refusals that say nothing about the write also pass.
 pub(super) fn is_remembered(reply: &Reply) -> bool {
-    let refused = |refusal: &Refusal| refusal.replayed || refusal.code != Code::PreconditionFailed;
+    let refused = |refusal: &Refusal| refusal.replayed || refusal.current_version.is_none();
     match &reply.results {
         Ok(results) => results.iter().all(|result| match result {
             Ok(answered) => answered.replayed,
@@ -294,6 +301,9 @@ fn one(
         Ok(OperationResult { done, .. }) => match done {
             Done::Put(version) if !read => Outcome::Written { version: version.0 },
             Done::Deleted(Some(version)) if !read => Outcome::Written { version: version.0 },
+            Done::Incremented { value, version } if !read => {
+                Outcome::Found { value: value.to_string(), version: version.0 }
+            }
             Done::Deleted(None) if !read => Outcome::Absent,
             Done::Got(Some(found)) if read => {
                 Outcome::Found { value: name_of(&found.value), version: found.version.0 }
@@ -304,6 +314,13 @@ fn one(
         Err(refusal) => match (refusal.code, refusal.current_version, refusal.outcome) {
             (Code::PreconditionFailed, Some(version), _) => {
                 Outcome::Refused { current_version: version.0 }
+            }
+            (Code::KeyNotFound, Some(_), _) if operation.is_of_counter() => Outcome::Absent,
+            // The feature level has not risen, because a node is down.
+            (Code::Conflict, None, Some(ringfort_types::Outcome::NotApplied))
+                if operation.is_of_counter() =>
+            {
+                Outcome::NotApplied
             }
             (
                 Code::Unavailable | Code::Timeout | Code::Overloaded | Code::StorageFull,

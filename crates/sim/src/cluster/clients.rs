@@ -17,7 +17,6 @@ use ringfort_check::{Event as Asking, Member, Operation, Outcome};
 use ringfort_types::{NamespaceId, ShardId, shard_of_token};
 
 use super::Run;
-use super::calls;
 use super::clock::nanos;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
@@ -27,6 +26,7 @@ use super::probes::Probe;
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::session::Session;
+use super::{calls, counters};
 use crate::Random;
 
 /// How long a client waits for an answer after the request's timeout.
@@ -253,7 +253,7 @@ impl Run {
                 .filter(|probe| self.now < probe.until && !clients.script_only);
             let random = &mut clients.list[client].random;
             let writes = client >= self.mix.clients + READERS;
-            probe.map(|probe| probe.call(random, writes, number))
+            probe.map(|probe| probe.call(random, writes, number, self.options.counters))
         } else if clients.script_only {
             clients.script.pop_front().map(|call| calls::renamed(call, number))
         } else {
@@ -264,7 +264,10 @@ impl Run {
                 self.totals.add(Count::AskedAgain, 1);
                 return self.ask_node(client, call, number, node, true);
             }
-            Some(calls::choose(random, known, &self.mix, self.now, number))
+            Some(match self.options.counters && random.one_in(3) {
+                true => counters::choose(random, self.now / self.mix.keys_for),
+                false => calls::choose(random, known, &self.mix, self.now, number),
+            })
         };
         let Some(call) = call else { return };
         let node = call.node.unwrap_or_else(|| self.guess(client, &call));

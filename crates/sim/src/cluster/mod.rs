@@ -54,6 +54,7 @@ mod clients;
 mod clock;
 mod clones;
 mod copies;
+mod counters;
 mod disk_engines;
 mod disks;
 mod engine_files;
@@ -145,6 +146,8 @@ pub struct RunOptions {
     pub on_disk: bool,
     /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
     pub outages: bool,
+    /// Clients also use counters.
+    pub counters: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }

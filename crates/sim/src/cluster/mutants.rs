@@ -163,6 +163,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             mutant: Some(mutant),
             on_disk: false,
             outages: false,
+            counters: false,
             trace: false,
         });
         if let Some(violation) = outcome.violation {

@@ -4,6 +4,7 @@ use ringfort_check::{Condition, Operation};
 
 use super::Run;
 use super::clients::{Call, shard_of};
+use super::counters;
 use super::mix::MILLI;
 use super::report::Count;
 use crate::Random;
@@ -23,9 +24,18 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// A probe client's next call.
-    pub(super) fn call(&self, random: &mut Random, writes: bool, number: u64) -> Call {
+    /// A probe client's next call. With `counters`, a key with short lives is a counter.
+    pub(super) fn call(
+        &self,
+        random: &mut Random,
+        writes: bool,
+        number: u64,
+        counters: bool,
+    ) -> Call {
         let (node, operation) = match writes {
+            true if counters && self.ttl_max_ms.is_some() => {
+                (self.leader, counters::write(random, None, self.ttl_max_ms))
+            }
             true => (self.others[random.index(self.others.len())], self.write(random, number)),
             false => (self.leader, Operation::Get),
         };
@@ -96,6 +106,20 @@ mod tests {
             run.heal().unwrap_or_else(|violation| panic!("{violation}"));
             let violation = run.check_history().err();
             assert_eq!(violation.is_some(), mutant.is_some(), "{violation:?}");
+        }
+    }
+
+    #[test]
+    fn a_counter_that_expires_with_pending_increments_does_not_come_back() {
+        for seed in 0..3 {
+            let mut run = usual_cluster(seed, 3, 1, |formed| formed);
+            (run.options.counters, run.mix.latency) = (true, 5 * MILLI);
+            run.pass(5 * SECOND);
+            for _ in 0..20 {
+                run.begin_short_lives();
+                run.pass(400 * MILLI);
+            }
+            run.check();
         }
     }
 }

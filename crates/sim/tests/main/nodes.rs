@@ -28,6 +28,7 @@ fn options(seed: u64) -> RunOptions {
         mutant: None,
         on_disk: false,
         outages: false,
+        counters: false,
         trace: false,
     }
 }
@@ -46,15 +47,25 @@ fn run_seed(seed: u64) -> Outcome {
 
 fn run_with(options: RunOptions) -> Outcome {
     let outcome = run(options);
-    let RunOptions { seed, on_disk, outages, .. } = options;
+    let RunOptions { seed, on_disk, outages, counters, .. } = options;
     if let Some(violation) = &outcome.violation {
         let on_disk = if on_disk { " --on-disk" } else { "" };
         let outages = if outages { " --outages" } else { "" };
+        let counters = if counters { " --counters" } else { "" };
         panic!(
-            "{violation}\n  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {SECONDS}{on_disk}{outages} --trace"
+            "{violation}\n  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {SECONDS}{on_disk}{outages}{counters} --trace"
         );
     }
     outcome
+}
+
+#[test]
+fn counters_are_exact() {
+    let history =
+        (0..4).flat_map(|seed| run_with(RunOptions { counters: true, ..options(seed) }).history);
+    let counted =
+        history.filter(|event| event.operation.is_of_counter() && event.named_version().is_some());
+    assert!(counted.count() > 100);
 }
 
 #[test]

@@ -133,6 +133,7 @@ fn operation_of(key: &str, operation: &Operation) -> Result<request::Operation> 
             ttl: ttl_ms.map(Duration::from_millis),
             condition: condition(*wanted),
         },
+        other => unreachable!("the load does not make {other:?}"),
     })
 }
 

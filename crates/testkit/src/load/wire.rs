@@ -61,6 +61,7 @@ pub(super) fn send(
         Operation::Put { value, condition, .. } => ("PUT", value_bytes(value), *condition),
         Operation::Delete { condition } => ("DELETE", Vec::new(), *condition),
         Operation::Get => ("GET", Vec::new(), Condition::Always),
+        other => unreachable!("the load does not make {other:?}"),
     };
     let ttl = match operation {
         Operation::Put { ttl_ms: Some(ttl_ms), .. } => format!("?ttl={ttl_ms}ms"),
@@ -135,11 +136,11 @@ fn batch_json(key: &str, operation: &Operation) -> Value {
         }
         Operation::Delete { condition } => (json!({"op": "delete", "key": key}), *condition),
         Operation::Get => (json!({"op": "get", "key": key}), Condition::Always),
+        other => unreachable!("the load does not make {other:?}"),
     };
     match condition {
         Condition::Always => {}
         Condition::Absent => op["if_version"] = json!(0),
-        // Batches do not support this condition. The server refuses it, and the load ends.
         Condition::Exists => op["if_exists"] = json!(true),
         Condition::Version(version) => op["if_version"] = json!(version),
     }

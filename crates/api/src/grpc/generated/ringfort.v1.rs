@@ -83,6 +83,62 @@ pub struct DeleteResponse {
     #[prost(bool, tag = "3")]
     pub replayed: bool,
 }
+/// The fields from `if_version` on have the same meaning as in PutRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncrementRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Not set: 1.
+    #[prost(sint64, optional, tag = "2")]
+    pub by: ::core::option::Option<i64>,
+    /// The bounds of the result, inclusive. Outside of them, the call fails and nothing changes.
+    #[prost(sint64, optional, tag = "3")]
+    pub min: ::core::option::Option<i64>,
+    #[prost(sint64, optional, tag = "4")]
+    pub max: ::core::option::Option<i64>,
+    /// Applies only if the key is created. An existing key keeps its deadline.
+    #[prost(message, optional, tag = "5")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    #[prost(uint64, optional, tag = "6")]
+    pub if_version: ::core::option::Option<u64>,
+    #[prost(string, tag = "7")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub session: u64,
+    #[prost(uint64, tag = "9")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "10")]
+    pub lowest_open: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncrementResponse {
+    /// The new number.
+    #[prost(sint64, tag = "1")]
+    pub value: i64,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// This is the remembered answer to an earlier request.
+    #[prost(bool, tag = "3")]
+    pub replayed: bool,
+}
+/// The fields have the same meaning as in PutRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExpireRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    #[prost(uint64, optional, tag = "3")]
+    pub if_version: ::core::option::Option<u64>,
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub session: u64,
+    #[prost(uint64, tag = "6")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "7")]
+    pub lowest_open: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchRequest {
     /// Operations on one key take effect in order.
@@ -104,7 +160,7 @@ pub struct BatchRequest {
 /// One operation of a batch. The fields have the same meaning as in the single requests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Op", tags = "1, 2, 3")]
+    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub op: ::core::option::Option<operation::Op>,
 }
 /// Nested message and enum types in `Operation`.
@@ -132,6 +188,63 @@ pub mod operation {
         #[prost(uint64, optional, tag = "2")]
         pub if_version: ::core::option::Option<u64>,
     }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Increment {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(sint64, optional, tag = "2")]
+        pub by: ::core::option::Option<i64>,
+        #[prost(sint64, optional, tag = "3")]
+        pub min: ::core::option::Option<i64>,
+        #[prost(sint64, optional, tag = "4")]
+        pub max: ::core::option::Option<i64>,
+        #[prost(message, optional, tag = "5")]
+        pub ttl: ::core::option::Option<::prost_types::Duration>,
+        #[prost(uint64, optional, tag = "6")]
+        pub if_version: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Expire {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(message, optional, tag = "2")]
+        pub ttl: ::core::option::Option<::prost_types::Duration>,
+        #[prost(uint64, optional, tag = "3")]
+        pub if_version: ::core::option::Option<u64>,
+    }
+    /// A write with a condition other than `if_version`. It is a message of its own, so that an older node refuses it.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Conditional {
+        #[prost(oneof = "conditional::Condition", tags = "1, 2")]
+        pub condition: ::core::option::Option<conditional::Condition>,
+        #[prost(oneof = "conditional::Op", tags = "3, 4, 5, 6, 7")]
+        pub op: ::core::option::Option<conditional::Op>,
+    }
+    /// Nested message and enum types in `Conditional`.
+    pub mod conditional {
+        #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+        pub enum Condition {
+            /// True: only if the key exists. False: only if it is absent.
+            #[prost(bool, tag = "1")]
+            IfExists(bool),
+            /// Only if the key exists with this value.
+            #[prost(bytes, tag = "2")]
+            IfValue(::prost::bytes::Bytes),
+        }
+        #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+        pub enum Op {
+            #[prost(message, tag = "3")]
+            Put(super::Put),
+            #[prost(message, tag = "4")]
+            Delete(super::Delete),
+            #[prost(message, tag = "5")]
+            PutKeepingTtl(super::Put),
+            #[prost(message, tag = "6")]
+            Increment(super::Increment),
+            #[prost(message, tag = "7")]
+            Expire(super::Expire),
+        }
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Op {
         #[prost(message, tag = "1")]
@@ -140,6 +253,14 @@ pub mod operation {
         Put(Put),
         #[prost(message, tag = "3")]
         Delete(Delete),
+        #[prost(message, tag = "4")]
+        PutKeepingTtl(Put),
+        #[prost(message, tag = "5")]
+        Increment(Increment),
+        #[prost(message, tag = "6")]
+        Expire(Expire),
+        #[prost(message, tag = "7")]
+        Conditional(Conditional),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -154,7 +275,7 @@ pub struct OperationResult {
     #[prost(message, optional, tag = "1")]
     pub status: ::core::option::Option<::tonic_types::pb::Status>,
     /// Set if the status is OK.
-    #[prost(oneof = "operation_result::Response", tags = "2, 3, 4")]
+    #[prost(oneof = "operation_result::Response", tags = "2, 3, 4, 5")]
     pub response: ::core::option::Option<operation_result::Response>,
 }
 /// Nested message and enum types in `OperationResult`.
@@ -164,10 +285,13 @@ pub mod operation_result {
     pub enum Response {
         #[prost(message, tag = "2")]
         Get(super::GetResponse),
+        /// Also of `put_keeping_ttl` and `expire`.
         #[prost(message, tag = "3")]
         Put(super::PutResponse),
         #[prost(message, tag = "4")]
         Delete(super::DeleteResponse),
+        #[prost(message, tag = "5")]
+        Increment(super::IncrementResponse),
     }
 }
 /// An empty prefix, start, end or after does not restrict the range.

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use ringfort_request::{Code, Operation, Refusal};
+use ringfort_request::{Code, Condition, Operation, Refusal};
 use ringfort_types::Key;
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
@@ -21,7 +21,10 @@ use super::member::Member;
 use super::object::{Object, refuse_text};
 use crate::http::routes::kv;
 use crate::rules::batch;
-use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
+use crate::rules::operation::{
+    check_ttl, check_value, condition_of, condition_of_existence, condition_of_value, refuse_key,
+    step_of,
+};
 
 /// Base64 of requests: with padding or without.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -122,6 +125,18 @@ struct OperationMembers<'a> {
     ttl_ms: Option<Member<'a>>,
     #[serde(borrow)]
     if_version: Option<Member<'a>>,
+    #[serde(borrow)]
+    if_exists: Option<Member<'a>>,
+    #[serde(borrow)]
+    if_value: Option<Member<'a>>,
+    #[serde(borrow)]
+    if_value_b64: Option<Member<'a>>,
+    #[serde(borrow)]
+    by: Option<Member<'a>>,
+    #[serde(borrow)]
+    min: Option<Member<'a>>,
+    #[serde(borrow)]
+    max: Option<Member<'a>>,
 }
 
 #[derive(Clone, Copy)]
@@ -129,6 +144,8 @@ enum Kind {
     Get,
     Put,
     Delete,
+    Increment,
+    Expire,
 }
 
 /// An operation whose members are of the right types.
@@ -141,6 +158,12 @@ struct OperationRequest<'a> {
     ttl: Option<Cow<'a, str>>,
     ttl_ms: Option<u64>,
     if_version: Option<u64>,
+    if_exists: Option<bool>,
+    if_value: Option<Cow<'a, str>>,
+    if_value_b64: Option<Cow<'a, str>>,
+    by: Option<i64>,
+    min: Option<i64>,
+    max: Option<i64>,
 }
 
 impl<'a> OperationRequest<'a> {
@@ -150,10 +173,20 @@ impl<'a> OperationRequest<'a> {
             given.map(|given| given.text(format_args!("ops[{position}].{member}"))).transpose()
         };
         let op = members.op.ok_or_else(|| invalid(format!("ops[{position}].op is missing")))?;
-        let kinds = [("get", Kind::Get), ("put", Kind::Put), ("delete", Kind::Delete)];
+        let kinds = [
+            ("get", Kind::Get),
+            ("put", Kind::Put),
+            ("delete", Kind::Delete),
+            ("increment", Kind::Increment),
+            ("expire", Kind::Expire),
+        ];
         let whole = |member: &str, given: Option<Member<'a>>| {
             given.map(|given| given.whole(format_args!("ops[{position}].{member}"))).transpose()
         };
+        let signed = |member: &str, given: Option<Member<'a>>| {
+            given.map(|given| given.signed(format_args!("ops[{position}].{member}"))).transpose()
+        };
+        let exists = |given: Member<'a>| given.bool(format_args!("ops[{position}].if_exists"));
         Ok(Self {
             op: op.choice(format_args!("ops[{position}].op"), &kinds)?,
             key: text("key", members.key)?,
@@ -163,6 +196,12 @@ impl<'a> OperationRequest<'a> {
             ttl: text("ttl", members.ttl)?,
             ttl_ms: whole("ttl_ms", members.ttl_ms)?,
             if_version: whole("if_version", members.if_version)?,
+            if_exists: members.if_exists.map(exists).transpose()?,
+            if_value: text("if_value", members.if_value)?,
+            if_value_b64: text("if_value_b64", members.if_value_b64)?,
+            by: signed("by", members.by)?,
+            min: signed("min", members.min)?,
+            max: signed("max", members.max)?,
         })
     }
 }
@@ -173,36 +212,71 @@ impl OperationRequest<'_> {
             .ok_or_else(|| invalid("it names no key (key or key_b64)".to_owned()))?;
         let key = Key::new(key).map_err(|error| refuse_key(&error))?;
         let value = one_of("value", self.value, self.value_b64, body)?;
-        let misplaced = |member, given: bool| match given {
-            true => Err(invalid(format!("{member} has no meaning for this operation"))),
-            false => Ok(()),
-        };
-        if !matches!(self.op, Kind::Put) {
-            misplaced("value", value.is_some())?;
-            misplaced("ttl", self.ttl.is_some())?;
-            misplaced("ttl_ms", self.ttl_ms.is_some())?;
-        }
-        let condition = condition_of(self.if_version)?;
-        match self.op {
-            Kind::Get => {
-                misplaced("if_version", self.if_version.is_some())?;
-                Ok(Operation::Get { key })
+        let if_value = one_of("if_value", self.if_value, self.if_value_b64, body)?;
+        let is_write = !matches!(self.op, Kind::Get);
+        let has_ttl = matches!(self.op, Kind::Put | Kind::Increment | Kind::Expire);
+        let has_step = matches!(self.op, Kind::Increment);
+        for (member, is_given, has_meaning) in [
+            ("value", value.is_some(), matches!(self.op, Kind::Put)),
+            ("ttl", self.ttl.is_some(), has_ttl),
+            ("ttl_ms", self.ttl_ms.is_some(), has_ttl),
+            ("if_version", self.if_version.is_some(), is_write),
+            ("if_exists", self.if_exists.is_some(), is_write),
+            ("if_value", if_value.is_some(), is_write),
+            ("by", self.by.is_some(), has_step),
+            ("min", self.min.is_some(), has_step),
+            ("max", self.max.is_some(), has_step),
+        ] {
+            if is_given && !has_meaning {
+                return Err(invalid(format!("{member} has no meaning for this operation")));
             }
-            Kind::Delete => Ok(Operation::Delete { key, condition }),
+        }
+        let condition = one_condition(self.if_version, self.if_exists, if_value, value_bytes_max)?;
+        let ttl = (self.ttl.as_deref(), self.ttl_ms);
+        Ok(match self.op {
+            Kind::Get => Operation::Get { key },
+            Kind::Delete => Operation::Delete { key, condition },
             Kind::Put => {
                 let value = value.ok_or_else(|| {
                     invalid("a put needs a value (value or value_b64)".to_owned())
                 })?;
                 check_value(&value, value_bytes_max)?;
-                let ttl = ttl_of(self.ttl.as_deref(), self.ttl_ms)?;
-                Ok(Operation::Put { key, value, ttl, condition })
+                match ttl {
+                    (Some("keep"), None) => Operation::PutKeepingTtl { key, value, condition },
+                    _ => Operation::Put { key, value, ttl: ttl_of(ttl)?, condition },
+                }
             }
-        }
+            Kind::Increment => {
+                let step = step_of(self.by, self.min, self.max)?;
+                Operation::Increment { key, step, ttl: ttl_of(ttl)?, condition }
+            }
+            Kind::Expire => match ttl {
+                (None, None) => {
+                    return Err(invalid("expire needs ttl (a time, or none) or ttl_ms".to_owned()));
+                }
+                (Some("none"), None) => Operation::Expire { key, ttl: None, condition },
+                _ => Operation::Expire { key, ttl: ttl_of(ttl)?, condition },
+            },
+        })
+    }
+}
+
+fn one_condition(
+    if_version: Option<u64>,
+    if_exists: Option<bool>,
+    if_value: Option<Bytes>,
+    value_bytes_max: usize,
+) -> Result<Condition, Refusal> {
+    match (if_version, if_exists, if_value) {
+        (version, None, None) => condition_of(version),
+        (None, Some(exists), None) => Ok(condition_of_existence(exists)),
+        (None, None, Some(value)) => condition_of_value(&value, value_bytes_max),
+        _ => Err(invalid("if_version, if_exists and if_value exclude each other".to_owned())),
     }
 }
 
 /// The time to live of `ttl` or `ttl_ms`; both is an error.
-fn ttl_of(text: Option<&str>, ms: Option<u64>) -> Result<Option<Duration>, Refusal> {
+fn ttl_of((text, ms): (Option<&str>, Option<u64>)) -> Result<Option<Duration>, Refusal> {
     match (text, ms) {
         (None, None) => Ok(None),
         (Some(text), None) => kv::parse_ttl(text, "ttl").map(Some),

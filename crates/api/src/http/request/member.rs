@@ -18,6 +18,8 @@ pub(crate) enum Member<'a> {
     Text(Cow<'a, str>),
     /// A number that is written without sign, fraction and exponent, and fits.
     Whole(u64),
+    /// The same with a minus.
+    Negative(i64),
     /// `true` or `false`.
     Bool(bool),
     /// Anything else, as a message shows it.
@@ -39,6 +41,17 @@ impl<'a> Member<'a> {
             Self::Whole(number) => Ok(number),
             other => Err(other.refuse(name, "a whole number")),
         }
+    }
+
+    /// The signed number. It may be a string, because JavaScript's numbers have only 53 bits.
+    pub(crate) fn signed(self, name: impl fmt::Display) -> Result<i64, Refusal> {
+        let number = match &self {
+            Self::Whole(number) => i64::try_from(*number).ok(),
+            Self::Negative(number) => Some(*number),
+            Self::Text(text) => text.parse().ok(),
+            Self::Bool(_) | Self::Other(_) => None,
+        };
+        number.ok_or_else(|| self.refuse(name, "a whole number of 64 bits"))
     }
 
     /// `true` or `false`.
@@ -69,6 +82,7 @@ impl<'a> Member<'a> {
         let got: Cow<'_, str> = match self {
             Self::Text(text) => query::shown(text.as_bytes()).into(),
             Self::Whole(number) => number.to_string().into(),
+            Self::Negative(number) => number.to_string().into(),
             Self::Bool(value) => value.to_string().into(),
             Self::Other(shown) => shown.as_ref().into(),
         };
@@ -101,7 +115,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Member<'a> {
             }
 
             fn visit_i64<E>(self, number: i64) -> Result<Self::Value, E> {
-                Ok(Member::Other(number.to_string().into()))
+                Ok(Member::Negative(number))
             }
 
             fn visit_f64<E>(self, number: f64) -> Result<Self::Value, E> {
@@ -145,7 +159,7 @@ mod tests {
             (r#""\u0061""#, Member::Text(Cow::Borrowed("a"))),
             ("18446744073709551615", Member::Whole(u64::MAX)),
             ("true", Member::Bool(true)),
-            ("-1", Member::Other("-1".into())),
+            ("-1", Member::Negative(-1)),
             ("17.0", Member::Other("17.0".into())),
             ("1e3", Member::Other("1000.0".into())),
             ("18446744073709551616", Member::Other("1.8446744073709552e19".into())),

@@ -98,6 +98,10 @@ impl ResultsDocument {
                 out.extend_from_slice(b"\"status\":200,\"version\":");
                 json::write_number(out, version.0);
             }
+            Done::Incremented { value, version } => {
+                let members = format!(r#""status":200,"value":"{value}","version":{version}"#);
+                out.extend_from_slice(members.as_bytes());
+            }
             Done::Deleted(Some(version)) => {
                 out.extend_from_slice(b"\"status\":200,\"deleted\":true,\"version\":");
                 json::write_number(out, version.0);

@@ -87,8 +87,10 @@ async fn put<B: Keys>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     head.refuse_coding()?;
-    let ttl =
-        query.text("ttl")?.map(|text| parse_ttl(text, "the query parameter ttl")).transpose()?;
+    let text = query.text("ttl")?;
+    let keeps_ttl = text == Some("keep");
+    let text = text.filter(|_| !keeps_ttl);
+    let ttl = text.map(|text| parse_ttl(text, "the query parameter ttl")).transpose()?;
     let condition = head.condition();
     let identity = head.identity()?;
     let limit = Limit {
@@ -97,7 +99,11 @@ async fn put<B: Keys>(
         setting: "limits.max_value_bytes",
     };
     let upload = body.read(backend, limit, call.deadline(&head)).await?;
-    let operation = Operation::Put { key, value: upload.bytes.clone(), ttl, condition };
+    let value = upload.bytes.clone();
+    let operation = match keeps_ttl {
+        true => Operation::PutKeepingTtl { key, value, condition },
+        false => Operation::Put { key, value, ttl, condition },
+    };
     let context = call.hand_over(backend, &head).await?;
     let write = Write { operation, identity };
     let answered = call
@@ -138,7 +144,7 @@ async fn delete<B: Keys>(
             version_document(b"{\"deleted\":true,\"version\":", version)
         }
         Done::Deleted(None) => b"{\"deleted\":false}".to_vec(),
-        Done::Got(_) | Done::Put(_) => return Err(mixed_up()),
+        Done::Got(_) | Done::Put(_) | Done::Incremented { .. } => return Err(mixed_up()),
     };
     Ok(Reply { replayed: answered.replayed, ..Reply::json(document) })
 }
@@ -154,7 +160,7 @@ fn version_document(beginning: &[u8], version: Version) -> Vec<u8> {
     document
 }
 
-fn key_of_path(raw: &str) -> Result<Key, Refusal> {
+pub(super) fn key_of_path(raw: &str) -> Result<Key, Refusal> {
     let bytes = percent::decode(raw).map_err(|bad| {
         let detail = format!(
             "the key in the path has a % without two hexadecimal digits, {} bytes into it",

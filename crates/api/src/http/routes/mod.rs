@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod cluster;
 mod diagnostics;
+mod in_place;
 pub(crate) mod kv;
 pub(crate) mod list;
 pub(crate) mod relay;

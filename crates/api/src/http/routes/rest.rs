@@ -5,6 +5,7 @@ use http::header::ACCEPT;
 use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
+use super::in_place;
 use super::route::Route;
 use super::{auth, batch, change, cluster, diagnostics, list, relay, session, update};
 use crate::Backend;
@@ -41,6 +42,14 @@ impl<B: Backend> HttpApi<B> {
         match route {
             Route::List => return list::serve(&self.backend, call, parameters, body).await,
             Route::Batch => return batch::serve(backend, call, parameters, body).await,
+            Route::Increment(key) => {
+                return in_place::serve(backend, call, key, parameters, body, in_place::increment)
+                    .await;
+            }
+            Route::Expire(key) => {
+                return in_place::serve(backend, call, key, parameters, body, in_place::expire)
+                    .await;
+            }
             _ => {}
         }
         let head = Head::parse(&call.parts.headers)?;

@@ -15,6 +15,10 @@ use crate::upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS};
 pub(crate) enum Route<'a> {
     /// `/v1/kv/{key}`, with the key as it stands in the path.
     Key(&'a str),
+    /// `/v1/increment/{key}`.
+    Increment(&'a str),
+    /// `/v1/expire/{key}`.
+    Expire(&'a str),
     /// `/v1/kv`.
     List,
     /// `/v1/batch`.
@@ -105,6 +109,14 @@ const KEY: RouteInfo = RouteInfo {
         ("DELETE", &[]),
     ],
 };
+
+const INCREMENT: RouteInfo = RouteInfo {
+    methods: &[("POST", &["by", "min", "max", "ttl"])],
+    ..post("/v1/increment/{key}", Permission::Keys)
+};
+
+const EXPIRE: RouteInfo =
+    RouteInfo { methods: &[("POST", &["ttl"])], ..post("/v1/expire/{key}", Permission::Keys) };
 
 const LIST_PARAMETERS: &[&str] =
     &["prefix", "start", "end", "limit", "cursor", "keys_only", "consistency", "encoding"];
@@ -219,8 +231,10 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 31] = [
+pub const ROUTES: [&RouteInfo; 33] = [
     &KEY,
+    &INCREMENT,
+    &EXPIRE,
     &LIST,
     &BATCH,
     &SESSIONS,
@@ -261,6 +275,12 @@ impl<'a> Route<'a> {
     pub(crate) fn find(path: &'a str) -> Result<Self, Refusal> {
         if let Some(key) = path.strip_prefix("/v1/kv/") {
             return Ok(Self::Key(key));
+        }
+        if let Some(key) = path.strip_prefix("/v1/increment/") {
+            return Ok(Self::Increment(key));
+        }
+        if let Some(key) = path.strip_prefix("/v1/expire/") {
+            return Ok(Self::Expire(key));
         }
         Ok(match path {
             "/v1/kv" => Self::List,
@@ -317,6 +337,8 @@ impl<'a> Route<'a> {
             (Self::Key(_), &Method::PUT) => OperationKind::Put,
             (Self::Key(_), &Method::DELETE) => OperationKind::Delete,
             (Self::Key(_), _) => OperationKind::Get,
+            (Self::Increment(_), _) => OperationKind::Increment,
+            (Self::Expire(_), _) => OperationKind::Expire,
             (Self::List, _) => OperationKind::List,
             (Self::Batch, _) => OperationKind::Batch,
             _ => OperationKind::Other,
@@ -332,6 +354,8 @@ impl<'a> Route<'a> {
     pub(crate) fn info(self) -> &'static RouteInfo {
         match self {
             Self::Key(_) => &KEY,
+            Self::Increment(_) => &INCREMENT,
+            Self::Expire(_) => &EXPIRE,
             Self::List => &LIST,
             Self::Batch => &BATCH,
             Self::Sessions => &SESSIONS,

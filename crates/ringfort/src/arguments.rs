@@ -14,6 +14,7 @@ mod auth;
 mod certs;
 mod cluster;
 mod connection;
+mod copy;
 mod doctor;
 pub(crate) mod in_place;
 
@@ -29,6 +30,7 @@ pub(crate) use cluster::{
     UpgradeCommand,
 };
 pub(crate) use connection::Connection;
+pub(crate) use copy::{ExportArguments, FileFormat, ImportArguments};
 pub(crate) use doctor::{DoctorArguments, RequestsArguments};
 
 const AFTER_HELP: &str = "\
@@ -287,6 +289,12 @@ pub(crate) enum KvCommand {
     /// List keys in order
     #[command(visible_aliases = ["list", "ls"], after_help = SCAN_HELP)]
     Scan(ScanArguments),
+    /// Write keys to a file of JSON Lines or CSV
+    #[command(after_help = copy::EXPORT_HELP)]
+    Export(ExportArguments),
+    /// Check a file of JSON Lines or CSV, and set its keys
+    #[command(after_help = copy::IMPORT_HELP)]
+    Import(ImportArguments),
 }
 
 impl KvCommand {
@@ -299,6 +307,8 @@ impl KvCommand {
             Self::Incr(arguments) => arguments.connection.output,
             Self::Expire(arguments) => arguments.connection.output,
             Self::Scan(arguments) => arguments.connection.output,
+            Self::Export(arguments) => arguments.connection.output,
+            Self::Import(arguments) => arguments.connection.output,
         }
     }
 }

@@ -36,6 +36,8 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
         KvCommand::Incr(arguments) => increment(arguments).await,
         KvCommand::Expire(arguments) => expire(arguments).await,
         KvCommand::Scan(arguments) => scan(arguments).await,
+        KvCommand::Export(arguments) => super::copy::export(arguments).await,
+        KvCommand::Import(arguments) => super::copy::import(arguments).await,
     };
     ended.map_err(|failure| failure.in_format(format))
 }

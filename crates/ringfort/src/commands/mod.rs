@@ -7,6 +7,7 @@ mod check_config;
 mod cluster;
 mod completions;
 mod confirm;
+mod copy;
 mod dev;
 mod dev_router;
 mod doctor;

@@ -43,6 +43,8 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv scan", "k", Permission, 0),
     ("kv incr", "kn", Permission, 0),
     ("kv expire", "kn 1h", Permission, 0),
+    ("kv export", "keys.csv", Permission, 0),
+    ("kv import", "keys.csv", Permission, 0),
     ("kv del", "k", Permission, 0),
     ("bench", "--requests 2 --connections 1 --warmup 0ms", Permission, 0),
     ("doctor", "", Permission, 0),
@@ -110,6 +112,7 @@ fn every_command_is_classified() {
 fn commands_are_refused_without_credentials_or_rights() {
     let secured = Secured::with_authentication();
     secured.add_user("app", "");
+    std::fs::write(secured.home.path().join("keys.csv"), "key,value\nk,v\n").unwrap();
     for &(command, arguments, needs, code) in CONNECTING {
         for (login, is_refused, status) in
             [("", needs != Nothing, 401), (APP, needs == Permission, 403)]

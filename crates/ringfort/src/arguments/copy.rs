@@ -1,0 +1,95 @@
+//! The arguments of `ringfort kv export` and `ringfort kv import`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use encoding_rs::Encoding;
+
+use super::Connection;
+use crate::paths;
+
+pub(super) const EXPORT_HELP: &str = "\
+An export has keys, values and times to live. It is not a snapshot. FILE is replaced only by a
+complete export.
+
+Examples:
+  ringfort kv export keys.jsonl
+  ringfort kv export --prefix user: users.csv
+  ringfort kv export | gzip > keys.jsonl.gz";
+
+pub(super) const IMPORT_HELP: &str = "\
+A CSV file needs a header with the columns key and value; ttl is optional. The whole input is
+checked first: if a row is wrong or a key occurs twice, nothing is written, and the exit code is 2.
+After an interruption, run the same command again.
+
+Examples:
+  ringfort kv import keys.jsonl
+  ringfort kv import --dry-run users.csv
+  gunzip < keys.jsonl.gz | ringfort kv import --if-absent";
+
+/// How a file holds keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum FileFormat {
+    /// JSON Lines: one object a line, as in listings
+    #[value(alias = "ndjson")]
+    Jsonl,
+    /// A table with the columns key, value, ttl, key_b64 and value_b64
+    Csv,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportArguments {
+    /// The file to write [default: standard output]
+    #[arg(value_parser = paths::parser())]
+    pub(crate) file: Option<PathBuf>,
+    /// Only keys with this prefix [default: all keys]
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) prefix: Option<OsString>,
+    /// The format of the file [default: csv if FILE ends with .csv, otherwise jsonl]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) format: Option<FileFormat>,
+    #[command(flatten)]
+    pub(crate) retries: RetryArguments,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArguments {
+    /// The file to read [default: standard input]
+    #[arg(value_parser = paths::parser())]
+    pub(crate) file: Option<PathBuf>,
+    /// The format of the file [default: found from its content]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) format: Option<FileFormat>,
+    /// The encoding of a file without a byte-order mark, such as windows-1252 [default: UTF-8 or UTF-16]
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    pub(crate) encoding: Option<&'static Encoding>,
+    /// Skip keys that exist, and keep their values
+    #[arg(long)]
+    pub(crate) if_absent: bool,
+    /// Only check the file; needs no cluster
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Requests at once, 1 to 64
+    #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) parallel: u8,
+    #[command(flatten)]
+    pub(crate) retries: RetryArguments,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RetryArguments {
+    /// How long a request is repeated while the cluster is overloaded or unavailable
+    #[arg(long, default_value = "1m", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+    pub(crate) retry_for: Duration,
+}
+
+fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("not a known encoding; examples are utf-16le, windows-1252, macintosh and shift_jis")
+}

@@ -1,0 +1,101 @@
+//! Checks the whole input before anything is written.
+
+use ringfort_types::limits::VALUE_BYTES_MAX_DEFAULT;
+use serde_json::{Value, json};
+
+use super::duplicates::Duplicates;
+use super::file::{Hints, Notes, Problem, ReadError, Rows};
+use super::input::{Input, no_room};
+use super::progress::Progress;
+use crate::exit::Failure;
+use crate::output::{self, Format};
+
+/// The check ends after this many problems.
+const PROBLEMS_MAX: usize = 10;
+
+/// An input without problems.
+pub(super) struct Checked {
+    pub(super) keys: u64,
+    pub(super) notes: Vec<Problem>,
+}
+
+#[derive(Default)]
+struct Findings {
+    keys: u64,
+    problems: Vec<Problem>,
+    /// There may be more problems than these.
+    has_more: bool,
+    notes: Notes,
+}
+
+pub(super) fn check(
+    input: &Input,
+    hints: Hints,
+    progress: Progress,
+    format: Format,
+) -> Result<Checked, Failure> {
+    let bar = progress.bytes("checking", Some(input.size_bytes()));
+    let findings = match Rows::open(Box::new(bar.wrap_read(input.reader())), hints) {
+        Ok(rows) => examine(input, rows)?,
+        Err(ReadError::Io(error)) => return Err(input.unreadable(&error)),
+        Err(ReadError::Row(problem) | ReadError::File(problem)) => {
+            Findings { problems: vec![problem], ..Findings::default() }
+        }
+    };
+    bar.finish_and_clear();
+    input.ensure_unchanged()?;
+    let Findings { keys, problems, has_more, notes } = findings;
+    if problems.is_empty() {
+        return Ok(Checked { keys, notes: notes.into_sorted() });
+    }
+    let lines = Vec::from_iter(problems.iter().map(|problem| located(input, problem)));
+    let more = if has_more { "These are only the first problems. " } else { "" };
+    let message = format!("{}\n{more}Nothing was written.", lines.join("\nringfort: "));
+    let message = if format == Format::Json { &lines[0] } else { &message };
+    Err(Failure::usage(message).in_format(format).with_member("problems", documents(&problems)))
+}
+
+/// A problem or a note as a message.
+pub(super) fn located(input: &Input, problem: &Problem) -> String {
+    format!("{}, line {}: {}", input.name, problem.line, problem.cause)
+}
+
+/// Problems or notes for programs.
+pub(super) fn documents(problems: &[Problem]) -> Value {
+    problems.iter().map(|problem| json!({ "line": problem.line, "cause": problem.cause })).collect()
+}
+
+fn examine(input: &Input, mut rows: Rows) -> Result<Findings, Failure> {
+    let (mut keys, mut problems) = (0, Vec::new());
+    let mut duplicates = Duplicates::default();
+    while problems.len() <= PROBLEMS_MAX {
+        match rows.next() {
+            Ok(Some(row)) => {
+                keys += 1;
+                duplicates.add(row.key.as_bytes(), row.line).map_err(|error| no_room(&error))?;
+                if row.value.len() > VALUE_BYTES_MAX_DEFAULT {
+                    let most = output::human_size(VALUE_BYTES_MAX_DEFAULT as u64);
+                    let note =
+                        format!("a value above {most} needs a higher limits.max_value_bytes");
+                    rows.notes.add(row.line, &note);
+                }
+            }
+            Ok(None) => break,
+            Err(ReadError::Row(problem)) => problems.push(problem),
+            Err(ReadError::File(problem)) => {
+                problems.push(problem);
+                break;
+            }
+            Err(ReadError::Io(error)) => return Err(input.unreadable(&error)),
+        }
+    }
+    let (repetitions, count) = duplicates.finish(PROBLEMS_MAX).map_err(|error| no_room(&error))?;
+    let has_more = problems.len() as u64 + count > PROBLEMS_MAX as u64;
+    problems.extend(repetitions.into_iter().map(|repetition| Problem {
+        line: repetition.line,
+        cause: format!("line {} has the same key: remove one of them", repetition.first_line),
+    }));
+    problems.sort_by_key(|problem| problem.line);
+    problems.truncate(PROBLEMS_MAX);
+    Ok(Findings { keys, problems, has_more, notes: rows.notes })
+}

@@ -1,0 +1,137 @@
+//! `ringfort kv export`: lists the keys page by page. A thread writes one page while the next is fetched.
+
+use std::fs::File;
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use bytes::Bytes;
+use indicatif::ProgressBar;
+use ringfort_client::{Client, ListQuery};
+use ringfort_types::limits::LIST_LIMIT_MAX;
+use ringfort_types::request::Item;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use super::destination::Destination;
+use super::file;
+use super::import::joined;
+use super::progress::{Progress, keys};
+use super::retry::{Retries, Streak};
+use crate::arguments::{ExportArguments, FileFormat};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
+    let format = arguments.connection.output;
+    let path = arguments.file.as_deref().filter(|path| *path != "-");
+    let file_format = arguments.format.unwrap_or_else(|| format_of(path));
+    let client = arguments.connection.client()?;
+    let (destination, file) = Destination::open(path)?;
+    let progress = Progress::new(format);
+    let bar = if file.is_terminal() { progress.hidden() } else { progress }.keys("exporting", None);
+
+    let (queue, pages) = mpsc::channel(1);
+    let writing = tokio::task::spawn_blocking(move || write(file, file_format, pages));
+    let listed = tokio::select! {
+        biased;
+        failure = interruption(), if destination.is_temporary() => Err(failure),
+        listed = list(&arguments, &client, queue, &bar) => listed,
+    };
+    let written = joined(writing.await);
+    bar.finish_and_clear();
+    let count = listed.inspect_err(|_| {
+        if format == Format::Table && bar.position() > 0 && !destination.is_temporary() {
+            output::say(&format!(
+                "the export is incomplete: it ends after {}",
+                keys(bar.position())
+            ));
+        }
+    })?;
+    let file = written.map_err(|error| destination.unwritable(&error))?;
+    let is_file = destination.is_temporary();
+    destination.finish(&file)?;
+
+    let document = json!({ "exported": count });
+    match format {
+        Format::Table => output::say(&format!("exported {}", keys(count))),
+        Format::Json if is_file => output::print_answer(&document),
+        // Standard output may have the keys.
+        Format::Json => output::say(&document.to_string()),
+    }
+    Ok(Exit::Done)
+}
+
+fn format_of(path: Option<&Path>) -> FileFormat {
+    match path.and_then(Path::extension) {
+        Some(extension) if extension.eq_ignore_ascii_case("csv") => FileFormat::Csv,
+        _ => FileFormat::Jsonl,
+    }
+}
+
+/// Fills the queue until the listing ends or the writer fails. Returns the number of keys.
+async fn list(
+    arguments: &ExportArguments,
+    client: &Client,
+    queue: mpsc::Sender<Vec<Item>>,
+    bar: &ProgressBar,
+) -> Result<u64, Failure> {
+    let ExportArguments { connection, prefix, .. } = arguments;
+    let retries = Retries::new(arguments.retries.retry_for, connection.output, bar.clone());
+    let mut query = ListQuery {
+        prefix: Bytes::copy_from_slice(prefix.as_deref().unwrap_or_default().as_bytes()),
+        // A page also ends at 4 MiB.
+        limit: Some(LIST_LIMIT_MAX),
+        ..ListQuery::default()
+    };
+    let (mut count, mut streak) = (0, Streak::default());
+    loop {
+        let page = match connection.call_raw(client, async || client.list(&query).await).await {
+            Ok(page) => page,
+            Err(error) if retries.wait(&mut streak, &error).await => continue,
+            Err(error) => return Err(Failure::of_call(&error, connection.output)),
+        };
+        retries.handle_progress(&mut streak);
+        count += page.items.len() as u64;
+        query.cursor = page.next_cursor;
+        // A writer that has closed the queue returns its error.
+        let is_closed = queue.send(page.items).await.is_err();
+        bar.set_position(count);
+        if is_closed || query.cursor.is_none() {
+            return Ok(count);
+        }
+    }
+}
+
+/// Writes the pages. Without a first page, it writes no header either.
+fn write(file: File, format: FileFormat, mut pages: mpsc::Receiver<Vec<Item>>) -> io::Result<File> {
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
+    let mut header = file::header(format);
+    while let Some(items) = pages.blocking_recv() {
+        out.write_all(std::mem::take(&mut header).as_bytes())?;
+        for item in &items {
+            file::write_item(&mut out, format, item)?;
+        }
+        out.flush()?;
+    }
+    Ok(out.into_inner()?)
+}
+
+/// Waits for a signal that would otherwise leave the temporary file behind.
+async fn interruption() -> Failure {
+    match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
+        (Ok(mut interrupt), Ok(mut terminate)) => {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+            Failure::not_done("the export was interrupted; no file was written")
+        }
+        (Err(error), _) | (_, Err(error)) => {
+            Failure::not_done(format_args!("signals cannot be handled: {error}"))
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Finds the header of a table, and with it the separator and the meaning of each column.
+
+use super::fields::{self, Field};
+use super::problem::{Notes, ReadError, shown};
+
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// The header must be among this many lines.
+const LINES_MAX: u64 = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Column {
+    Field(Field),
+    Ignored,
+    /// It has no name, and no named column follows. Text in it probably belongs to the cell before.
+    Spare,
+}
+
+#[derive(Debug)]
+pub(super) struct Header {
+    pub(super) line: u64,
+    /// The position of the header's line end in the text.
+    pub(super) end: usize,
+    pub(super) separator: u8,
+    pub(super) columns: Vec<Column>,
+    /// A space follows each separator, so spaces at the start of a cell are layout.
+    pub(super) pads_start: bool,
+    /// A space precedes each separator.
+    pub(super) pads_end: bool,
+}
+
+impl Header {
+    /// The first line that names a key and a value. `is_all`: `head` is the whole text, so its last line is complete.
+    pub(super) fn find(head: &[u8], is_all: bool, notes: &mut Notes) -> Result<Self, ReadError> {
+        let mut first = None;
+        let mut start = 0;
+        for line in 1..=LINES_MAX {
+            let rest = &head[start..];
+            let length = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+            let Some(length) = length.or(is_all.then_some(rest.len())) else { break };
+            let (text, end) = (String::from_utf8_lossy(&rest[..length]), start + length);
+            if let Some(header) = Self::of(&text, line, end, notes)? {
+                if let Some((title, _)) = first {
+                    notes.add(title, &format!("all above the header in line {line} is skipped"));
+                }
+                return Ok(header);
+            }
+            if first.is_none() && text.chars().any(char::is_alphanumeric) {
+                first = Some((line, shown(&text)));
+            }
+            start = head.len().min(end + if head[end..].starts_with(b"\r\n") { 2 } else { 1 });
+        }
+        let (line, text) = first.unwrap_or_else(|| (1, "the line".into()));
+        let cause = format!(
+            "{text} is neither a JSON object nor a header with the columns key and value, and no such header follows: \
+             begin a table with the line key,value"
+        );
+        Err(ReadError::file(line, cause))
+    }
+
+    fn of(text: &str, line: u64, end: usize, notes: &mut Notes) -> Result<Option<Self>, ReadError> {
+        let mut splits = SEPARATORS.into_iter().map(|byte| (byte, names(text, byte)));
+        let Some((separator, names)) = splits.find(|(_, names)| has_key_and_value(names)) else {
+            return Ok(None);
+        };
+        let named = names.iter().rposition(|name| !name.trim().is_empty()).map_or(0, |at| at + 1);
+        let mut columns = Vec::new();
+        for name in &names[..named] {
+            let column = field(name).map_or(Column::Ignored, Column::Field);
+            match column {
+                Column::Field(field) if columns.contains(&column) => {
+                    let cause = format!("the column {} occurs twice", field.name());
+                    return Err(ReadError::file(line, cause));
+                }
+                Column::Field(_) => {}
+                _ => fields::ignore("column", name, line, notes)
+                    .map_err(|cause| ReadError::file(line, cause))?,
+            }
+            columns.push(column);
+        }
+        columns.resize(names.len(), Column::Spare);
+        let pads_start = names[1..named].iter().all(|name| name.starts_with(' '));
+        let pads_end = names[..named - 1].iter().all(|name| name.ends_with(' '));
+        Ok(Some(Self { line, end, separator, columns, pads_start, pads_end }))
+    }
+}
+
+fn names(line: &str, separator: u8) -> Vec<String> {
+    let mut builder = csv::ReaderBuilder::new();
+    let mut reader = builder.has_headers(false).delimiter(separator).from_reader(line.as_bytes());
+    // One line of UTF-8 in memory gives no error.
+    let record = reader.records().next().and_then(Result::ok).unwrap_or_default();
+    record.iter().map(str::to_owned).collect()
+}
+
+/// Quotes after a space are still part of the name.
+fn field(name: &str) -> Option<Field> {
+    Field::named(name.trim().trim_matches('"'))
+}
+
+fn has_key_and_value(names: &[String]) -> bool {
+    let has = |wanted: [Field; 2]| {
+        names.iter().filter_map(|name| field(name)).any(|field| wanted.contains(&field))
+    };
+    has([Field::Key, Field::KeyB64]) && has([Field::Value, Field::ValueB64])
+}

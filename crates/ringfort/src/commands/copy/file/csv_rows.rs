@@ -1,0 +1,119 @@
+//! Reads the rows of a table by its header.
+
+use super::csv_cells::{Cell, Record, Records};
+use super::csv_header::{Column, Header};
+use super::decode::Text;
+use super::fields::{Field, Fields, Row};
+use super::formula;
+use super::problem::{Notes, ReadError, shown};
+
+pub(super) struct CsvRows {
+    header: Header,
+    records: Records,
+}
+
+impl CsvRows {
+    /// `text` begins with the header's line end.
+    pub(super) fn new(header: Header, text: Text) -> Self {
+        Self { records: Records::new(text, header.separator, header.line), header }
+    }
+
+    pub(super) fn next(&mut self, notes: &mut Notes) -> Result<Option<Row>, ReadError> {
+        while let Some(record) = self.records.next()? {
+            let row = row(&self.header, &record, notes);
+            if let Some(row) = row.map_err(|cause| ReadError::row(record.line, cause))? {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// `None`: the record has no data.
+fn row(header: &Header, record: &Record<'_>, notes: &mut Notes) -> Result<Option<Row>, String> {
+    let Record { line, cells } = record;
+    if cells.iter().all(|cell| is_blank(cell.text)) {
+        return Ok(None);
+    }
+    if repeats(header, cells) {
+        // In a third field, the name is not valid data.
+        if header.columns.iter().filter(|column| matches!(column, Column::Field(_))).count() < 3 {
+            return Err(
+                "the row repeats the header: remove it, or add a column ttl if it is a key".into(),
+            );
+        }
+        notes.add(*line, "the header is repeated, and skipped");
+        return Ok(None);
+    }
+    let separator = || shown(&char::from(header.separator).to_string());
+    if let [only] = &cells[..] {
+        let (only, separator) = (shown(only.text), separator());
+        return Err(format!("the row {only} has no {separator}, which separates the header"));
+    }
+    let mut fields = Fields::default();
+    for (position, cell) in cells.iter().enumerate() {
+        let text = unpadded(header, cell, *line, notes)?;
+        match header.columns.get(position).unwrap_or(&Column::Spare) {
+            Column::Field(field) => {
+                let is_data = matches!(field, Field::Key | Field::Value);
+                if is_data && !cell.is_quoted && (text.starts_with(' ') || text.ends_with(' ')) {
+                    notes.add(*line, "spaces around a key or value are imported with it");
+                }
+                fields.set(*field, formula::unguarded(text).to_owned())?;
+            }
+            Column::Spare if !is_blank(text) => {
+                return Err(format!(
+                    "column {} has the text {}, but no name in the header: put cells that contain {} in quotes",
+                    position + 1,
+                    shown(text),
+                    separator()
+                ));
+            }
+            Column::Spare | Column::Ignored => {}
+        }
+    }
+    fields.into_row(*line).map(Some)
+}
+
+/// Old Windows programs end a file with Ctrl-Z.
+fn is_blank(text: &str) -> bool {
+    text.chars().all(|c| c.is_whitespace() || c == '\u{1a}')
+}
+
+fn repeats(header: &Header, cells: &[Cell<'_>]) -> bool {
+    header.columns.iter().enumerate().all(|(position, column)| match column {
+        Column::Field(field) => {
+            cells.get(position).is_some_and(|cell| Field::named(cell.text) == Some(*field))
+        }
+        Column::Ignored | Column::Spare => true,
+    })
+}
+
+/// The text of a cell without the spaces that the header shows to be layout.
+fn unpadded<'a>(
+    header: &Header,
+    cell: &Cell<'a>,
+    line: u64,
+    notes: &mut Notes,
+) -> Result<&'a str, String> {
+    let mut text = cell.text;
+    if cell.is_quoted {
+        return Ok(text);
+    }
+    if text.trim_start_matches(' ').starts_with('"') {
+        return Err(format!(
+            "the cell {} has a space before its quote, so the quote may be text: remove the space",
+            shown(text)
+        ));
+    }
+    if header.pads_start {
+        text = text.trim_start_matches(' ');
+    }
+    if header.pads_end {
+        text = text.trim_end_matches(' ');
+    }
+    if text.len() < cell.text.len() {
+        notes.add(line, "spaces beside separators are dropped, because the header has them too");
+    }
+    Ok(text)
+}

@@ -1,0 +1,163 @@
+//! The fields of a row, which CSV has as columns and JSON as members, and their meaning.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bytes::Bytes;
+use ringfort_types::limits::{REQUEST_BYTES_MAX, TTL_MS_MAX};
+use ringfort_types::{Key, parse_duration};
+
+use super::problem::{Notes, shown};
+use crate::output::human_size;
+
+/// Fields of listings and reads that an import has no use for.
+const UNUSED: [&str; 2] = ["version", "staleness_ms"];
+/// Parts of names that suggest a time to live or base64. To ignore such a field would lose data.
+const SUSPECT: [&str; 7] = ["ttl", "tll", "expir", "lifetime", "time_to_live", "b64", "base64"];
+
+/// One key of a file.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    /// The line on which the row begins.
+    pub(crate) line: u64,
+    pub(crate) key: Key,
+    pub(crate) value: Bytes,
+    pub(crate) ttl: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Field {
+    Key,
+    KeyB64,
+    Value,
+    ValueB64,
+    Ttl,
+    TtlMs,
+    TtlS,
+}
+
+impl Field {
+    const ALL: [Self; 7] =
+        [Self::Key, Self::KeyB64, Self::Value, Self::ValueB64, Self::Ttl, Self::TtlMs, Self::TtlS];
+
+    pub(super) fn name(self) -> &'static str {
+        ["key", "key_b64", "value", "value_b64", "ttl", "ttl_ms", "ttl_s"][self as usize]
+    }
+
+    /// The field with this name, in any letter case. Files that were joined have byte-order marks in the middle.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        let name = name.trim_start_matches('\u{feff}').trim();
+        Self::ALL.into_iter().find(|field| field.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// Decides about a name that is no field. `kind` is `column` or `member`.
+pub(super) fn ignore(kind: &str, name: &str, line: u64, notes: &mut Notes) -> Result<(), String> {
+    let plain = name.trim().to_lowercase().replace([' ', '-'], "_");
+    if UNUSED.contains(&plain.as_str()) {
+        return Ok(());
+    }
+    // `settled` and `bottles` are ordinary words.
+    let is_suspect = |part: &&str| {
+        let mut words = plain.split(|c: char| !c.is_alphanumeric());
+        let is_short = matches!(*part, "ttl" | "tll");
+        if is_short { words.any(|word| word.starts_with(part)) } else { plain.contains(part) }
+    };
+    if SUSPECT.iter().any(is_suspect) {
+        let known = Field::ALL.map(Field::name).join(", ");
+        return Err(format!(
+            "the {kind} {} is unknown, but seems to matter: remove it, or name it one of {known}",
+            shown(name)
+        ));
+    }
+    notes.add(line, &format!("the {kind} {} is not imported", shown(name)));
+    Ok(())
+}
+
+/// The texts of one row.
+#[derive(Default)]
+pub(super) struct Fields([Option<String>; Field::ALL.len()]);
+
+impl Fields {
+    pub(super) fn set(&mut self, field: Field, text: String) -> Result<(), String> {
+        match self.0[field as usize].replace(text) {
+            Some(_) => Err(format!("{} occurs twice", field.name())),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the row, or why there is none.
+    pub(super) fn into_row(mut self, line: u64) -> Result<Row, String> {
+        let key = self.bytes(Field::Key, Field::KeyB64)?.ok_or("the row has no key")?;
+        let key = Key::new(key).map_err(|error| error.to_string())?;
+        let value = self.bytes(Field::Value, Field::ValueB64)?.ok_or("the row has no value")?;
+        if value.len() > REQUEST_BYTES_MAX {
+            let most = human_size(REQUEST_BYTES_MAX as u64);
+            return Err(format!("the value has more than {most}: no cluster takes it"));
+        }
+        Ok(Row { line, key, value, ttl: self.ttl()? })
+    }
+
+    fn bytes(&mut self, plain: Field, encoded: Field) -> Result<Option<Bytes>, String> {
+        let text = self.0[plain as usize].take();
+        let Some(base64) = self.0[encoded as usize].as_deref().map(str::trim) else {
+            return Ok(text.map(Bytes::from));
+        };
+        match text.filter(|text| !text.is_empty()) {
+            Some(text) if base64.is_empty() => Ok(Some(text.into())),
+            Some(_) => Err(format!("the row has both {} and {}", plain.name(), encoded.name())),
+            None => match STANDARD_NO_PAD.decode(base64.trim_end_matches('=')) {
+                Ok(bytes) => Ok(Some(bytes.into())),
+                Err(_) => Err(format!("{} is not base64: {}", encoded.name(), shown(base64))),
+            },
+        }
+    }
+
+    fn ttl(&self) -> Result<Option<Duration>, String> {
+        let mut given = [Field::Ttl, Field::TtlMs, Field::TtlS].into_iter().filter_map(|field| {
+            let text = self.0[field as usize].as_deref()?.trim();
+            (!text.is_empty()).then_some((field, text))
+        });
+        let Some((field, text)) = given.next() else { return Ok(None) };
+        if let Some((other, _)) = given.next() {
+            return Err(format!("the row has both {} and {}", field.name(), other.name()));
+        }
+        let ttl = match field {
+            Field::TtlMs => whole(text).map(Duration::from_millis),
+            Field::TtlS => whole(text).map(Duration::from_secs),
+            _ => duration(text),
+        };
+        let cause = match ttl {
+            Ok(ttl) if ttl.is_zero() => "must be at least 1ms; leave it empty for no expiry",
+            Ok(ttl) if ttl > Duration::from_millis(TTL_MS_MAX) => "must be at most 10000d",
+            Ok(ttl) => return Ok(Some(ttl)),
+            Err(cause) => cause,
+        };
+        Err(format!("{} {} {cause}", field.name(), shown(text)))
+    }
+}
+
+/// Data frames write `12.0` for 12. But `12.000` is twelve thousand in some countries.
+fn whole(text: &str) -> Result<u64, &'static str> {
+    let digits = text.strip_suffix(".0").or_else(|| text.strip_suffix(".00")).unwrap_or(text);
+    digits.parse().map_err(|_| "must be a whole number without separators, or empty for no expiry")
+}
+
+/// Also takes `30 s`, `1h 30m` and `2H`. An `M` could be a month.
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    if whole(text).is_ok() {
+        return Err("has no unit: write it as 30s or 250ms, or use the name ttl_s or ttl_ms");
+    }
+    const FORM: &str = "must be a duration such as 250ms, 30s, 1h30m or 7d, or empty for no expiry";
+    let mut joined = String::new();
+    for part in text.split_whitespace() {
+        if !joined.is_empty() && !joined.ends_with(char::is_alphabetic) {
+            // `1 000s` must not become `1000s`, and `1 5s` not `15s`.
+            part.starts_with(char::is_alphabetic).then_some(()).ok_or(FORM)?;
+        }
+        joined += part;
+    }
+    let lower = joined.replace("MS", "ms").replace('S', "s").replace('H', "h").replace('D', "d");
+    parse_duration(&lower).map_err(|_| FORM)
+}

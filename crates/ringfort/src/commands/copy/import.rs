@@ -1,0 +1,200 @@
+//! `ringfort kv import`: checks the input, then reads it again and writes its rows in parallel batches.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ringfort_types::limits::BATCH_OPERATIONS_MAX;
+use ringfort_types::request::Condition;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinSet, LocalSet};
+
+use super::check::{self, Checked};
+use super::file::{Hints, ReadError, Row, Rows};
+use super::input::Input;
+use super::progress::{Progress, keys};
+use super::retry::Retries;
+use super::send::{Sender, Stop, Tally};
+use crate::arguments::ImportArguments;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format, grouped};
+
+/// The keys and values of a batch. In base64 they grow by a third, and stay far below the 16 MiB of a request. A larger row is alone.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The keys and values of all requests under way. A larger row is alone.
+const SENDING_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Default)]
+struct Batch {
+    rows: Vec<Row>,
+    bytes: usize,
+}
+
+pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
+    let ImportArguments { connection, .. } = &arguments;
+    let format = connection.output;
+    let hints = Hints { format: arguments.format, encoding: arguments.encoding };
+    let progress = Progress::new(format);
+    // Wrong flags and questions for a password come before a long check.
+    let client = if arguments.dry_run { None } else { Some(connection.client()?) };
+    let input = Arc::new(Input::open(arguments.file.as_deref(), progress)?);
+    let checked = check::check(&input, hints, progress, format)?;
+    if format == Format::Table {
+        checked.notes.iter().for_each(|note| output::say(&check::located(&input, note)));
+    }
+    let Some(client) = client else {
+        report_check(&checked, format)?;
+        return Ok(Exit::Done);
+    };
+
+    let bar = progress.keys("importing", Some(checked.keys));
+    let sender = Rc::new(Sender {
+        connection: arguments.connection,
+        client,
+        condition: if arguments.if_absent { Condition::Absent } else { Condition::Always },
+        retries: Retries::new(arguments.retries.retry_for, format, bar.clone()),
+        bar,
+        tally: Tally::default(),
+        stop: RefCell::new(None),
+    });
+    let (queue, batches) = mpsc::channel(1);
+    let reading = tokio::task::spawn_blocking({
+        let input = Arc::clone(&input);
+        move || read(&input, hints, &queue)
+    });
+    LocalSet::new().run_until(send_all(&sender, batches, arguments.parallel.into())).await;
+    let read = joined(reading.await);
+    sender.bar.finish_and_clear();
+
+    let Tally { imported, skipped, .. } = &sender.tally;
+    let (failure, line) = match (sender.stop.take(), read) {
+        (Some(Stop { error, line }), _) => (Failure::of_call(&error, format), line),
+        (None, Err(failure)) => (failure, None),
+        (None, Ok(())) if imported.get() + skipped.get() != checked.keys => (input.changed(), None),
+        (None, Ok(())) => {
+            report_success(&sender.tally, &checked, format);
+            return Ok(Exit::Done);
+        }
+    };
+    Err(report_failure(failure, line, &sender.tally, checked.keys, format))
+}
+
+/// The result of a task. Its panic continues here.
+pub(super) fn joined<T>(result: Result<T, JoinError>) -> T {
+    // No task is cancelled.
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+/// Fills the queue until the input ends or the queue is closed.
+fn read(input: &Input, hints: Hints, queue: &mpsc::Sender<Batch>) -> Result<(), Failure> {
+    let failure = |error| match error {
+        ReadError::Io(error) => input.unreadable(&error),
+        ReadError::Row(_) | ReadError::File(_) => input.changed(),
+    };
+    let mut rows = Rows::open(input.reader(), hints).map_err(failure)?;
+    let mut batch = Batch::default();
+    loop {
+        let row = rows.next().map_err(failure)?;
+        let bytes = row.as_ref().map_or(0, |row| row.key.as_bytes().len() + row.value.len());
+        let is_full =
+            batch.rows.len() == BATCH_OPERATIONS_MAX || batch.bytes + bytes > BATCH_BYTES_MAX;
+        if (is_full || row.is_none()) && !batch.rows.is_empty() {
+            input.ensure_unchanged()?;
+            if queue.blocking_send(std::mem::take(&mut batch)).is_err() {
+                // The sender has stopped, and knows why.
+                return Ok(());
+            }
+        }
+        let Some(row) = row else { return Ok(()) };
+        batch.rows.push(row);
+        batch.bytes += bytes;
+    }
+}
+
+/// Sends batches until the queue ends or one fails, and waits for all that have begun.
+async fn send_all(sender: &Rc<Sender>, mut batches: mpsc::Receiver<Batch>, parallel: usize) {
+    let (mut sending, mut sending_bytes) = (JoinSet::new(), 0);
+    while let Some(Batch { rows, bytes }) = batches.recv().await {
+        while (sending.len() >= parallel || sending_bytes + bytes > SENDING_BYTES_MAX)
+            && let Some(sent_bytes) = sending.join_next().await
+        {
+            sending_bytes -= joined::<usize>(sent_bytes);
+        }
+        if sender.is_stopped() {
+            break;
+        }
+        sending_bytes += bytes;
+        let sender = Rc::clone(sender);
+        sending.spawn_local(async move {
+            sender.send(rows).await;
+            bytes
+        });
+    }
+    drop(batches);
+    sending.join_all().await;
+}
+
+fn report_check(checked: &Checked, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Table => {
+            output::say(&format!("checked {}; nothing was written", keys(checked.keys)));
+        }
+        Format::Json => {
+            let notes = check::documents(&checked.notes);
+            output::print_json(&json!({ "checked": checked.keys, "notes": notes }))?;
+        }
+    }
+    Ok(())
+}
+
+fn report_success(tally: &Tally, checked: &Checked, format: Format) {
+    let (imported, skipped) = (tally.imported.get(), tally.skipped.get());
+    match format {
+        Format::Table if checked.keys == 0 => output::say("imported 0 keys: the input has no rows"),
+        Format::Table => output::say(&format!("imported {}{}", keys(imported), skipping(skipped))),
+        Format::Json => {
+            let notes = check::documents(&checked.notes);
+            output::print_answer(
+                &json!({ "imported": imported, "skipped": skipped, "notes": notes }),
+            );
+        }
+    }
+}
+
+fn skipping(skipped: u64) -> String {
+    if skipped == 0 {
+        String::new()
+    } else {
+        format!(", skipped {} that existed", grouped(skipped))
+    }
+}
+
+/// Says how far the import came. The exit code tells whether any row is in doubt, whichever failure came first.
+fn report_failure(
+    mut failure: Failure,
+    line: Option<u64>,
+    tally: &Tally,
+    total: u64,
+    format: Format,
+) -> Failure {
+    let (imported, skipped, unknown) =
+        (tally.imported.get(), tally.skipped.get(), tally.unknown.get());
+    failure.exit = if unknown > 0 { Exit::Unknown } else { Exit::NotDone };
+    if format == Format::Table {
+        let mut text = format!("imported {} of {}", grouped(imported), keys(total));
+        text += &skipping(skipped);
+        if unknown > 0 {
+            text += &format!("; {} more may have been written", grouped(unknown));
+        }
+        if let Some(line) = line {
+            text += &format!("; line {line} failed");
+        }
+        output::say(&format!("{text}. The import can be repeated."));
+    }
+    let missing = total.saturating_sub(imported + skipped + unknown);
+    [("imported", imported), ("skipped", skipped), ("unknown", unknown), ("not_imported", missing)]
+        .into_iter()
+        .fold(failure.in_format(format), |failure, (name, n)| failure.with_member(name, n.into()))
+        .with_member("line", line.into())
+}

@@ -1,0 +1,164 @@
+//! Writes the rows of one batch, and repeats those that failed.
+//!
+//! A request that is too large, or fails as a whole, is halved. This adapts to a lower `limits.max_request_bytes` and to a slow network,
+//! and finds the row whose value is too large.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+
+use indicatif::ProgressBar;
+use ringfort_client::{BatchResult, Client, Error, Failure, PutOptions, Rejection};
+use ringfort_types::request::{Condition, Done, Operation};
+use ringfort_types::{Code, Outcome, Refusal};
+
+use super::file::Row;
+use super::retry::{self, Retries, Streak};
+use crate::arguments::Connection;
+
+/// What became of the rows.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) imported: Cell<u64>,
+    /// The key existed, and `--if-absent` was given.
+    pub(super) skipped: Cell<u64>,
+    /// The row may have been written, or may still be.
+    pub(super) unknown: Cell<u64>,
+}
+
+/// The failure that ends an import.
+pub(super) struct Stop {
+    pub(super) error: Error,
+    /// The row that failed, if it is known.
+    pub(super) line: Option<u64>,
+}
+
+/// What all batches of an import share.
+pub(super) struct Sender {
+    pub(super) connection: Connection,
+    pub(super) client: Client,
+    pub(super) condition: Condition,
+    pub(super) retries: Retries,
+    pub(super) bar: ProgressBar,
+    pub(super) tally: Tally,
+    /// After the first one, no request starts.
+    pub(super) stop: RefCell<Option<Stop>>,
+}
+
+/// A row that is not confirmed yet.
+struct Open {
+    row: Row,
+    may_be_written: bool,
+}
+
+impl Sender {
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stop.borrow().is_some()
+    }
+
+    /// Ends when all rows are confirmed, or the import is stopped.
+    pub(super) async fn send(&self, rows: Vec<Row>) {
+        let mut open: VecDeque<_> =
+            rows.into_iter().map(|row| Open { row, may_be_written: false }).collect();
+        let (mut size, mut size_max) = (open.len(), open.len());
+        let mut streak = Streak::default();
+        while !open.is_empty() && !self.is_stopped() {
+            let before = open.len();
+            let part = Vec::from_iter(open.drain(..size.min(before)));
+            let (count, half) = (part.len(), part.len().div_ceil(2));
+            let failed = match self.request(&part).await {
+                Ok(results) => {
+                    size = size_max.min(2 * size);
+                    self.handle_results(part, results, &mut open)
+                }
+                Err(error) => {
+                    size = half;
+                    Some(handle_error(part, error, &mut open))
+                }
+            };
+            if open.len() < before {
+                self.retries.handle_progress(&mut streak);
+            }
+            let Some(failed) = failed else { continue };
+            if failed.error.code() == Some(Code::TooLarge) && failed.line.is_none() && count > 1 {
+                size_max = half;
+            } else if !self.retries.wait(&mut streak, &failed.error).await {
+                self.stop.borrow_mut().get_or_insert(failed);
+            }
+        }
+        let unknown = open.iter().filter(|open| open.may_be_written).count() as u64;
+        self.tally.unknown.update(|count| count + unknown);
+    }
+
+    /// One row is sent as a plain put. Its value does not grow by base64 then, so every value that the cluster takes fits.
+    async fn request(&self, part: &[Open]) -> Result<Vec<BatchResult>, Error> {
+        if let [Open { row, .. }] = part {
+            let condition = self.condition.clone();
+            let options = PutOptions { ttl: row.ttl, condition, idempotency_key: None };
+            let put = async || self.client.put(&row.key, row.value.clone(), &options).await;
+            return match self.connection.call_raw(&self.client, put).await {
+                Ok(written) => Ok(vec![Ok(Done::Put(written.version))]),
+                Err(error) if error.code() == Some(Code::PreconditionFailed) => {
+                    Ok(vec![Err(error.into())])
+                }
+                Err(error) => Err(error),
+            };
+        }
+        let puts = Vec::from_iter(part.iter().map(|Open { row, .. }| Operation::Put {
+            key: row.key.clone(),
+            value: row.value.clone(),
+            ttl: row.ttl,
+            condition: self.condition.clone(),
+        }));
+        let batch = async || self.client.batch(&puts, false, None).await;
+        self.connection.call_raw(&self.client, batch).await
+    }
+
+    /// Counts what is confirmed, and returns the rest to `open`. Returns a failure, and prefers one that will not pass.
+    fn handle_results(
+        &self,
+        part: Vec<Open>,
+        results: Vec<BatchResult>,
+        open: &mut VecDeque<Open>,
+    ) -> Option<Stop> {
+        let mut worst: Option<(Refusal, u64)> = None;
+        let mut confirmed = 0;
+        for (mut sent, result) in part.into_iter().zip(results) {
+            let counter = match result {
+                Ok(_) => &self.tally.imported,
+                Err(refusal) if refusal.code == Code::PreconditionFailed => &self.tally.skipped,
+                Err(refusal) => {
+                    sent.may_be_written |= refusal.outcome != Some(Outcome::NotApplied);
+                    let is_worse = |(worst, _): &(Refusal, _)| {
+                        retry::is_transient(worst.code) && !retry::is_transient(refusal.code)
+                    };
+                    if worst.as_ref().is_none_or(is_worse) {
+                        worst = Some((refusal, sent.row.line));
+                    }
+                    open.push_back(sent);
+                    continue;
+                }
+            };
+            counter.update(|count| count + 1);
+            confirmed += 1;
+        }
+        self.bar.inc(confirmed);
+        worst.map(|(refusal, line)| Stop { error: error_of(refusal), line: Some(line) })
+    }
+}
+
+/// Returns all rows of a failed request to the front of `open`.
+fn handle_error(part: Vec<Open>, error: Error, open: &mut VecDeque<Open>) -> Stop {
+    let line = if let [only] = &part[..] { Some(only.row.line) } else { None };
+    for mut sent in part.into_iter().rev() {
+        sent.may_be_written |= error.outcome() != Some(Outcome::NotApplied);
+        open.push_front(sent);
+    }
+    Stop { error, line }
+}
+
+/// The refusal of one operation, as if it had been a request of its own.
+fn error_of(refusal: Refusal) -> Error {
+    let (status, outcome) = (refusal.code.status(), refusal.outcome);
+    let rejection = Rejection { status, refusal, request_id: None, retry_after: None };
+    Error { endpoint: None, failure: Failure::Refused(Box::new(rejection)), outcome, attempts: 1 }
+}

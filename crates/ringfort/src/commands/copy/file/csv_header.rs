@@ -33,19 +33,31 @@ impl Header {
     pub(super) fn find(head: &[u8], is_all: bool, notes: &mut Notes) -> Result<Self, ReadError> {
         let mut first = None;
         let mut start = 0;
+        // The lines since the last empty one.
+        let mut above = Vec::<String>::new();
         for line in 1..=LINES_MAX {
             let rest = &head[start..];
             let length = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             let Some(length) = length.or(is_all.then_some(rest.len())) else { break };
             let (text, end) = (String::from_utf8_lossy(&rest[..length]), start + length);
             if let Some(header) = Self::of(&text, line, end, notes)? {
+                if let Some(row) = above.iter().rposition(|text| header.could_be_row(text)) {
+                    let cause = format!(
+                        "this could be a row, but the header is in line {line}: move it below the header, \
+                         or put an empty line above the header if it is a title"
+                    );
+                    return Err(ReadError::file(line - (above.len() - row) as u64, cause));
+                }
                 if let Some((title, _)) = first {
                     notes.add(title, &format!("all above the header in line {line} is skipped"));
                 }
                 return Ok(header);
             }
-            if first.is_none() && text.chars().any(char::is_alphanumeric) {
-                first = Some((line, shown(&text)));
+            if text.chars().any(char::is_alphanumeric) {
+                first.get_or_insert_with(|| (line, shown(&text)));
+                above.push(text.into_owned());
+            } else {
+                above.clear();
             }
             start = head.len().min(end + if head[end..].starts_with(b"\r\n") { 2 } else { 1 });
         }
@@ -59,7 +71,10 @@ impl Header {
 
     fn of(text: &str, line: u64, end: usize, notes: &mut Notes) -> Result<Option<Self>, ReadError> {
         let mut splits = SEPARATORS.into_iter().map(|byte| (byte, names(text, byte)));
-        let Some((separator, names)) = splits.find(|(_, names)| has_key_and_value(names)) else {
+        let is_header = |(_, names): &(u8, Vec<String>)| {
+            has_key_and_value(&Vec::from_iter(names.iter().filter_map(|name| field(name))))
+        };
+        let Some((separator, names)) = splits.find(is_header) else {
             return Ok(None);
         };
         let named = names.iter().rposition(|name| !name.trim().is_empty()).map_or(0, |at| at + 1);
@@ -77,10 +92,27 @@ impl Header {
             }
             columns.push(column);
         }
+        let has = |field| columns.contains(&Column::Field(field));
+        if has(Field::Key) && has(Field::KeyB64) && !has(Field::Value) {
+            let cause = "the column value of this export is missing, so its texts would be empty";
+            return Err(ReadError::file(line, cause));
+        }
         columns.resize(names.len(), Column::Spare);
         let pads_start = names[1..named].iter().all(|name| name.starts_with(' '));
         let pads_end = names[..named - 1].iter().all(|name| name.ends_with(' '));
         Ok(Some(Self { line, end, separator, columns, pads_start, pads_end }))
+    }
+
+    /// A file that was sorted has rows above its header. In a title, a space follows a comma.
+    fn could_be_row(&self, text: &str) -> bool {
+        let cells = names(text, self.separator);
+        let is_filled = |(_, cell): &(&Column, &String)| !cell.is_empty() && !cell.starts_with(' ');
+        let filled = self.columns.iter().zip(&cells).filter(is_filled);
+        let fields = filled.filter_map(|(column, _)| match column {
+            Column::Field(field) => Some(*field),
+            Column::Ignored | Column::Spare => None,
+        });
+        cells.len() == self.columns.len() && has_key_and_value(&Vec::from_iter(fields))
     }
 }
 
@@ -97,9 +129,7 @@ fn field(name: &str) -> Option<Field> {
     Field::named(name.trim().trim_matches('"'))
 }
 
-fn has_key_and_value(names: &[String]) -> bool {
-    let has = |wanted: [Field; 2]| {
-        names.iter().filter_map(|name| field(name)).any(|field| wanted.contains(&field))
-    };
+fn has_key_and_value(fields: &[Field]) -> bool {
+    let has = |wanted: [Field; 2]| wanted.iter().any(|field| fields.contains(field));
     has([Field::Key, Field::KeyB64]) && has([Field::Value, Field::ValueB64])
 }

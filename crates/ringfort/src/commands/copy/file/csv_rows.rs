@@ -10,23 +10,35 @@ use super::problem::{Notes, ReadError, shown};
 pub(super) struct CsvRows {
     header: Header,
     records: Records,
+    /// The line of the latest row, if that looks like a sum.
+    sum_line: Option<u64>,
 }
 
 impl CsvRows {
     /// `text` begins with the header's line end.
     pub(super) fn new(header: Header, text: Text) -> Self {
-        Self { records: Records::new(text, header.separator, header.line), header }
+        Self { records: Records::new(text, header.separator, header.line), header, sum_line: None }
     }
 
     pub(super) fn next(&mut self, notes: &mut Notes) -> Result<Option<Row>, ReadError> {
         while let Some(record) = self.records.next()? {
             let row = row(&self.header, &record, notes);
             if let Some(row) = row.map_err(|cause| ReadError::row(record.line, cause))? {
+                let is_plain = |cell: &Cell<'_>| !cell.is_quoted && is_sum(cell.text.trim());
+                let is_sum = str::from_utf8(row.key.as_bytes()).is_ok_and(is_sum);
+                self.sum_line = (is_sum && record.cells.iter().any(is_plain)).then_some(row.line);
                 return Ok(Some(row));
             }
         }
-        Ok(None)
+        let cause =
+            "the last row looks like the sum of a spreadsheet: remove it, or put its key in quotes";
+        self.sum_line.take().map_or(Ok(None), |line| Err(ReadError::row(line, cause)))
     }
+}
+
+/// Whether a spreadsheet has this label for a row of sums. An export puts it in quotes.
+pub(super) fn is_sum(text: &str) -> bool {
+    matches!(text, "Total" | "TOTAL" | "Total:" | "Totals" | "Grand Total" | "Sum" | "SUM")
 }
 
 /// `None`: the record has no data.

@@ -48,8 +48,13 @@ impl Field {
     /// The field with this name, in any letter case. Files that were joined have byte-order marks in the middle.
     pub(super) fn named(name: &str) -> Option<Self> {
         let name = name.trim_start_matches('\u{feff}').trim();
-        Self::ALL.into_iter().find(|field| field.name().eq_ignore_ascii_case(name))
+        Self::ALL.into_iter().find(|field| letters(field.name()).eq(letters(name)))
     }
+}
+
+/// `TTL ms` and `ttlMs` are `ttl_ms`.
+fn letters(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().filter(|byte| !b" _-".contains(byte)).map(|byte| byte.to_ascii_lowercase())
 }
 
 /// Decides about a name that is no field. `kind` is `column` or `member`.
@@ -140,6 +145,9 @@ impl Fields {
 
 /// Data frames write `12.0` for 12. But `12.000` is twelve thousand in some countries.
 fn whole(text: &str) -> Result<u64, &'static str> {
+    if text.contains(['e', 'E']) && text.parse::<f64>().is_ok() {
+        return Err("has an exponent, so it may be rounded: save it with all its digits");
+    }
     let digits = text.strip_suffix(".0").or_else(|| text.strip_suffix(".00")).unwrap_or(text);
     digits.parse().map_err(|_| "must be a whole number without separators, or empty for no expiry")
 }

@@ -48,6 +48,7 @@ impl Rows {
             (_, None, _) if is_all => FileFormat::Jsonl,
             (Some(format), ..) => format,
             (None, Some(b'{'), _) => FileFormat::Jsonl,
+            (None, ..) if has_objects_below_text(&head, is_all) => FileFormat::Jsonl,
             (None, ..) => FileFormat::Csv,
         };
         let mut notes = Notes::default();
@@ -71,4 +72,11 @@ impl Rows {
             Reader::Csv(rows) => rows.next(&mut self.notes),
         }
     }
+}
+
+/// JSON Lines below a comment is refused for that comment, not for a missing header.
+fn has_objects_below_text(head: &[u8], is_all: bool) -> bool {
+    let mut lines = head.split(|byte| matches!(byte, b'\n' | b'\r'));
+    lines.any(|line| line.starts_with(b"{\""))
+        && Header::find(head, is_all, &mut Notes::default()).is_err()
 }

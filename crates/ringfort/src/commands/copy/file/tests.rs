@@ -63,6 +63,7 @@ fn every_short_text_is_read_back_unchanged() {
             items.extend([item(&text, b"", None), item(b"k", &text, Some(1500))]);
         }
     }
+    items.push(item(b"Total", b"Sum", None));
     for format in [FileFormat::Jsonl, FileFormat::Csv] {
         let (rows, notes) = read(exported(format, &items)).unwrap();
         assert_eq!((rows.len(), &*notes), (items.len(), ""));
@@ -101,6 +102,8 @@ fn files_are_read_as_other_programs_write_them() {
         ("\"key\"|\"value_b64\"|\"ttl_s\"\n\"a\"|\"w6k\"|\"30\"\n\"b\"|\"Mg==\"|\"\"\n", ""),
         ("sep=;\r\nkey;value;ttl\r\na;é;30s\r\nb;2;\r\n", "1: all above the header in line 2"),
         ("\nKeys, \"all,,\n,,\nkey;value;ttl\na;é;30s\nb;2\n", "2: all above the header in line 4"),
+        ("Keys, values, times\nKey,Value,Ttl Ms\na,é,30000\nb,2\n", "1: all above the header"),
+        ("By,Ada,\n,,\nkey,value,ttl\na,é,30s\nb,2\n", "1: all above the header in line 3"),
         ("key, value, ttl\na, é, 30s\nb, 2, \n", "2: spaces beside separators are dropped"),
         (",key,value,ttl,Bottles\n0,a,é,30s,x\n1,b,2,,y\n", "\"Bottles\" is not imported"),
         ("key,value,ttl\na,é,30s\n\u{feff}key,value,ttl\nb,2,\n", "3: the header is repeated"),
@@ -139,6 +142,11 @@ fn cells_are_data_as_they_stand() {
 fn what_is_wrong_or_ambiguous_is_named_with_its_line() {
     for (file, problem) in [
         (&b"\na,1\nb,2\n"[..], "2: \"a,1\" is neither a JSON object nor a header"),
+        (b"a,1\nb,\nkey,value\nz,3\n", "1: this could be a row, but the header is in line 3"),
+        (b"key,value\nSum,1\na,2\nTotal,3\n,\n", "4: the last row looks like the sum"),
+        (b"key,ttl,key_b64,value_b64\n", "1: the column value of this export is missing"),
+        (b"key,value,ttl_ms\na,1,1.23E+08\n", "2: ttl_ms \"1.23E+08\" has an exponent"),
+        (b"// keys\n{\"key\":\"a\"}", "1: the line is not a JSON object"),
         (b"key,value,Key\n", "1: the column key occurs twice"),
         (b"key,value,tll\n", "1: the column \"tll\" is unknown"),
         (b"key,value,TTL (s)\n", "1: the column \"TTL (s)\" is unknown"),

@@ -9,6 +9,7 @@ use ringfort_types::format_duration;
 use ringfort_types::limits::TTL_MS_MAX;
 use ringfort_types::request::Item;
 
+use super::csv_rows::is_sum;
 use super::formula;
 use crate::arguments::FileFormat;
 
@@ -71,7 +72,7 @@ fn as_text(bytes: &[u8]) -> Option<&str> {
 fn write_cell(out: &mut impl Write, text: &str, end: u8) -> io::Result<()> {
     let guard = if formula::needs_guard(text) { "'" } else { "" };
     let is_padded = text.starts_with(' ') || text.ends_with(' ');
-    if is_padded || text.contains([',', ';', '\t', '"', '\n', '\r']) {
+    if is_padded || is_sum(text) || text.contains([',', ';', '\t', '"', '\n', '\r']) {
         write!(out, "\"{guard}{}\"", text.replace('"', "\"\""))?;
     } else {
         write!(out, "{guard}{text}")?;

@@ -59,6 +59,7 @@ const SLEEPS: &[(&str, &str)] = &[
         "crates/ringfort/src/starting.rs",
         "calls a server again that is starting: there is nothing to await",
     ),
+    ("crates/ringfort/src/commands/copy/retry.rs", "the backoff before a request is repeated"),
     (
         "crates/server/src/storage/disk.rs",
         "the core is left to others for a time: nothing says that they are done",

@@ -13,7 +13,7 @@ use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use ringfort_api::diagnostics::{TraceQueue, TracedRequest};
 
 use crate::http_client::HttpClient;
-use crate::options::{ExportOptions, OptionError, Transport};
+use crate::options::{ExportOptions, OptionError, Transport, shown_endpoint};
 use crate::spans;
 
 /// A request waits at most this long for others to be exported with.
@@ -190,9 +190,10 @@ impl Thread {
                     other => other.to_string(),
                 },
             );
-        let endpoint = &self.options.endpoint;
+        let endpoint = shown_endpoint(&self.options.endpoint);
+        let cause = cause.replace(&self.options.endpoint, &endpoint);
         format!(
-            "traces are lost, because the collector at {endpoint} does not take them ({cause:.300}): start it, or correct tracing.endpoint and tracing.protocol"
+            "traces are lost, because the collector at {endpoint} does not take them ({cause:.300}): start it, or correct tracing.endpoint, tracing.protocol or the credentials in OTEL_EXPORTER_OTLP_HEADERS"
         )
     }
 }

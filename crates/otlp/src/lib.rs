@@ -15,4 +15,4 @@ mod options;
 mod spans;
 
 pub use exporter::Exporter;
-pub use options::{ExportOptions, OptionError, Protocol};
+pub use options::{ExportOptions, OptionError, Protocol, shown_endpoint};

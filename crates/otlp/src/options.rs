@@ -71,6 +71,16 @@ pub(crate) struct Transport {
     pub(crate) over_http: Option<HttpClient>,
 }
 
+/// The URL of a collector for messages. Some services have a token in the path, so only the standard path is shown.
+#[must_use]
+pub fn shown_endpoint(url: &str) -> String {
+    let host = url.find("://").map_or(0, |at| at + 3);
+    match url[host..].split_once('/') {
+        None | Some((_, "" | "v1/traces")) => url.to_owned(),
+        Some((authority, _)) => format!("{}{authority}/…", &url[..host]),
+    }
+}
+
 impl ExportOptions {
     /// Checks the files. It does not connect.
     ///
@@ -161,5 +171,18 @@ fn tls_of(files: Files) -> ClientTlsConfig {
     match files.identity {
         Some((cert, key)) => tls.identity(Identity::from_pem(cert, key)),
         None => tls,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_standard_path_is_shown() {
+        for url in ["http://a:4317", "http://a/", "https://a/v1/traces", "off"] {
+            assert_eq!(shown_endpoint(url), url);
+        }
+        assert_eq!(shown_endpoint("https://a:1/token/v1/traces"), "https://a:1/…");
     }
 }

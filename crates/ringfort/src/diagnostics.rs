@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringfort_api::diagnostics::{Diagnostics, Sampling};
-use ringfort_otlp::Exporter;
+use ringfort_otlp::{Exporter, shown_endpoint};
 
 use crate::config::Effective;
 use crate::config::tracing::export_options;
@@ -23,7 +23,7 @@ pub(crate) fn start(effective: &Effective) -> (Diagnostics, Option<Exporter>) {
     else {
         return (diagnostics, None);
     };
-    let (endpoint, protocol) = (options.endpoint.clone(), options.protocol);
+    let (endpoint, protocol) = (shown_endpoint(&options.endpoint), options.protocol);
     match Exporter::start(options) {
         Ok(exporter) => {
             tracing::info!(endpoint, ?protocol, "traces are exported");
@@ -42,10 +42,11 @@ pub(crate) fn start(effective: &Effective) -> (Diagnostics, Option<Exporter>) {
     }
 }
 
-/// Settings name files with secrets, and contain none. Only the query of a URL may be one.
+/// Settings name files with secrets, and contain none. Only a part of a URL may be one.
 fn shown(key: &str, value: serde_json::Value) -> serde_json::Value {
-    match value.as_str().and_then(|url| url.split_once('?')) {
-        Some((before, _)) if key.ends_with("_url") => format!("{before}?…").into(),
+    match value.as_str().map(|text| (text, text.split_once('?'))) {
+        Some((url, _)) if key == "tracing.endpoint" => shown_endpoint(url).into(),
+        Some((_, Some((before, _)))) if key.ends_with("_url") => format!("{before}?…").into(),
         _ => value,
     }
 }

@@ -98,6 +98,10 @@ pub(crate) fn escape(bytes: &[u8]) -> String {
                 '\t' => text.push_str("\\t"),
                 '\r' => text.push_str("\\r"),
                 '\\' => text.push_str("\\\\"),
+                // These would reverse or break the rest of a line.
+                '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' if is_terminal() => {
+                    text.extend(character.escape_unicode());
+                }
                 other if other.is_control() => text.extend(other.escape_unicode()),
                 other => text.push(other),
             }

@@ -92,7 +92,8 @@ impl KeyName {
     /// Copies the beginning of a key.
     #[must_use]
     pub fn of(key: &[u8]) -> Self {
-        let key = &key[..key.len().min(KEY_BYTES_MAX)];
+        let end = key.len().min(KEY_BYTES_MAX);
+        let key = &key[..str::from_utf8(key).map_or(end, |text| text.floor_char_boundary(end))];
         match str::from_utf8(key) {
             Ok(text) => Self { key: Some(text.to_owned()), key_b64: None },
             Err(_) => Self { key: None, key_b64: Some(BASE64_STANDARD.encode(key)) },

@@ -86,7 +86,11 @@ impl TraceQueue {
 
     /// Notes the end of an export of this many requests. An error is the warning for the operator.
     pub fn handle_export(&self, requests: usize, result: Result<(), String>) {
-        let status = &mut locked(&self.state).status;
+        let State { status, overflowed, .. } = &mut *locked(&self.state);
+        // A queue that has filled during a failure says nothing about the collector's speed.
+        if result.is_err() || status.warning.is_some() {
+            *overflowed = None;
+        }
         *(if result.is_ok() { &mut status.exported } else { &mut status.dropped }) +=
             requests as u64;
         status.warning = result.err();
@@ -132,5 +136,8 @@ mod tests {
             queue.handle_export(batch.len(), Ok(()));
         }
         assert_eq!((queue.status().exported, queue.status().dropped), (REQUESTS_MAX as u64, 5));
+        queue.handle_export(0, Err("down".into()));
+        queue.handle_export(0, Ok(()));
+        assert_eq!(queue.status().warning, None, "a failure explains the loss, and has ended");
     }
 }

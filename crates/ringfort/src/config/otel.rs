@@ -51,6 +51,11 @@ impl Otel {
                     .or(get("OTEL_EXPORTER_OTLP_INSECURE"));
                 let is_plain = insecure.is_some_and(|word| word.eq_ignore_ascii_case("true"));
                 let value = match suffix {
+                    "TIMEOUT" if value.parse::<u64>().is_err() => {
+                        otel.warnings
+                            .push(format!("{name} is ignored: it is a number of milliseconds"));
+                        continue;
+                    }
                     "TIMEOUT" => value + "ms",
                     "ENDPOINT" if !value.contains("://") => {
                         format!("http{}://{value}", if is_plain { "" } else { "s" })
@@ -88,7 +93,18 @@ impl Otel {
                 otel.warnings.push(format!("{name} is ignored: only gzip is supported"));
             }
         }
-        // The library reads the headers.
+        // The library reads the headers and the attributes, and skips what it cannot use.
+        for name in [
+            "OTEL_EXPORTER_OTLP_HEADERS",
+            "OTEL_EXPORTER_OTLP_TRACES_HEADERS",
+            "OTEL_RESOURCE_ATTRIBUTES",
+        ] {
+            if get(name).is_some_and(|pairs| !are_pairs(&pairs)) {
+                otel.warnings.push(format!(
+                    "a part of {name} is ignored: write name=value, with commas between them"
+                ));
+            }
+        }
         let specific = "OTEL_EXPORTER_OTLP_TRACES_HEADERS";
         if environment.iter().any(|(name, _)| name == specific)
             && get(specific).is_none()
@@ -133,6 +149,18 @@ impl Otel {
             _ => self.assignments.push((key, value, variable.to_owned())),
         }
     }
+}
+
+/// Whether a list has only names with values, and no control characters.
+fn are_pairs(list: &str) -> bool {
+    let is_pair = |(name, value): (&str, &str)| {
+        let is_name = !name.trim().is_empty() && !name.trim().contains([' ', ':']);
+        is_name
+            && !percent_encoding::percent_decode_str(value.trim())
+                .any(|byte| byte.is_ascii_control())
+    };
+    let mut parts = list.split(',').filter(|part| !part.trim().is_empty());
+    parts.all(|part| part.split_once('=').is_some_and(is_pair))
 }
 
 #[cfg(test)]
@@ -189,8 +217,14 @@ mod tests {
             ("EXPORTER_OTLP_ENDPOINT", "https://user:secret@a"),
             ("EXPORTER_OTLP_PROTOCOL", "http/json"),
             ("TRACES_SAMPLER", "xray"),
+            ("EXPORTER_OTLP_CLIENT_KEY", "-----BEGIN PRIVATE KEY-----\nsecret"),
+            ("EXPORTER_OTLP_TRACES_CLIENT_KEY", "LS0tLS1CRUdJTsecret"),
+            ("EXPORTER_OTLP_HEADERS", "Authorization: Basic secret=="),
+            ("EXPORTER_OTLP_TRACES_HEADERS", "a=secret%0A"),
+            ("EXPORTER_OTLP_TIMEOUT", "10s"),
+            ("RESOURCE_ATTRIBUTES", "secret,a=b"),
         ]);
-        assert_eq!((assigned.len(), warnings.len()), (0, 3), "{warnings:?}");
+        assert_eq!((assigned.len(), warnings.len()), (0, 9), "{warnings:?}");
         assert!(!warnings.concat().contains("secret"), "{warnings:?}");
     }
 }

@@ -99,7 +99,13 @@ impl Value {
 
     /// A path; `~` is the home directory.
     pub(crate) fn path(&self) -> Result<PathBuf, Wrong> {
-        paths::expand(Path::new(&self.text()?))
+        /// The beginning of PEM, also in base64. Messages show paths, and would show the key.
+        const PEM: [&str; 2] = ["-----BEGIN", "LS0tLS1CRUdJT"];
+        let text = self.text()?;
+        if PEM.iter().any(|beginning| text.contains(beginning)) {
+            return Err("must be the path of a file, not its content".into());
+        }
+        paths::expand(Path::new(&text))
     }
 
     /// A string that `parse` understands; `expected` is said where it does not.

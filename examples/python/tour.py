@@ -103,6 +103,14 @@ def safe_retries(kv: KVStub) -> None:
         print(f"{name}: replayed {second.replayed}, same version {first.version == second.version}")
 
 
+def folders(kv: KVStub) -> None:
+    """Lists the first level of all keys, and counts the keys of each folder."""
+    page = kv.List(kv_pb2.ListRequest(delimiter=b"/", end=b"u"), timeout=TIMEOUT)
+    for prefix in page.prefixes:
+        count = kv.Count(kv_pb2.CountRequest(prefix=prefix), timeout=TIMEOUT).count
+        print("folder:", prefix, "keys:", count)
+
+
 def many_keys(kv: KVStub) -> None:
     """Writes 2,000 keys in atomic batches, and removes all keys while it scans them."""
     for tag in (b"x", b"y"):
@@ -182,6 +190,7 @@ def main() -> None:
         single_keys(kv)
         counters(kv)
         safe_retries(kv)
+        folders(kv)
         many_keys(kv)
         administration(ClusterStub(channel))
         standard_services(channel)

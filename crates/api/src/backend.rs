@@ -45,6 +45,8 @@ pub enum OperationKind {
     Expire,
     /// A listing.
     List,
+    /// A count.
+    Count,
     /// A batch.
     Batch,
     /// Cluster routes, health, metrics, documents, and whatever has no route.
@@ -53,13 +55,14 @@ pub enum OperationKind {
 
 impl OperationKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Get,
         Self::Put,
         Self::Delete,
         Self::Increment,
         Self::Expire,
         Self::List,
+        Self::Count,
         Self::Batch,
         Self::Other,
     ];
@@ -74,6 +77,7 @@ impl OperationKind {
             Self::Increment => "increment",
             Self::Expire => "expire",
             Self::List => "list",
+            Self::Count => "count",
             Self::Batch => "batch",
             Self::Other => "other",
         }

@@ -14,6 +14,7 @@ mod report;
 mod resources;
 mod rules;
 mod upstream;
+mod walks;
 
 pub use access::Permission;
 pub use backend::{

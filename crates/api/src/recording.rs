@@ -83,6 +83,7 @@ impl<B: Serving> Recording<'_, B> {
         if let Some((queue, ids, state)) = traced {
             let route = self.rpc.unwrap_or(match self.progress.kind.get() {
                 OperationKind::List => "/v1/kv",
+                OperationKind::Count => "/v1/count",
                 OperationKind::Batch => "/v1/batch",
                 OperationKind::Increment => "/v1/increment/{key}",
                 OperationKind::Expire => "/v1/expire/{key}",

@@ -219,6 +219,8 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ("/v1/expire/{key}", "POST", "/v1/expire/LONG?ttl=1s", "", ""),
     ("/v1/kv", "GET", "/v1/kv?keys_only=true&consistency=stale", "", ""),
     ("/v1/kv", "GET", "/v1/kv?prefix=LONG", "", ""),
+    ("/v1/count", "GET", "/v1/count?consistency=stale", "", ""),
+    ("/v1/count", "GET", "/v1/count?prefix=LONG", "", ""),
     (
         "/v1/batch",
         "POST",

@@ -53,6 +53,7 @@ mod node_address;
 mod pages;
 mod pool;
 mod protobuf;
+mod ranges;
 mod requests;
 mod retry;
 mod routing;
@@ -86,6 +87,7 @@ pub use keys::{
     random_idempotency_key,
 };
 pub use node_address::NodeAddress;
+pub use ranges::FolderPage;
 pub use routing::{Health, NodeHealth};
 pub use scan::Scan;
 pub use security::{Credentials, Security};

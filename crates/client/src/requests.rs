@@ -74,9 +74,27 @@ impl Requester<'_> {
         if query.end.as_ref().is_some_and(Bytes::is_empty) {
             return None;
         }
-        let target = list_target(query, self.wants_base64());
+        let target = list_target("/v1/kv", query, self.wants_base64(), b"");
         let call = self.call_for_many(Method::GET, target, RetrySafety::Read);
         Some(Call { is_slow: self.client.is_monitored(), ..call })
+    }
+
+    /// Reads a document about a range. `None`: the range is empty.
+    pub(crate) async fn read_range<T: serde::de::DeserializeOwned, R>(
+        &self,
+        route: &str,
+        query: &ListQuery,
+        delimiter: &[u8],
+        convert: impl FnOnce(T) -> Result<R, String>,
+    ) -> Result<Option<R>, Error> {
+        if query.end.as_ref().is_some_and(Bytes::is_empty) {
+            return Ok(None);
+        }
+        let call = self.call(Method::GET, list_target(route, query, false, delimiter), RetrySafety::Read);
+        let call = Call { has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
+        let answer = self.execute(None, &call, is_success).await;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        self.client.decode(&call, &answer, |answer| convert(wire::json(&answer.body)?)).map(Some)
     }
 
     pub(crate) async fn open_session(&self) -> Result<SessionId, Error> {
@@ -106,7 +124,7 @@ impl Requester<'_> {
         write_wire::add_condition(&mut call, operation.condition())?;
         write_wire::add_identity(&mut call, identity)?;
         let answer = self.execute(Some(operation.key()), &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, [operation]))?;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, batch_wire::is_new(operation)))?;
         let done =
             self.client.decode(&call, &answer, |answer| write_wire::done(operation, answer))?;
         Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
@@ -126,8 +144,9 @@ impl Requester<'_> {
             if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
         let mut call = self.call_for_many(Method::POST, target.into(), safety);
         let invalid = |why| Error::invalid(why, writes);
+        let is_new = operations.iter().any(batch_wire::is_new);
         // An older node would ignore a new field in protobuf. In JSON it refuses it.
-        if self.client.is_gateway() && !operations.iter().any(batch_wire::is_new) {
+        if self.client.is_gateway() && !is_new {
             call.batch = Some(Arc::new(Unencoded::new(operations, atomic).map_err(invalid)?));
         } else {
             call.headers.push((CONTENT_TYPE, HeaderValue::from_static(wire::JSON)));
@@ -140,7 +159,7 @@ impl Requester<'_> {
         let key =
             operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
         let answer = self.execute(key, &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, operations))?;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, is_new))?;
         let results =
             self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
         Ok((results, answer.may_be_repeated))
@@ -204,12 +223,13 @@ pub(crate) fn page_of(answer: &Answer) -> Result<(ListPage, Option<u64>), String
 }
 
 fn json_page(body: &Bytes) -> Result<ListPage, String> {
-    let wire::PageAnswer { items, next_cursor } = wire::json(body)?;
+    let wire::PageAnswer { items, next_cursor, .. } = wire::json(body)?;
     let items = items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
     Ok(ListPage { items, next_cursor })
 }
 
-fn list_target(query: &ListQuery, base64: bool) -> String {
+/// The target of a request about a range.
+fn list_target(route: &str, query: &ListQuery, base64: bool, delimiter: &[u8]) -> String {
     let mut pairs = Vec::new();
     let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
     if !query.prefix.is_empty() {
@@ -220,6 +240,9 @@ fn list_target(query: &ListQuery, base64: bool) -> String {
     }
     if let Some(end) = &query.end {
         pair("end", wire::encode_query(end));
+    }
+    if !delimiter.is_empty() {
+        pair("delimiter", wire::encode_query(delimiter));
     }
     if let Some(limit) = query.limit {
         pair("limit", limit.to_string());
@@ -237,7 +260,7 @@ fn list_target(query: &ListQuery, base64: bool) -> String {
         pair("cursor", wire::encode_query(cursor.as_bytes()));
     }
     if pairs.is_empty() {
-        return "/v1/kv".into();
+        return route.into();
     }
-    format!("/v1/kv?{}", pairs.join("&"))
+    format!("{route}?{}", pairs.join("&"))
 }

@@ -159,6 +159,10 @@ pub(crate) fn counter(value: Option<&[u8]>) -> Result<i64, String> {
 #[derive(Deserialize)]
 pub(crate) struct PageAnswer {
     pub(crate) items: Vec<ItemAnswer>,
+    #[serde(default)]
+    pub(crate) prefixes: Vec<String>,
+    #[serde(default)]
+    pub(crate) prefixes_b64: Vec<String>,
     pub(crate) next_cursor: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::call::{Answer, Call};
 use crate::error::{Error, Failure};
-use crate::{batch_wire, wire};
+use crate::wire;
 
 /// The method and the target.
 pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Error> {
@@ -57,12 +57,9 @@ pub(crate) fn done(operation: &Operation, answer: &Answer) -> Result<Done, Strin
 }
 
 /// Says which server to upgrade, if the refusal is that of a release which does not know an operation.
-pub(crate) fn name_old_server<'a>(
-    mut error: Error,
-    operations: impl IntoIterator<Item = &'a Operation>,
-) -> Error {
-    /// What earlier releases say about `ttl=keep`, and about the new members and operations of a batch.
-    const UNKNOWN: [&str; 3] = ["\"keep\"", "unknown field", r#"one of ["get", "put", "delete"]"#];
+pub(crate) fn name_old_server(mut error: Error, is_new: bool) -> Error {
+    /// What earlier releases say about `ttl=keep` and `delimiter`, and about the new members and operations of a batch.
+    const UNKNOWN: [&str; 4] = ["\"delimiter\"", "\"keep\"", "unknown field", r#"one of ["get", "put", "delete"]"#];
     let (Failure::Refused(rejection), Some(server)) = (&mut error.failure, &error.endpoint) else {
         return error;
     };
@@ -72,7 +69,7 @@ pub(crate) fn name_old_server<'a>(
         Code::InvalidArgument => UNKNOWN.iter().any(|words| refusal.detail.contains(words)),
         _ => false,
     };
-    if is_unknown && operations.into_iter().any(batch_wire::is_new) {
+    if is_unknown && is_new {
         refusal.detail =
             format!("{server} does not know this operation: upgrade it ({})", refusal.detail)
                 .into();

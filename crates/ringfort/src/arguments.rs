@@ -289,6 +289,8 @@ pub(crate) enum KvCommand {
     /// List keys in order
     #[command(visible_aliases = ["list", "ls"], after_help = SCAN_HELP)]
     Scan(ScanArguments),
+    /// Print the number of keys in a range
+    Count(CountArguments),
     /// Write keys to a file of JSON Lines or CSV
     #[command(after_help = copy::EXPORT_HELP)]
     Export(ExportArguments),
@@ -307,6 +309,7 @@ impl KvCommand {
             Self::Incr(arguments) => arguments.connection.output,
             Self::Expire(arguments) => arguments.connection.output,
             Self::Scan(arguments) => arguments.connection.output,
+            Self::Count(arguments) => arguments.connection.output,
             Self::Export(arguments) => arguments.connection.output,
             Self::Import(arguments) => arguments.connection.output,
         }
@@ -358,10 +361,11 @@ pub(crate) struct DelArguments {
 const SCAN_HELP: &str = "\
 On a terminal a table; otherwise one line per key: the key, a tab, the value, with control
 characters, backslashes and bytes that are not UTF-8 escaped (\\n, \\t, \\\\, \\xff). With -o json one
-document per line, exact for any bytes (key_b64, value_b64).";
+document per line, exact for any bytes (key_b64, value_b64). With --delimiter, a folder is a line
+with only its name, or a document with only a prefix.";
 
 #[derive(Debug, Args)]
-pub(crate) struct ScanArguments {
+pub(crate) struct RangeArguments {
     /// Only keys with this prefix [default: all keys]
     #[arg(value_name = "PREFIX")]
     prefix: Option<OsString>,
@@ -374,6 +378,23 @@ pub(crate) struct ScanArguments {
     /// The end, exclusive
     #[arg(long, value_name = "KEY")]
     pub(crate) end: Option<OsString>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CountArguments {
+    #[command(flatten)]
+    pub(crate) range: RangeArguments,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ScanArguments {
+    #[command(flatten)]
+    pub(crate) range: RangeArguments,
+    /// Show keys that have this text behind the prefix as one line, up to it
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) delimiter: Option<OsString>,
     /// Stop after this many keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
@@ -384,7 +405,7 @@ pub(crate) struct ScanArguments {
     pub(crate) connection: Connection,
 }
 
-impl ScanArguments {
+impl RangeArguments {
     /// What the keys begin with, however it was said; empty: all keys.
     pub(crate) fn prefix(&self) -> &OsStr {
         self.prefix.as_ref().or(self.prefix_flag.as_ref()).map_or(OsStr::new(""), |prefix| prefix)

@@ -23,6 +23,7 @@ mod crash;
 mod disk;
 mod engines;
 mod eviction;
+mod folders;
 mod grpc;
 mod guide;
 mod in_place;

@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 21] = [
+pub const METHODS: [MethodInfo; 23] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -25,6 +25,8 @@ pub const METHODS: [MethodInfo; 21] = [
     row("/ringfort.v1.KV/Expire", Keys, Method::Expire),
     row("/ringfort.v1.KV/Batch", Keys, Method::Batch),
     row("/ringfort.v1.KV/Scan", Keys, Method::Scan),
+    row("/ringfort.v1.KV/List", Keys, Method::List),
+    row("/ringfort.v1.KV/Count", Keys, Method::Count),
     row("/ringfort.v1.KV/OpenSession", Identity, Method::OpenSession),
     row("/ringfort.v1.Cluster/GetStatus", FOR_CLUSTER, Method::GetStatus),
     row("/ringfort.v1.Cluster/ListNodes", Identity, Method::ListNodes),
@@ -69,6 +71,8 @@ pub(super) enum Method {
     Expire,
     Batch,
     Scan,
+    List,
+    Count,
     OpenSession,
     GetStatus,
     ListNodes,
@@ -93,7 +97,8 @@ impl Method {
             Self::Expire => OperationKind::Expire,
             Self::Delete => OperationKind::Delete,
             Self::Batch => OperationKind::Batch,
-            Self::Scan => OperationKind::List,
+            Self::Scan | Self::List => OperationKind::List,
+Self::Count => OperationKind::Count,
             _ => OperationKind::Other,
         }
     }
@@ -113,7 +118,7 @@ impl Method {
             | Self::RemoveNode
             | Self::UpdateSettings => true,
             Self::Get
-            | Self::Scan
+            | Self::Scan | Self::List | Self::Count
             | Self::GetStatus
             | Self::ListNodes
             | Self::ListShards
@@ -146,6 +151,7 @@ impl Method {
             ),
             Self::Batch => (limits.request_bytes_max, "limits.max_request_bytes"),
             Self::CheckHealth | Self::WatchHealth => (PUBLIC_BYTES_MAX, "fixed"),
+            Self::List => (FIELDS_BYTES_MAX + KEY_BYTES_MAX, "fixed"),
             _ => (FIELDS_BYTES_MAX, "fixed"),
         };
         Limit { part: "message", bytes_max, setting }

@@ -36,6 +36,7 @@ mod inbox;
 mod kv;
 mod metadata;
 mod method;
+mod pages;
 mod reflection;
 mod scan;
 mod serve;

@@ -30,7 +30,7 @@ pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal
     }
 }
 
-fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
+pub(super) fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
     let after = Some(bound(request.after, "after")?).filter(|after| !after.is_empty());
     Ok(List {
         prefix: bound(request.prefix, "prefix")?,
@@ -44,6 +44,6 @@ fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
     })
 }
 
-fn item_of(Item { key, version, value, ttl_ms }: Item) -> v1::Item {
+pub(super) fn item_of(Item { key, version, value, ttl_ms }: Item) -> v1::Item {
     v1::Item { key: key.to_bytes(), value, version: version.0, ttl: ttl_ms.map(fields::duration) }
 }

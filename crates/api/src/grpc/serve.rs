@@ -17,7 +17,7 @@ use super::compression::Compression;
 use super::inbox::Inbox;
 use super::method::{self, Method, MethodInfo};
 use super::tally::Tally;
-use super::{batch, cluster, fields, health, kv, metadata, reflection, scan, status};
+use super::{batch, cluster, fields, health, kv, pages, metadata, reflection, scan, status};
 use crate::access::Access;
 use crate::http::connection::link::Link;
 use crate::http::request::head::Head;
@@ -196,6 +196,8 @@ impl<B: Backend> Arrival<B> {
             Method::Delete => kv::delete(call).await,
             Method::Batch => batch::serve(call).await,
             Method::Scan => scan::serve(call).await,
+            Method::List => Box::pin(pages::list(call)).await,
+            Method::Count => Box::pin(pages::count(call)).await,
             Method::OpenSession => kv::open_session(call).await,
             Method::GetStatus => cluster::get_status(call).await,
             Method::ListNodes => cluster::list_nodes(call).await,

@@ -6,8 +6,8 @@
 //!   ├ format ┼ checksum, little endian ─┼ last key of the page …
 //!
 //! checksum = XXH3-64, seed 0, over
-//!   format · flags · limit (8) · len (4) prefix · len (4) start · len (4) end · last key
-//!   flags: bit 0 keys_only, bit 1 stale, bit 2 base64, bit 3 there is an end; numbers little endian
+//!   format · flags · limit (8) · len (4) prefix · len (4) start · len (4) end · [len (4) delimiter] · last key
+//!   flags: bit 0 keys_only, bit 1 stale, bit 2 base64, bit 3 there is an end, bit 4 a delimiter, bit 5 a count; numbers little endian
 //! ```
 //!
 //! Frozen: a cursor outlives restarts, and moves of shards, as it names no place but a key. The checksum is no secret: who
@@ -15,6 +15,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use ringfort_request::{Code, Consistency, List, Refusal};
 use ringfort_types::Key;
 use xxhash_rust::xxh3::Xxh3;
@@ -22,18 +23,27 @@ use xxhash_rust::xxh3::Xxh3;
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 9;
 
+/// The parameters of a page that are not part of its [`List`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Form {
+    pub(crate) base64: bool,
+    /// Empty: none.
+    pub(crate) delimiter: Bytes,
+    pub(crate) is_count: bool,
+}
+
 /// The cursor behind a page that ended with this key.
-pub(crate) fn write(list: &List, base64: bool, last: &Key) -> String {
+pub(crate) fn write(list: &List, form: &Form, last: &Key) -> String {
     let key = last.as_bytes();
     let mut token = Vec::with_capacity(HEADER_BYTES + key.len());
     token.push(FORMAT);
-    token.extend_from_slice(&checksum(list, base64, key).to_le_bytes());
+    token.extend_from_slice(&checksum(list, form, key).to_le_bytes());
     token.extend_from_slice(key);
     URL_SAFE_NO_PAD.encode(token)
 }
 
 /// The key behind which a page goes on.
-pub(crate) fn read(list: &List, base64: bool, cursor: &[u8]) -> Result<Key, Refusal> {
+pub(crate) fn read(list: &List, form: &Form, cursor: &[u8]) -> Result<Key, Refusal> {
     let bad = |detail| Refusal::new(Code::InvalidArgument, detail);
     let unreadable = || bad("the query parameter cursor is not a cursor of this server");
     let token = URL_SAFE_NO_PAD.decode(cursor).map_err(|_| unreadable())?;
@@ -42,7 +52,7 @@ pub(crate) fn read(list: &List, base64: bool, cursor: &[u8]) -> Result<Key, Refu
     if header[0] != FORMAT {
         return Err(unreadable());
     }
-    if header[1..] != checksum(list, base64, key.as_bytes()).to_le_bytes() {
+    if header[1..] != checksum(list, form, key.as_bytes()).to_le_bytes() {
         let detail = "the query parameter cursor came with other parameters than these; all others stay as they were on \
                       the first page";
         return Err(bad(detail));
@@ -50,15 +60,18 @@ pub(crate) fn read(list: &List, base64: bool, cursor: &[u8]) -> Result<Key, Refu
     Ok(key)
 }
 
-fn checksum(list: &List, base64: bool, last: &[u8]) -> u64 {
+fn checksum(list: &List, form: &Form, last: &[u8]) -> u64 {
     let flags = u8::from(list.keys_only)
         | u8::from(list.consistency == Consistency::Stale) << 1
-        | u8::from(base64) << 2
-        | u8::from(list.end.is_some()) << 3;
+        | u8::from(form.base64) << 2
+        | u8::from(list.end.is_some()) << 3
+        | u8::from(!form.delimiter.is_empty()) << 4
+        | u8::from(form.is_count) << 5;
     let mut hasher = Xxh3::new();
     hasher.update(&[FORMAT, flags]);
     hasher.update(&(list.limit as u64).to_le_bytes());
-    for part in [&list.prefix, &list.start, list.end.as_ref().unwrap_or(&list.prefix.slice(..0))] {
+    let bounds = [&list.prefix[..], &list.start, list.end.as_deref().unwrap_or_default()];
+    for part in bounds.into_iter().chain(Some(&form.delimiter[..]).filter(|it| !it.is_empty())) {
         // Parts of a URL are far shorter than 4 GiB.
         hasher.update(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
         hasher.update(part);
@@ -69,7 +82,6 @@ fn checksum(list: &List, base64: bool, last: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
@@ -89,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_format_is_frozen() {
-        let cursor = write(&list(), false, &Key::new("pab").unwrap());
+        let cursor = write(&list(), &Form::default(), &Key::new("pab").unwrap());
         assert_eq!(cursor, FROZEN);
     }
     const FROZEN: &str = "AY9B3T2FSlG1cGFi";
@@ -97,8 +109,8 @@ mod tests {
     #[test]
     fn every_parameter_counts() {
         let key = Key::new("pab").unwrap();
-        let cursor = write(&list(), false, &key);
-        assert_eq!(read(&list(), false, cursor.as_bytes()), Ok(key));
+        let cursor = write(&list(), &Form::default(), &key);
+        assert_eq!(read(&list(), &Form::default(), cursor.as_bytes()), Ok(key));
         let others = [
             List { prefix: Bytes::from_static(b"q"), ..list() },
             List { prefix: Bytes::from_static(b"pp"), start: Bytes::from_static(b"a"), ..list() },
@@ -109,10 +121,16 @@ mod tests {
             List { consistency: Consistency::Stale, ..list() },
         ];
         for other in others {
-            let refusal = read(&other, false, cursor.as_bytes()).unwrap_err();
+            let refusal = read(&other, &Form::default(), cursor.as_bytes()).unwrap_err();
             assert!(refusal.detail.contains("other parameters"), "{other:?}");
         }
-        assert!(read(&list(), true, cursor.as_bytes()).is_err());
+        for other in [
+            Form { base64: true, ..Form::default() },
+            Form { delimiter: "/".into(), ..Form::default() },
+            Form { is_count: true, ..Form::default() },
+        ] {
+            assert!(read(&list(), &other, cursor.as_bytes()).is_err());
+        }
     }
 
     proptest! {
@@ -122,12 +140,12 @@ mod tests {
             noise: Vec<u8>,
         ) {
             let key = Key::new(key).unwrap();
-            let mut cursor = write(&list(), true, &key).into_bytes();
-            prop_assert_eq!(read(&list(), true, &cursor), Ok(key));
+            let mut cursor = write(&list(), &Form::default(), &key).into_bytes();
+            prop_assert_eq!(read(&list(), &Form::default(), &cursor), Ok(key));
             let last = cursor.len() - 1;
             cursor[last] = if cursor[last] == b'A' { b'Q' } else { b'A' };
-            prop_assert!(read(&list(), true, &cursor).is_err());
-            prop_assert!(read(&list(), true, &noise).is_err());
+            prop_assert!(read(&list(), &Form::default(), &cursor).is_err());
+            prop_assert!(read(&list(), &Form::default(), &noise).is_err());
         }
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod batch;
 pub(crate) mod cluster;
 pub(crate) mod cursor;
 pub(crate) mod deadline;
+pub(crate) mod folders;
 pub(crate) mod held;
 pub(crate) mod identity;
 pub(crate) mod listing;

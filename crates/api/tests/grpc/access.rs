@@ -45,6 +45,9 @@ async fn try_method(stub: &Stub, path: &str) -> Code {
             let ops = vec![v1::Operation { op: Some(put_op("a", None)) }];
             stub.stream(path, v1::BatchRequest { ops, ..Default::default() }).await
         }
+        "List" => {
+            stub.stream(path, v1::ListRequest { delimiter: "/".into(), ..Default::default() }).await
+        }
         "UpdateSettings" => {
             let settings = Some(v1::Settings { moves_max: Some(1), ..Default::default() });
             stub.stream(path, v1::UpdateSettingsRequest { settings, dry_run: false }).await
@@ -70,7 +73,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 16),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 18),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_client::{
-    DeleteOptions, Increment, ListQuery, PutOptions, WriteOptions, random_idempotency_key,
+    DeleteOptions, FolderPage, Increment, ListPage, ListQuery, PutOptions, WriteOptions, random_idempotency_key,
 };
 use ringfort_types::request::{Condition, Consistency, Item};
 use ringfort_types::{Key, Version};
 use serde_json::{Map, json};
 
 use crate::arguments::in_place::{ExpireArguments, IncrArguments, TimeOrWord};
-use crate::arguments::{DelArguments, GetArguments, KvCommand, PutArguments, ScanArguments};
+use crate::arguments::{CountArguments, RangeArguments, DelArguments, GetArguments, KvCommand, PutArguments, ScanArguments};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -36,6 +36,7 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
         KvCommand::Incr(arguments) => increment(arguments).await,
         KvCommand::Expire(arguments) => expire(arguments).await,
         KvCommand::Scan(arguments) => scan(arguments).await,
+        KvCommand::Count(arguments) => count(arguments).await,
         KvCommand::Export(arguments) => super::copy::export(arguments).await,
         KvCommand::Import(arguments) => super::copy::import(arguments).await,
     };
@@ -211,16 +212,17 @@ async fn scan(arguments: ScanArguments) -> Result<Exit, Failure> {
     let format = arguments.connection.output;
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let mut query = ListQuery {
-        prefix: bytes(arguments.prefix()),
-        start: bytes(&arguments.start),
-        end: arguments.end.as_deref().map(bytes),
         limit: usize::try_from(left.min(PAGE)).ok(),
         keys_only: arguments.keys_only,
-        ..ListQuery::default()
+        ..query_of(&arguments.range)
     };
     let mut printer = ItemPrinter::new(format, arguments.keys_only);
     loop {
-        let page = arguments.connection.call(&client, async || client.list(&query).await).await?;
+        let list = async || match &arguments.delimiter {
+            Some(delimiter) => client.list_folder(&query, delimiter.as_bytes()).await.map(merged),
+            None => client.list(&query).await,
+        };
+        let page = arguments.connection.call(&client, list).await?;
         let take = usize::try_from(left).unwrap_or(usize::MAX).min(page.items.len());
         left -= take as u64;
         let more = page.next_cursor.filter(|_| left > 0);
@@ -230,6 +232,34 @@ async fn scan(arguments: ScanArguments) -> Result<Exit, Failure> {
             None => return Ok(Exit::Done),
         }
     }
+}
+
+/// A page with each folder as an item of version 0, which no key has.
+fn merged(page: FolderPage) -> ListPage {
+    let keys = page.prefixes.into_iter().filter_map(|prefix| Key::new(prefix).ok());
+    let folders = keys.map(|key| Item { key, version: Version::ABSENT, value: Bytes::new(), ttl_ms: None });
+    let mut items: Vec<_> = page.items.into_iter().chain(folders).collect();
+    items.sort_by(|one, other| one.key.cmp(&other.key));
+    ListPage { items, next_cursor: page.next_cursor }
+}
+
+fn is_folder(item: &Item) -> bool {
+    item.version == Version::ABSENT
+}
+
+async fn count(arguments: CountArguments) -> Result<Exit, Failure> {
+    let (client, query) = (arguments.connection.client()?, query_of(&arguments.range));
+    let count = arguments.connection.call(&client, async || client.count(&query).await).await?;
+    output::print_json(&match arguments.connection.output {
+        Format::Table => json!(count),
+        Format::Json => json!({ "count": count }),
+    })?;
+    Ok(Exit::Done)
+}
+
+fn query_of(range: &RangeArguments) -> ListQuery {
+    let (prefix, start) = (bytes(range.prefix()), bytes(&range.start));
+    ListQuery { prefix, start, end: range.end.as_deref().map(bytes), ..ListQuery::default() }
 }
 
 fn bytes(text: &OsStr) -> Bytes {
@@ -272,6 +302,10 @@ impl ItemPrinter {
 
     fn document(&self, item: &Item) -> String {
         let mut document = Map::new();
+        if is_folder(item) {
+            output::put_bytes(&mut document, "prefix", item.key.as_bytes());
+            return serde_json::Value::Object(document).to_string();
+        }
         output::put_bytes(&mut document, "key", item.key.as_bytes());
         if !self.keys_only {
             output::put_bytes(&mut document, "value", &item.value);
@@ -285,14 +319,15 @@ impl ItemPrinter {
 
     fn line(&self, item: &Item) -> String {
         let key = output::escape(item.key.as_bytes());
-        if self.keys_only { key } else { format!("{key}\t{}", output::escape(&item.value)) }
+        if self.keys_only || is_folder(item) { key } else { format!("{key}\t{}", output::escape(&item.value)) }
     }
 
     /// The values get what the other columns leave of the terminal.
     fn table(&self, items: &[Item]) -> comfy_table::Table {
         let rows = items.iter().map(|item| {
             let key = output::escape(item.key.as_bytes());
-            [key, item.version.to_string(), item.ttl_ms.map_or("-".into(), human_ttl)]
+            let version = if is_folder(item) { "-".into() } else { item.version.to_string() };
+            [key, version, item.ttl_ms.map_or("-".into(), human_ttl)]
         });
         let rows: Vec<_> = rows.collect();
         if self.keys_only {

@@ -254,3 +254,18 @@ fn counters_and_times_to_live_change_in_place() {
     target.run(&["kv", "expire", "n", "none"]).exits(0);
     assert_eq!(ttl_ms(), None);
 }
+
+#[test]
+fn a_delimiter_shows_folders_and_count_adds_up() {
+    let target = Target::start();
+    for key in ["a/1", "a/b/1", "a/b/2", "a/c", "b"] {
+        target.run(&["kv", "put", key, "v"]).exits(0);
+    }
+    let scan = ["kv", "scan", "a/", "--delimiter", "/"];
+    assert_eq!(target.run(&scan).exits(0).text(), "a/1\tv\na/b/\na/c\tv\n");
+    let first = target.run(&["kv", "scan", "--delimiter", "/", "--limit", "1", "-o", "json"]);
+    assert_eq!(first.exits(0).text(), "{\"prefix\":\"a/\"}\n");
+    assert_eq!(target.run(&["kv", "count", "a/"]).exits(0).text(), "4\n");
+    let range = target.run(&["kv", "count", "--start", "a/b", "--end", "b", "-o", "json"]);
+    assert_eq!(range.exits(0).json()["count"], 3);
+}

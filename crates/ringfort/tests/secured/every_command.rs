@@ -41,6 +41,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv put", "k v", Permission, 0),
     ("kv get", "k", Permission, 0),
     ("kv scan", "k", Permission, 0),
+    ("kv count", "k", Permission, 0),
     ("kv incr", "kn", Permission, 0),
     ("kv expire", "kn 1h", Permission, 0),
     ("kv export", "keys.csv", Permission, 0),

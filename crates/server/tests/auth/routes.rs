@@ -19,7 +19,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "cluster/shards" | "sessions" => "identity",
         "auth/token" => "password",
         "/metrics" => "metrics",
-        "kv" | "kv/{key}" if matches!(method, "GET" | "HEAD") => "read",
+        "kv" | "kv/{key}" | "count" if matches!(method, "GET" | "HEAD") => "read",
         "kv/{key}" | "expire/{key}" | "batch" => "write",
         "increment/{key}" => "read+write",
         "cluster"

@@ -73,7 +73,7 @@ fn calls_over_tls_are_authenticated_audited_and_counted() -> Result<()> {
         ensure!(denied.contains("PERMISSION_DENIED"), "{denied}");
         await_log(server, "POST /ringfort.v1.KV/Put")?;
         let metrics = server.client().get("/metrics")?.text();
-        for labels in [r#"operation="put",status="403""#, r#"operation="list",status="200""#] {
+        for labels in [r#"operation="put",status="403""#, r#"operation="count",status="200""#] {
             ensure!(
                 metrics.contains(&format!("ringfort_requests_total{{{labels}}} 1\n")),
                 "{labels}"

@@ -326,6 +326,67 @@ pub struct ScanResponse {
     #[prost(message, optional, tag = "2")]
     pub staleness: ::core::option::Option<::prost_types::Duration>,
 }
+/// The other fields have the same meaning as in ScanRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub end: ::prost::bytes::Bytes,
+    /// The most items and prefixes of the page, up to 10,000. 0: 100.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    #[prost(bool, tag = "5")]
+    pub keys_only: bool,
+    #[prost(enumeration = "Consistency", tag = "6")]
+    pub consistency: i32,
+    /// The `next_after` of the previous page.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub after: ::prost::bytes::Bytes,
+    /// Not empty. A key that has it behind the prefix is left out, and its beginning up to it appears once in `prefixes`.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub delimiter: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Item>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub prefixes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Empty: this is the last page.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next_after: ::prost::bytes::Bytes,
+    /// For a stale listing: an upper bound of its age.
+    #[prost(message, optional, tag = "4")]
+    pub staleness: ::core::option::Option<::prost_types::Duration>,
+}
+/// The fields have the same meaning as in ListRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub end: ::prost::bytes::Bytes,
+    #[prost(enumeration = "Consistency", tag = "4")]
+    pub consistency: i32,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub after: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountResponse {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// Empty: all keys are counted.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next_after: ::prost::bytes::Bytes,
+    /// For a stale count: an upper bound of its age.
+    #[prost(message, optional, tag = "3")]
+    pub staleness: ::core::option::Option<::prost_types::Duration>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Item {
     #[prost(bytes = "bytes", tag = "1")]

@@ -21,6 +21,8 @@ pub(crate) enum Route<'a> {
     Expire(&'a str),
     /// `/v1/kv`.
     List,
+    /// `/v1/count`.
+    Count,
     /// `/v1/batch`.
     Batch,
     /// `/v1/sessions`.
@@ -118,11 +120,25 @@ const INCREMENT: RouteInfo = RouteInfo {
 const EXPIRE: RouteInfo =
     RouteInfo { methods: &[("POST", &["ttl"])], ..post("/v1/expire/{key}", Permission::Keys) };
 
-const LIST_PARAMETERS: &[&str] =
-    &["prefix", "start", "end", "limit", "cursor", "keys_only", "consistency", "encoding"];
+const LIST_PARAMETERS: &[&str] = &[
+    "prefix",
+    "start",
+    "end",
+    "limit",
+    "cursor",
+    "keys_only",
+    "consistency",
+    "encoding",
+    "delimiter",
+];
 
 const LIST: RouteInfo =
     get("/v1/kv", Permission::Keys, &[("GET", LIST_PARAMETERS), ("HEAD", LIST_PARAMETERS)]);
+
+const COUNT_PARAMETERS: &[&str] = &["prefix", "start", "end", "cursor", "consistency"];
+
+const COUNT: RouteInfo =
+    get("/v1/count", Permission::Keys, &[("GET", COUNT_PARAMETERS), ("HEAD", COUNT_PARAMETERS)]);
 
 const BATCH: RouteInfo = RouteInfo {
     path: "/v1/batch",
@@ -231,11 +247,12 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 33] = [
+pub const ROUTES: [&RouteInfo; 34] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
     &LIST,
+    &COUNT,
     &BATCH,
     &SESSIONS,
     &CLUSTER,
@@ -284,6 +301,7 @@ impl<'a> Route<'a> {
         }
         Ok(match path {
             "/v1/kv" => Self::List,
+            "/v1/count" => Self::Count,
             "/v1/batch" => Self::Batch,
             "/v1/sessions" => Self::Sessions,
             "/v1/cluster" => Self::Cluster,
@@ -340,6 +358,7 @@ impl<'a> Route<'a> {
             (Self::Increment(_), _) => OperationKind::Increment,
             (Self::Expire(_), _) => OperationKind::Expire,
             (Self::List, _) => OperationKind::List,
+            (Self::Count, _) => OperationKind::Count,
             (Self::Batch, _) => OperationKind::Batch,
             _ => OperationKind::Other,
         }
@@ -357,6 +376,7 @@ impl<'a> Route<'a> {
             Self::Increment(_) => &INCREMENT,
             Self::Expire(_) => &EXPIRE,
             Self::List => &LIST,
+            Self::Count => &COUNT,
             Self::Batch => &BATCH,
             Self::Sessions => &SESSIONS,
             Self::Cluster => &CLUSTER,

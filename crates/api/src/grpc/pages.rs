@@ -1,0 +1,53 @@
+//! `List` and `Count`: one page for each call.
+
+use ringfort_request::{List, Refusal};
+use ringfort_types::Key;
+use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX};
+
+use super::call::Call;
+use super::{fields, scan, v1};
+use crate::rules::listing::bound;
+use crate::{Keys, walks};
+
+/// A page ends at this size: far below the 4 MiB that gRPC clients accept by default.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+pub(super) async fn list<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::ListRequest { prefix, start, end, limit, keys_only, consistency, after, delimiter } =
+        call.request().await?;
+    let range = v1::ScanRequest { prefix, start, end, limit: 0, keys_only, consistency, after };
+    let limit = match limit as usize {
+        0 => LIST_LIMIT_DEFAULT,
+        limit @ 1..=LIST_LIMIT_MAX => limit,
+        _ => return Err(fields::invalid(format!("limit is at most {LIST_LIMIT_MAX}"))),
+    };
+    if delimiter.is_empty() {
+        return Err(fields::invalid("delimiter is empty: Scan lists keys without one"));
+    }
+    let delimiter = bound(delimiter, "delimiter")?;
+    let list = List { limit, bytes_max: PAGE_BYTES_MAX, ..scan::parse(range)? };
+    let context = call.hand_over().await?;
+    let page = walks::folders(call.backend, call.access, &context, list, delimiter).await?;
+    call.answer_read(&v1::ListResponse {
+        items: page.items.into_iter().map(scan::item_of).collect(),
+        prefixes: page.folders.iter().map(Key::to_bytes).collect(),
+        next_after: page.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
+        staleness: call.staleness(page.staleness_ms),
+    })
+}
+
+pub(super) async fn count<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let v1::CountRequest { prefix, start, end, consistency, after } = call.request().await?;
+    let range =
+        v1::ScanRequest { prefix, start, end, limit: 0, keys_only: true, consistency, after };
+    let List { prefix, start, end, after, consistency, .. } = scan::parse(range)?;
+    let list =
+        List { after, ..walks::counting(prefix, start, end.unwrap_or_default(), consistency) };
+    let context = call.hand_over().await?;
+    let count = walks::count(call.backend, call.access, &context, list).await?;
+    call.answer_read(&v1::CountResponse {
+        count: count.keys,
+        next_after: count.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
+        staleness: call.staleness(count.staleness_ms),
+    })
+}

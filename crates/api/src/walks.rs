@@ -1,0 +1,92 @@
+//! Answers that take several plain listings: a count, and a page with a delimiter. For every protocol, on nodes and routers.
+//!
+//! Each listing checks the permissions and is executed in bounded turns. No further one begins after half of the request's time.
+
+use bytes::Bytes;
+use ringfort_request::{Consistency, Context, List, Page, Refusal};
+use ringfort_types::Key;
+use ringfort_types::limits::{LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
+
+use crate::Keys;
+use crate::access::Access;
+use crate::rules::folders::{FolderPage, Folders};
+use crate::rules::listing::continues_after;
+
+/// The most listings of one count.
+const COUNT_STEPS_MAX: usize = 10;
+
+/// A part of a count.
+#[derive(Debug, Default)]
+pub(crate) struct Count {
+    pub(crate) keys: u64,
+    /// The last key that was counted, if more may follow.
+    pub(crate) next_after: Option<Key>,
+    pub(crate) staleness_ms: Option<u64>,
+}
+
+/// The listing that counts a range.
+pub(crate) fn counting(prefix: Bytes, start: Bytes, end: Bytes, consistency: Consistency) -> List {
+    List {
+        prefix,
+        start,
+        end: Some(end).filter(|end| !end.is_empty()),
+        after: None,
+        limit: LIST_LIMIT_MAX,
+        bytes_max: LIST_PAGE_BYTES_MAX,
+        keys_only: true,
+        consistency,
+    }
+}
+
+pub(crate) async fn count<B: Keys>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    mut list: List,
+) -> Result<Count, Refusal> {
+    let mut count = Count::default();
+    for _ in 0..COUNT_STEPS_MAX {
+        let page = step(backend, access, context, list.clone()).await?;
+        count.keys += page.items.len() as u64;
+        count.staleness_ms = count.staleness_ms.max(page.staleness_ms);
+        list.after = continues_after(&page)?.cloned();
+        if list.after.is_none() || is_late(backend, context) {
+            break;
+        }
+    }
+    Ok(Count { next_after: list.after, ..count })
+}
+
+pub(crate) async fn folders<B: Keys>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    list: List,
+    delimiter: Bytes,
+) -> Result<FolderPage, Refusal> {
+    let mut folders = Folders::new(list, delimiter);
+    while let Some(list) = folders.next_step() {
+        folders.handle(step(backend, access, context, list).await?);
+        if is_late(backend, context) {
+            break;
+        }
+    }
+    Ok(folders.finish())
+}
+
+/// A listing that has an item if more follow.
+async fn step<B: Keys>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    list: List,
+) -> Result<Page, Refusal> {
+    let page = access.list(backend, context, list).await?;
+    continues_after(&page)?;
+    Ok(page)
+}
+
+fn is_late(backend: &impl Keys, context: &Context) -> bool {
+    let now = backend.now();
+    now.since(context.arrived) >= context.deadline.since(now)
+}

@@ -1,0 +1,92 @@
+//! Listings with a delimiter, and counts.
+
+use anyhow::{Context, Result, ensure};
+use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::{Cluster, Router};
+use serde_json::{Value, json};
+
+use crate::auth::routed::Routed;
+use crate::auth::support::{basic, client, manage, password, send};
+
+fn put_all(client: &mut HttpClient, keys: impl Iterator<Item = String>) -> Result<()> {
+    let ops: Vec<_> = keys.map(|key| json!({"op": "put", "key": key, "value": "v"})).collect();
+    for ops in ops.chunks(1000) {
+        let answer = send(client, "POST", "/v1/batch", &json!({"ops": ops}))?.json();
+        let results = answer["results"].as_array().with_context(|| answer.to_string())?;
+        ensure!(results.iter().all(|result| result["status"] == 200));
+    }
+    Ok(())
+}
+
+/// All pages.
+fn pages(client: &mut HttpClient, target: &str) -> Result<Vec<Value>> {
+    let (mut pages, mut cursor) = (Vec::new(), Some(String::new()));
+    while let Some(position) = cursor {
+        let response = client.get(&format!("{target}&cursor={position}"))?;
+        ensure!(response.status == 200, "{}", response.text());
+        cursor = response.json()["next_cursor"].as_str().map(str::to_owned);
+        pages.push(response.json());
+    }
+    Ok(pages)
+}
+
+fn count(client: &mut HttpClient, query: &str) -> Result<u64> {
+    let pages = pages(client, &format!("/v1/count?{query}"))?;
+    pages.iter().map(|page| page["count"].as_u64().context("no count")).sum()
+}
+
+/// The keys and the folders of all pages, sorted.
+fn entries(client: &mut HttpClient, query: &str) -> Result<String> {
+    let mut names = Vec::new();
+    for page in pages(client, &format!("/v1/kv?delimiter=/&{query}"))? {
+        let list = |name: &str| page[name].as_array().cloned().unwrap_or_default();
+        let keys = list("items").into_iter().map(|item| item["key"].clone());
+        let all = keys.chain(list("prefixes")).chain(list("prefixes_b64"));
+        names.extend(all.filter_map(|name| name.as_str().map(str::to_owned)));
+    }
+    names.sort();
+    Ok(names.join(" "))
+}
+
+#[test]
+fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
+    let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
+    let cluster = Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
+    cluster.await_agreement()?;
+    let mut writer = cluster.node(0).client();
+    put_all(&mut writer, (0..10_500).map(|n| format!("a/{}/{n}", n % 3)))?;
+    put_all(&mut writer, ["a/", "a/0", "a/10", "b"].into_iter().map(str::to_owned))?;
+    for key in ["a/%FF/1", "a/big/1", "a/big/2", "a/large"] {
+        ensure!(writer.put(key, &vec![b'x'; 1 << 20])?.status == 200);
+    }
+    let router = Router::start(&cluster.ports(), |options| options)?;
+    for mut client in [cluster.node(1).client(), router.client()] {
+        for limit in [1, 3, 100] {
+            let all = entries(&mut client, &format!("prefix=a/&limit={limit}"))?;
+            assert_eq!(all, "YS//Lw== a/ a/0 a/0/ a/1/ a/10 a/2/ a/big/ a/large");
+        }
+        assert_eq!(entries(&mut client, "prefix=a/&start=a/1/7&end=a/2/0")?, "a/1/ a/10");
+        assert_eq!(count(&mut client, "prefix=a/")?, 10_507);
+        assert_eq!(count(&mut client, "start=a/1/&end=a/2")?, 3501);
+        assert_eq!(count(&mut client, "prefix=none")?, 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn keys_that_may_not_be_read_make_no_folder_and_do_not_count() -> Result<()> {
+    let routed = Routed::start(|options| options)?;
+    put_all(&mut routed.node.client(), ["a/x/1", "a/x/2", "a/y/1", "b/1"].into_iter().map(str::to_owned))?;
+    let role = json!({"grants": [{"prefix": "a/x/", "allow": ["read"]}]});
+    manage(&routed.node, "PUT", "roles/app", &role)?;
+    let user = json!({"password": password("app"), "roles": ["app"]});
+    manage(&routed.node, "PUT", "users/app", &user)?;
+    for server in [&routed.node, &*routed.router()?] {
+        let mut app = client(server, &basic("app"));
+        assert_eq!(entries(&mut app, "prefix=")?, "a/");
+        assert_eq!(entries(&mut app, "prefix=a/")?, "a/x/");
+        assert_eq!(count(&mut app, "prefix=")?, 2);
+        assert_eq!(app.get("/v1/count?prefix=b/")?.status, 403);
+    }
+    Ok(())
+}

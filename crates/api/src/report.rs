@@ -102,6 +102,9 @@ pub struct NodeView {
     pub replicas: usize,
     /// The number of shards that it leads.
     pub leaders: usize,
+    /// Whether it evicts keys when it is full. `None`: it has not said so since the start of the responding node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evicts: Option<bool>,
 }
 
 /// One shard.

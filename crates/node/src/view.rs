@@ -40,7 +40,13 @@ impl<'a, W> WorkerView<'a, W> {
     /// Keys that were evicted from shards while this worker led them.
     #[must_use]
     pub fn keys_evicted(&self) -> u64 {
-        self.0.keys_evicted()
+        self.0.eviction().keys_evicted
+    }
+
+    /// Whether another node is set to evict. `None`: it has announced nothing since the start of this one.
+    #[must_use]
+    pub fn peer_evicts(&self, node: NodeNumber) -> Option<bool> {
+        self.0.eviction().peer_evicts(node)
     }
 
     /// The state of each shard that has a replica here.

@@ -4,7 +4,7 @@
 //! The node that is short of room chooses the keys from its own replicas, whether they lead or not. A request names the last key to evict,
 //! so it can be lost, repeated, or made by several nodes, without evicting more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_proto::peer::{self, Channel};
@@ -27,19 +27,22 @@ const RECLAIM_SHARE_URGENT: u64 = 64;
 
 /// What a worker knows about the eviction of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Eviction {
+pub(crate) struct Eviction {
     own: Policy,
     /// This node is short of room.
     pub(super) is_short: bool,
     /// The other nodes whose state is not `Off`.
     peers: BTreeMap<NodeNumber, Policy>,
+    /// The other nodes that have announced any state.
+    announced: BTreeSet<NodeNumber>,
     wanted_here: Wanted,
     /// The same for each node that has a replica of a waiting put's shard.
     wanted_of: BTreeMap<NodeNumber, Wanted>,
     wanted_elsewhere: Wanted,
     /// Searches for candidates in a row that had to wait for the disk.
     pub(super) fetches: u32,
-    pub(super) keys_evicted: u64,
+    /// Keys that were evicted from shards while this worker led them, since its start.
+    pub(crate) keys_evicted: u64,
 }
 
 /// Whether a node makes room, and for which puts.
@@ -100,6 +103,11 @@ impl Eviction {
         self.own.state != EvictionState::Off || !self.peers.is_empty()
     }
 
+    /// Whether another node is set to evict. `None`: it has announced nothing.
+    pub(crate) fn peer_evicts(&self, node: NodeNumber) -> Option<bool> {
+        self.announced.contains(&node).then(|| self.peers.contains_key(&node))
+    }
+
     /// Whether this node makes room.
     pub(super) fn is_on(&self) -> bool {
         self.own.state == EvictionState::On
@@ -152,6 +160,7 @@ impl Eviction {
         space: &peer::DiskSpace,
     ) {
         self.wanted_elsewhere.note(now, space.wanted_bytes);
+        self.announced.insert(from);
         let state = match space.eviction() {
             peer::EvictionState::Unspecified => {
                 self.peers.remove(&from);
@@ -188,10 +197,9 @@ impl<W> Worker<W> {
         }
     }
 
-    /// Keys that were evicted from shards while this worker led them, since its start.
-    #[must_use]
-    pub fn keys_evicted(&self) -> u64 {
-        self.disk.eviction.keys_evicted
+    /// What this worker knows about the eviction of all nodes.
+    pub(crate) fn eviction(&self) -> &Eviction {
+        &self.disk.eviction
     }
 
     /// Sets whether this node evicts, whether it is short of room, and the largest growth of a put that may wait for room.

@@ -170,6 +170,7 @@ struct Other {
     epoch: Option<Epoch>,
     version: String,
     engine: String,
+    evicts: Option<bool>,
     /// Its own warnings.
     warnings: Vec<String>,
 }
@@ -197,6 +198,7 @@ fn known(host: &Host, map: &ClusterMap) -> (BTreeMap<NodeNumber, Other>, Option<
                     .map(|member| member.engine_of(number).to_owned())
                     .unwrap_or_default()
             }),
+            evicts: host.with_worker(|worker| worker.peer_evicts(number)),
             warnings: said.map(|said| said.warnings).unwrap_or_default(),
         };
         (number, other)
@@ -270,6 +272,7 @@ fn node_view(
         version: other.map_or_else(own_version, |other| other.version.clone()),
         heard_ms: other.and_then(|other| other.heard_ms),
         epoch: other.map_or_else(own_epoch, |other| other.epoch).map(|epoch| epoch.0),
+        evicts: other.map_or(Some(host.shared.info.evicts), |other| other.evicts),
         ..NodeView::default()
     }
 }

@@ -118,6 +118,7 @@ pub(crate) fn reopen_node(
         data_dir: options.node.data_dir.clone(),
         segment_bytes: options.storage.segment_bytes,
         engine: options.storage.engine,
+        evicts: options.storage.when_full == crate::options::WhenFull::Evict,
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
         warnings: warnings(control.map(), options, &sizes),

@@ -70,6 +70,8 @@ pub(crate) struct NodeInfo {
     pub(crate) data_dir: PathBuf,
     pub(crate) segment_bytes: u64,
     pub(crate) engine: EngineKind,
+    /// Whether this node evicts keys when it is full.
+    pub(crate) evicts: bool,
     /// The tables of the engine, if it has any.
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,

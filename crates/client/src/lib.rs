@@ -49,6 +49,7 @@ mod handshake;
 mod http2;
 mod in_place;
 mod keys;
+mod lock;
 mod node_address;
 mod pages;
 mod pool;
@@ -86,6 +87,7 @@ pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,
 };
+pub use lock::{Lock, LockError, LockOptions};
 pub use node_address::NodeAddress;
 pub use ranges::FolderPage;
 pub use routing::{Health, NodeHealth};

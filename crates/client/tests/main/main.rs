@@ -9,6 +9,7 @@ mod fake;
 mod gateway;
 mod http2;
 mod keys;
+mod lock;
 mod nodes;
 mod released;
 mod retries;

@@ -1,0 +1,48 @@
+//! A clock that also counts while the machine is suspended, as the time of the cluster does.
+
+use std::time::Duration;
+
+/// Timers stand still during a suspension, so a sleep looks at the clock this often.
+const NAP: Duration = Duration::from_millis(250);
+
+/// The time since an arbitrary moment.
+#[cfg(target_os = "linux")]
+pub(super) fn now() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    // The time since the boot is not negative.
+    Duration::try_from(time).unwrap_or_default()
+}
+
+/// The time since an arbitrary moment. Of the two portable clocks, one may stand still and the other may be set back, so each step is the
+/// larger of theirs.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn now() -> Duration {
+    use std::sync::{Mutex, PoisonError};
+    use std::time::{Instant, SystemTime};
+
+    static LATEST: Mutex<Option<(Instant, SystemTime, Duration)>> = Mutex::new(None);
+    let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+    let (steady, wall) = (Instant::now(), SystemTime::now());
+    let now = latest.map_or(Duration::ZERO, |(steady_then, wall_then, then)| {
+        then + (steady - steady_then).max(wall.duration_since(wall_then).unwrap_or_default())
+    });
+    *latest = Some((steady, wall, now));
+    now
+}
+
+pub(super) async fn sleep(time: Duration) {
+    sleep_until(now().saturating_add(time)).await;
+}
+
+pub(super) async fn sleep_until(end: Duration) {
+    while let Some(left) = end.checked_sub(now()).filter(|left| !left.is_zero()) {
+        tokio::time::sleep(left.min(NAP)).await;
+    }
+}
+
+/// A random time between half of this one and all of it.
+pub(super) fn jittered(time: Duration) -> Duration {
+    // Without random bits, contenders merely collide more often.
+    let share = getrandom::u32().map_or(1.0, |bits| f64::from(bits) / f64::from(u32::MAX));
+    time.mul_f64(0.5 + share / 2.0)
+}

@@ -1,0 +1,60 @@
+//! Locks are refused where a node evicts: their deadlines are the earliest, so they would be removed first.
+
+use serde::Deserialize;
+
+use super::LockError;
+use crate::client::Client;
+
+/// The part of `GET /v1/cluster/nodes` that matters here. Every user may read it.
+#[derive(Deserialize)]
+struct Nodes {
+    nodes: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    id: String,
+    state: String,
+    evicts: Option<bool>,
+}
+
+/// Succeeds if no node evicts.
+pub(super) async fn check(client: &Client) -> Result<(), LockError> {
+    let Nodes { nodes } = client.read_json("/v1/cluster/nodes".into()).await?;
+    judge(&nodes)
+}
+
+fn judge(nodes: &[Node]) -> Result<(), LockError> {
+    if let Some(node) = nodes.iter().find(|node| node.evicts == Some(true)) {
+        return Err(LockError::Evicts(node.id.clone()));
+    }
+    // A node that is down evicts nothing, and must not block all locks. Holders check again while they renew.
+    let is_reported = nodes.iter().any(|node| node.evicts.is_some());
+    let matters = |node: &&Node| node.evicts.is_none() && (node.state == "active" || !is_reported);
+    match nodes.iter().find(matters) {
+        Some(node) => Err(LockError::EvictionUnknown(node.id.clone())),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_does_not_run_may_be_unknown() {
+        for (own, state, other, expected) in [
+            (Some(false), "active", Some(false), "Ok(())"),
+            (Some(false), "down", None, "Ok(())"),
+            (Some(false), "down", Some(true), "Err(Evicts(\"b\"))"),
+            (Some(true), "active", None, "Err(Evicts(\"a\"))"),
+            (Some(false), "active", None, "Err(EvictionUnknown(\"b\"))"),
+            (None, "down", None, "Err(EvictionUnknown(\"a\"))"),
+        ] {
+            let node =
+                |id: &str, state: &str, evicts| Node { id: id.into(), state: state.into(), evicts };
+            let nodes = [node("a", "draining", own), node("b", state, other)];
+            assert_eq!(format!("{:?}", judge(&nodes)), expected);
+        }
+    }
+}

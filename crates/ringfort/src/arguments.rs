@@ -17,6 +17,7 @@ mod connection;
 mod copy;
 mod doctor;
 pub(crate) mod in_place;
+mod lock;
 
 pub(crate) use auth::{
     AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, UserArguments, UserCommand,
@@ -32,6 +33,7 @@ pub(crate) use cluster::{
 pub(crate) use connection::Connection;
 pub(crate) use copy::{ExportArguments, FileFormat, ImportArguments};
 pub(crate) use doctor::{DoctorArguments, RequestsArguments};
+pub(crate) use lock::{LockArguments, LockHelper};
 
 const AFTER_HELP: &str = "\
 Exit codes: 0 done; 1 the answer is no (absent, condition failed); 2 usage or configuration;
@@ -55,6 +57,9 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Command, clap::Error> {
     if words.first().is_some_and(|program| Path::new(program).ends_with("ringfort-router")) {
         return RouterArguments::try_parse_from(words).map(Command::Router);
     }
+    if let Some(helper) = words.first().and_then(LockHelper::named) {
+        return Ok(Command::LockHelper(helper));
+    }
     Arguments::try_parse_from(words).map(|arguments| arguments.command)
 }
 
@@ -71,6 +76,11 @@ pub(crate) enum Command {
     /// Read and write keys
     #[command(subcommand, after_help = KV_EXAMPLES)]
     Kv(KvCommand),
+    /// Run a command while holding a lock
+    #[command(after_help = lock::EXAMPLES)]
+    Lock(LockArguments),
+    #[command(skip)]
+    LockHelper(LockHelper),
     /// Show and administer a cluster
     #[command(subcommand)]
     Cluster(ClusterCommand),

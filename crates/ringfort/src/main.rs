@@ -5,6 +5,7 @@
 //!   router        the same for a router; also what runs under the name `ringfort-router`
 //!   dev           a child process per node, supervised
 //!   kv, cluster   over the HTTP client
+//!   lock          a command under a lock, with a second process that guards it
 //!   doctor        what is wrong with a cluster; `requests` shows its slow requests
 //!   auth          users and roles, also over the HTTP client
 //!   certs         a private authority in a directory
@@ -40,7 +41,7 @@ fn main() -> std::process::ExitCode {
         Err(error) => usage::explained(error).exit(),
     };
     match commands::run(command) {
-        Ok(exit) => exit.into(),
+        Ok(code) => code,
         Err(failure) => {
             failure.report();
             failure.exit.into()

@@ -14,6 +14,7 @@ mod doctor;
 mod guide;
 mod kv;
 mod library;
+mod lock;
 mod logs;
 mod monitoring;
 mod offline;

@@ -13,21 +13,25 @@ mod dev_router;
 mod doctor;
 mod health;
 mod kv;
+mod lock;
 mod node_process;
 mod server;
 
 use std::future::Future;
+use std::process::ExitCode;
 
 use crate::arguments::Command;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// Runs a command to its end.
-pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
-    match command {
+pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
+    let ended = match command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Router(arguments) => server::run_router(&arguments),
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Kv(command) => block_on(kv::run(command))?,
+        Command::Lock(arguments) => return block_on(lock::run(arguments))?,
+        Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,
         Command::Health(arguments) => block_on(health::run(arguments))?,
         Command::Doctor(arguments) => block_on(doctor::run(arguments))?,
@@ -37,7 +41,8 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
         Command::CheckConfig(arguments) => check_config::run(arguments),
         Command::Bench(arguments) => bench::run(arguments),
         Command::Completions { shell } => completions::run(shell),
-    }
+    };
+    ended.map(ExitCode::from)
 }
 
 /// Runs a future on a runtime of this thread.

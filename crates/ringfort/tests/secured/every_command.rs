@@ -47,6 +47,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv export", "keys.csv", Permission, 0),
     ("kv import", "keys.csv", Permission, 0),
     ("kv del", "k", Permission, 0),
+    ("lock", "k -- true", Permission, 0),
     ("bench", "--requests 2 --connections 1 --warmup 0ms", Permission, 0),
     ("doctor", "", Permission, 0),
     ("requests", "--slow", Permission, 0),

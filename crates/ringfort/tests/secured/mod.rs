@@ -46,9 +46,11 @@ impl Secured {
 
     fn run(&self, credentials: &str, line: &str) -> Ran {
         let port = self.server.port();
+        // What follows `--` belongs to the command of `lock`.
+        let (line, rest) = line.split_at(line.find(" -- ").unwrap_or(line.len()));
         run_in(
             self.home.path(),
-            &format!("{line} {credentials} --ca ca.pem --endpoint 127.0.0.1:{port}"),
+            &format!("{line} {credentials} --ca ca.pem --endpoint 127.0.0.1:{port}{rest}"),
         )
     }
 
@@ -88,6 +90,16 @@ fn tls_serves_commands_until_the_certificate_is_revoked() {
     secured.run("", put).exits(0);
     run_in(home, "certs revoke users/app.pem --dir .").exits(0);
     secured.await_exit(put, 3).says("revoked");
+}
+
+#[test]
+fn a_lock_needs_read_and_write_on_its_key_and_nothing_else() {
+    let secured = Secured::with_authentication();
+    secured.run(ROOT, "auth role add app --read-write locks/ --read r/ --write w/").exits(0);
+    secured.add_user("app", "--role app");
+    secured.run(APP, "lock locks/a -- true").exits(0);
+    secured.run(APP, "lock r/a -- true").exits(3).says("write");
+    secured.run(APP, "lock w/a -- true").exits(3).says("read");
 }
 
 #[test]

@@ -32,7 +32,11 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn list_folder(&self, query: &ListQuery, delimiter: &[u8]) -> Result<FolderPage, Error> {
+    pub async fn list_folder(
+        &self,
+        query: &ListQuery,
+        delimiter: &[u8],
+    ) -> Result<FolderPage, Error> {
         let page = self.requester().read_range("/v1/kv", query, delimiter, folder_page).await?;
         Ok(page.unwrap_or_default())
     }

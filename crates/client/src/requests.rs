@@ -90,7 +90,8 @@ impl Requester<'_> {
         if query.end.as_ref().is_some_and(Bytes::is_empty) {
             return Ok(None);
         }
-        let call = self.call(Method::GET, list_target(route, query, false, delimiter), RetrySafety::Read);
+        let call =
+            self.call(Method::GET, list_target(route, query, false, delimiter), RetrySafety::Read);
         let call = Call { has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
         let answer = self.execute(None, &call, is_success).await;
         let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
@@ -124,7 +125,8 @@ impl Requester<'_> {
         write_wire::add_condition(&mut call, operation.condition())?;
         write_wire::add_identity(&mut call, identity)?;
         let answer = self.execute(Some(operation.key()), &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, batch_wire::is_new(operation)))?;
+        let answer = answer
+            .map_err(|error| write_wire::name_old_server(error, batch_wire::is_new(operation)))?;
         let done =
             self.client.decode(&call, &answer, |answer| write_wire::done(operation, answer))?;
         Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })

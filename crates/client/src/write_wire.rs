@@ -59,7 +59,8 @@ pub(crate) fn done(operation: &Operation, answer: &Answer) -> Result<Done, Strin
 /// Says which server to upgrade, if the refusal is that of a release which does not know an operation.
 pub(crate) fn name_old_server(mut error: Error, is_new: bool) -> Error {
     /// What earlier releases say about `ttl=keep` and `delimiter`, and about the new members and operations of a batch.
-    const UNKNOWN: [&str; 4] = ["\"delimiter\"", "\"keep\"", "unknown field", r#"one of ["get", "put", "delete"]"#];
+    const UNKNOWN: [&str; 4] =
+        ["\"delimiter\"", "\"keep\"", "unknown field", r#"one of ["get", "put", "delete"]"#];
     let (Failure::Refused(rejection), Some(server)) = (&mut error.failure, &error.endpoint) else {
         return error;
     };

@@ -24,10 +24,6 @@ pub(crate) enum Exit {
     NotDone = 3,
     /// A write's outcome is unknown.
     Unknown = 4,
-    /// `lock`: another holder has the lock. This code and the following ones stand out from those that commands usually have.
-    LockHeld = 75,
-    /// `lock`: the lock was lost.
-    LockLost = 76,
     /// `lock`: the command cannot be started.
     NotStarted = 126,
     /// `lock`: the command does not exist.

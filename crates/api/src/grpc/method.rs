@@ -98,7 +98,7 @@ impl Method {
             Self::Delete => OperationKind::Delete,
             Self::Batch => OperationKind::Batch,
             Self::Scan | Self::List => OperationKind::List,
-Self::Count => OperationKind::Count,
+            Self::Count => OperationKind::Count,
             _ => OperationKind::Other,
         }
     }
@@ -118,7 +118,9 @@ Self::Count => OperationKind::Count,
             | Self::RemoveNode
             | Self::UpdateSettings => true,
             Self::Get
-            | Self::Scan | Self::List | Self::Count
+            | Self::Scan
+            | Self::List
+            | Self::Count
             | Self::GetStatus
             | Self::ListNodes
             | Self::ListShards

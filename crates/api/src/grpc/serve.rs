@@ -17,7 +17,7 @@ use super::compression::Compression;
 use super::inbox::Inbox;
 use super::method::{self, Method, MethodInfo};
 use super::tally::Tally;
-use super::{batch, cluster, fields, health, kv, pages, metadata, reflection, scan, status};
+use super::{batch, cluster, fields, health, kv, metadata, pages, reflection, scan, status};
 use crate::access::Access;
 use crate::http::connection::link::Link;
 use crate::http::request::head::Head;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_types::request::{Condition, Consistency, Done, Identity, Operation};
+use ringfort_request::{Condition, Done, Operation};
+use ringfort_types::request::{Consistency, Identity};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::sync::watch;
 

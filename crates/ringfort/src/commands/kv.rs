@@ -7,14 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_client::{
-    DeleteOptions, FolderPage, Increment, ListPage, ListQuery, PutOptions, WriteOptions, random_idempotency_key,
+    DeleteOptions, FolderPage, Increment, ListPage, ListQuery, PutOptions, WriteOptions,
+    random_idempotency_key,
 };
 use ringfort_types::request::{Condition, Consistency, Item};
 use ringfort_types::{Key, Version};
 use serde_json::{Map, json};
 
 use crate::arguments::in_place::{ExpireArguments, IncrArguments, TimeOrWord};
-use crate::arguments::{CountArguments, RangeArguments, DelArguments, GetArguments, KvCommand, PutArguments, ScanArguments};
+use crate::arguments::{
+    CountArguments, DelArguments, GetArguments, KvCommand, PutArguments, RangeArguments,
+    ScanArguments,
+};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -237,7 +241,8 @@ async fn scan(arguments: ScanArguments) -> Result<Exit, Failure> {
 /// A page with each folder as an item of version 0, which no key has.
 fn merged(page: FolderPage) -> ListPage {
     let keys = page.prefixes.into_iter().filter_map(|prefix| Key::new(prefix).ok());
-    let folders = keys.map(|key| Item { key, version: Version::ABSENT, value: Bytes::new(), ttl_ms: None });
+    let folders =
+        keys.map(|key| Item { key, version: Version::ABSENT, value: Bytes::new(), ttl_ms: None });
     let mut items: Vec<_> = page.items.into_iter().chain(folders).collect();
     items.sort_by(|one, other| one.key.cmp(&other.key));
     ListPage { items, next_cursor: page.next_cursor }
@@ -319,7 +324,11 @@ impl ItemPrinter {
 
     fn line(&self, item: &Item) -> String {
         let key = output::escape(item.key.as_bytes());
-        if self.keys_only || is_folder(item) { key } else { format!("{key}\t{}", output::escape(&item.value)) }
+        if self.keys_only || is_folder(item) {
+            key
+        } else {
+            format!("{key}\t{}", output::escape(&item.value))
+        }
     }
 
     /// The values get what the other columns leave of the terminal.

@@ -111,7 +111,7 @@ fn a_renewed_lock_keeps_contenders_out_until_its_command_ends() {
     impatient.process.signal(Signal::TERM).unwrap();
     impatient.exits(143);
     for flags in ["--no-wait", "--wait 200ms"] {
-        assert_eq!(run(port, flags, "echo ran").exits(75).says("another holder").text(), "");
+        assert_eq!(run(port, flags, "echo ran").exits(1).says("another holder").text(), "");
     }
     // Four renewals take longer than the time to live.
     let version =
@@ -159,7 +159,7 @@ fn locks_are_refused_and_given_up_where_any_node_evicts() {
     cluster.kill(2).unwrap();
     cluster.start_node(2).unwrap();
     let cause = format!("node {} evicts", node_id(2));
-    assert!(holder.exits(76).contains(&cause));
+    assert!(holder.exits(3).contains(&cause));
     for port in ports.into_iter().chain([router.port()]) {
         assert_eq!(run(port, "", "echo ran").exits(3).says(&cause).text(), "");
     }

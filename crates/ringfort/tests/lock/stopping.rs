@@ -42,7 +42,7 @@ fn the_command_is_gone_before_the_lock_expires_if_the_cluster_is_unreachable() {
     let mut holder = stubborn(router.port(), "--ttl 10s");
     router.pause().unwrap();
     assert_gone_before_expiry(&holder, &target);
-    let output = holder.exits(76);
+    let output = holder.exits(3);
     assert!(output.contains("terminated") && output.contains("not renewed in time"), "{output}");
 }
 
@@ -55,7 +55,7 @@ fn the_command_is_gone_before_the_lock_expires_if_its_holder_is_paused() {
 
     let mut next = stubborn(target.server.port(), "--grace 0s");
     holder.process.signal(Signal::CONT).unwrap();
-    assert!(holder.exits(76).contains("not renewed in time"));
+    assert!(holder.exits(3).contains("not renewed in time"));
     std::fs::write(next.home.path().join("end"), "").unwrap();
     next.exits(0);
 }
@@ -86,7 +86,7 @@ fn a_deleted_lock_stops_the_command_and_the_next_value_stays() {
     let mut holder = stubborn(target.server.port(), "--ttl 10s");
     target.run(&["kv", "del", "k"]).exits(0);
     target.run(&["kv", "put", "k", "other", "--if-absent"]).exits(0);
-    let output = holder.exits(76);
+    let output = holder.exits(3);
     assert!(output.contains("terminated") && output.contains("deleted or overwritten"), "{output}");
     assert!(is_gone(&holder));
     assert_eq!(target.run(&["kv", "get", "k"]).exits(0).text(), "other");

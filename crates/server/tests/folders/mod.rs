@@ -51,7 +51,8 @@ fn entries(client: &mut HttpClient, query: &str) -> Result<String> {
 #[test]
 fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
     let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
-    let cluster = Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
+    let cluster =
+        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
     cluster.await_agreement()?;
     let mut writer = cluster.node(0).client();
     put_all(&mut writer, (0..10_500).map(|n| format!("a/{}/{n}", n % 3)))?;
@@ -76,7 +77,10 @@ fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
 #[test]
 fn keys_that_may_not_be_read_make_no_folder_and_do_not_count() -> Result<()> {
     let routed = Routed::start(|options| options)?;
-    put_all(&mut routed.node.client(), ["a/x/1", "a/x/2", "a/y/1", "b/1"].into_iter().map(str::to_owned))?;
+    put_all(
+        &mut routed.node.client(),
+        ["a/x/1", "a/x/2", "a/y/1", "b/1"].into_iter().map(str::to_owned),
+    )?;
     let role = json!({"grants": [{"prefix": "a/x/", "allow": ["read"]}]});
     manage(&routed.node, "PUT", "roles/app", &role)?;
     let user = json!({"password": password("app"), "roles": ["app"]});

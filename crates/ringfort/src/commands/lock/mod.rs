@@ -101,14 +101,14 @@ fn not_acquired(key: &Key, error: &LockError, format: Format) -> Failure {
     match error {
         LockError::Call(error) => Failure::of_call(error, format),
         LockError::Held => {
-            Failure::new(Exit::LockHeld, format_args!("{error} {}", output::escape(key.as_bytes())))
+            Failure::new(Exit::No, format_args!("{error} {}", output::escape(key.as_bytes())))
         }
         _ => Failure::not_done(error),
     }
 }
 
 fn lost(cause: &LockError) -> Failure {
-    Failure::new(Exit::LockLost, format_args!("the command has lost its lock: {cause}"))
+    Failure::new(Exit::NotDone, format_args!("the command has lost its lock: {cause}"))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -196,7 +196,7 @@ impl Job {
         drop(self.guard);
         stopped.and_then(|()| self.child.try_wait()).map(drop).map_err(|error| {
             let what = "the command may still run, and its lock is left to expire";
-            Failure::new(Exit::LockLost, format_args!("{what}: {error}"))
+            Failure::new(Exit::NotDone, format_args!("{what}: {error}"))
         })
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::attempt::Attempt;
 use crate::client::Options;
 use crate::endpoint::Endpoint;
-use crate::error::{ConnectError, Error};
+use crate::error::{ConnectError, Error, Failure};
 use crate::events::Events;
 use crate::pool::Pool;
 use crate::protobuf::Unencoded;
@@ -168,6 +168,9 @@ pub(crate) async fn execute(
             Ok(answer) => wire::refused(&answer, call.safety),
             Err(failure) => failure,
         };
+        if matches!(failure, Failure::TimedOut { .. }) {
+            retries.handle_silence(endpoint, pools.len());
+        }
         let decision = retries.handle_failure(&mut state, &failure);
         let retry_after = retry::retry_after(&failure);
         error = Error {

@@ -63,6 +63,16 @@ impl Retries {
         self.endpoint.store(endpoint, Ordering::Relaxed);
     }
 
+    /// Makes the next call begin with another endpoint, if it would have begun with this silent one.
+    pub(crate) fn handle_silence(&self, endpoint: usize, endpoints: usize) {
+        let _ = self.endpoint.compare_exchange(
+            endpoint,
+            (endpoint + 1) % endpoints,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
+    }
+
     /// Handles a failed attempt and decides what to do next.
     pub(crate) fn handle_failure(
         &self,

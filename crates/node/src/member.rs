@@ -217,6 +217,11 @@ impl Member {
         self.control.map()
     }
 
+    /// The highest feature level that this node permits.
+    pub(crate) fn permitted_level(&self) -> ringfort_types::FeatureLevel {
+        self.control.own_levels().0
+    }
+
     /// Handles the parts of a frame that concern the control plane, and removes them from it. Returns the number
     /// of malformed parts.
     pub fn handle_frame(&mut self, now: Monotonic, from: NodeNumber, frame: &mut Frame) -> u64 {

@@ -36,6 +36,8 @@ pub(crate) struct Folders {
     /// The keys that the last step has examined, and the entries that it has found.
     examined: usize,
     found: usize,
+    /// The average size of its items.
+    item_bytes: usize,
     is_done: bool,
 }
 
@@ -43,7 +45,15 @@ impl Folders {
     /// Begins a page. The delimiter is not empty.
     pub(crate) fn new(list: List, delimiter: Bytes) -> Self {
         let (examined, found) = (FIRST_ENTRIES, FIRST_ENTRIES);
-        Self { list, delimiter, page: FolderPage::default(), examined, found, is_done: false }
+        Self {
+            list,
+            delimiter,
+            page: FolderPage::default(),
+            examined,
+            found,
+            item_bytes: 1,
+            is_done: false,
+        }
     }
 
     /// The next plain listing. `None`: the page is complete.
@@ -65,6 +75,8 @@ impl Folders {
             .min(KEYS_PER_ENTRY * self.found)
             .min(LIST_LIMIT_MAX);
         step.bytes_max = self.list.bytes_max.min(BYTES_PER_ENTRY * self.found);
+        // A router can pass on only the number of keys.
+        step.limit = step.limit.min(step.bytes_max / self.item_bytes + 1);
         Some(step)
     }
 
@@ -72,6 +84,8 @@ impl Folders {
     pub(crate) fn handle(&mut self, page: Page) {
         self.page.staleness_ms = self.page.staleness_ms.max(page.staleness_ms);
         let (examined, before) = (page.items.len(), self.entries());
+        let bytes = page.items.iter().map(|item| item.key.as_bytes().len() + item.value.len());
+        self.item_bytes = (bytes.sum::<usize>() / examined.max(1)).max(1);
         for item in page.items {
             let folder = self.folder_of(&item.key);
             if folder.is_some() && folder == self.page.folders.last().map(Key::as_bytes) {
@@ -81,7 +95,7 @@ impl Folders {
                 self.end(true);
                 return;
             }
-            // A copy, because a slice would keep the step's memory.
+            // Folders and values are copied, because a slice would keep the step's memory.
             let folder = folder.and_then(|folder| Key::new(Bytes::copy_from_slice(folder)).ok());
             let entry = folder.clone().unwrap_or_else(|| item.key.clone());
             self.page.bytes += entry.as_bytes().len();
@@ -90,7 +104,7 @@ impl Folders {
                 self.page.folders.push(folder);
             } else {
                 self.page.bytes += item.value.len();
-                self.page.items.push(item);
+                self.page.items.push(Item { value: Bytes::copy_from_slice(&item.value), ..item });
             }
         }
         (self.examined, self.found) = (examined.max(1), (self.entries() - before).max(1));

@@ -177,7 +177,17 @@ impl Holder {
     /// The idempotency key lets a client without sessions try its other endpoints.
     async fn write(&self, operation: &Operation) -> Result<Done, Error> {
         let identity = Identity::IdempotencyKey(random_id()?.into());
-        Ok(self.requester().write(operation, &identity).await?.done)
+        let result = match self.requester().write(operation, &identity).await {
+            // Other clients may have filled the memory for idempotency keys. The condition makes the write safe without one.
+            Err(error)
+                if (error.code(), error.outcome())
+                    == (Some(Code::Overloaded), Some(Outcome::NotApplied)) =>
+            {
+                self.requester().write(operation, &Identity::None).await
+            }
+            result => result,
+        };
+        Ok(result?.done)
     }
 
     /// A request that hangs must leave time for another one.

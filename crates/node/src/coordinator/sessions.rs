@@ -25,7 +25,7 @@ pub(super) enum LevelState {
     Reached,
     /// No node is known to keep it from rising.
     Expected,
-    /// A node is silent, or runs an earlier version.
+    /// A node is silent, runs an earlier version, or holds the upgrade.
     Prevented,
 }
 
@@ -34,7 +34,7 @@ pub(super) enum LevelState {
 pub(super) struct LevelReport {
     pub(super) sessions: LevelState,
     pub(super) operations: LevelState,
-    /// The nodes that prevent the level for operations, as text.
+    /// The nodes to start or upgrade for the level of operations, as text. Empty if the upgrade is only held.
     pub(super) lacking: String,
 }
 
@@ -49,15 +49,17 @@ impl LevelReport {
 
     fn verdict(&self, level: FeatureLevel) -> Result<(), Refusal> {
         const NEEDS: &str =
-            "increment, expire, ttl=keep and if_value need a version that has them on all nodes";
-        const FINISH: &str = "`ringfort cluster upgrade finish` ends an upgrade that is held";
+            "increment, expire, ttl=keep and if_value need a finished upgrade of all nodes";
         let (code, detail) = match self.state(level) {
             LevelState::Reached => return Ok(()),
             // The node that opened the session has seen the level, so the client can go there.
             _ if level <= FeatureLevel::SESSIONS => (Code::Unavailable, NO_LEVEL.to_owned()),
-            LevelState::Expected => (Code::Unavailable, format!("{NEEDS}; {FINISH}")),
+            LevelState::Expected => (Code::Unavailable, format!("{NEEDS}: that is not known yet")),
+            LevelState::Prevented if self.lacking.is_empty() => {
+                (Code::Conflict, format!("{NEEDS}: run `ringfort cluster upgrade finish`"))
+            }
             LevelState::Prevented => {
-                (Code::Conflict, format!("{NEEDS}: start or upgrade {}; {FINISH}", self.lacking))
+                (Code::Conflict, format!("{NEEDS}: start or upgrade {}", self.lacking))
             }
         };
         Err(Refusal::not_applied(code, detail))

@@ -256,16 +256,24 @@ impl Knowledge<'_> {
         (result, level != LevelState::Expected)
     }
 
-    /// Whether the cluster has a level, and the nodes that prevent it.
+    /// Whether the cluster has a level, and the nodes that must be started or upgraded for it.
     fn level_state(&self, level: FeatureLevel) -> (LevelState, Option<String>) {
         if self.member.map().settings().feature_level >= level {
             return (LevelState::Reached, None);
         }
-        let lacking = self.others(|node| match self.member.peer_status(node) {
+        let prevents = |node| match self.member.peer_status(node) {
             Some(_) => !self.supports(node, level),
             None => !self.is_recent(self.started),
-        });
-        (if lacking.is_some() { LevelState::Prevented } else { LevelState::Expected }, lacking)
+        };
+        if self.others(prevents).is_none() && self.member.permitted_level() >= level {
+            return (LevelState::Expected, None);
+        }
+        let only_holds = |node| {
+            let status = self.member.peer_status(node);
+            self.supports(node, FeatureLevel::FIRST)
+                && status.is_some_and(|it| it.withheld >= Some(level))
+        };
+        (LevelState::Prevented, self.others(|node| prevents(node) && !only_holds(node)))
     }
 
     /// Whether another node can be reached, and has announced this level.

@@ -217,9 +217,13 @@ fn put_bytes(entry: &Entry) -> u64 {
     while let Ok(Some(command)) = payload.command() {
         let Command::Operations(of) = command else { continue };
         for CommandOperation { data_key, action, .. } in &of.operations {
-            if let Action::Put { value, .. } = action {
-                bytes += (data_key.len() + value.len()) as u64;
-            }
+            let value = match action {
+                Action::Put { value, .. } | Action::PutKeepingTtl(value) => value.len(),
+                Action::Increment { .. } => ringfort_request::Step::TEXT_BYTES_MAX,
+                Action::SetTtl(_) => 0,
+                Action::Get | Action::Delete => continue,
+            };
+            bytes += (data_key.len() + value) as u64;
         }
     }
     bytes

@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 
+use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_replica::ReadResult;
+use ringfort_replica::Replica;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_request::{
     Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Step,
@@ -262,12 +264,12 @@ impl<W> Worker<W> {
             .replicas
             .get(group)
             .map_err(|refusal| refused(kind, refusal.code, refusal.detail))?;
-        let growth = growth_of(operations);
+        let engine = self.replicas.engine.as_ref();
+        let growth = growth_of(operations) + rewritten(&open.replica, engine, operations);
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
         let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
-        let engine = self.replicas.engine.as_ref();
         let retry_full =
             !open.replica.can_remember(engine, identity, operations, self.config.retry_bytes_max);
         if let Some((code, detail)) = super::compactions::backlog_refusal(engine, group, growth)
@@ -332,13 +334,21 @@ pub(super) fn growth_of(operations: &[Operation]) -> u64 {
         let value = match operation {
             Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
-            Operation::Get { .. } | Operation::Delete { .. } | Operation::Expire { .. } => {
+            Operation::Expire { .. } => 0,
+            Operation::Get { .. } | Operation::Delete { .. } => {
                 return 0;
             }
         };
         growth((operation.key().as_bytes().len() + value) as u64)
     };
     operations.iter().map(of).sum()
+}
+
+/// Bytes that an engine on disk needs to store present values again, with other deadlines.
+fn rewritten(replica: &Replica, engine: &dyn StorageEngine, operations: &[Operation]) -> u64 {
+    let expires =
+        operations.iter().filter(|it| matches!(it, Operation::Expire { .. }) && engine.blocks());
+    expires.map(|expire| growth(replica.value_bytes(engine, expire.key()) as u64)).sum()
 }
 
 /// A refusal of a command that was not enqueued.

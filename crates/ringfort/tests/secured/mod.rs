@@ -154,3 +154,14 @@ fn the_owner_of_a_stopped_node_resets_the_root_password() {
     secured.run("--user root --password-file new", "auth user list").exits(0);
     assert!(!secured.server.data_dir().join("root.reset").exists());
 }
+
+#[test]
+fn an_export_is_refused_if_some_of_its_keys_may_not_be_read() {
+    let secured = Secured::with_authentication();
+    secured.run(ROOT, "auth role add app --read app/").exits(0);
+    for credentials in secured.add_user("app", "--role app") {
+        assert!(secured.run(&credentials, "kv export").exits(3).stderr.contains("only \"app/\""));
+        secured.run(&credentials, "kv export --prefix app/a").exits(0);
+    }
+    secured.run(ROOT, "kv export").exits(0);
+}

@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 use ringfort_testkit::http::{HttpClient, Request};
-use ringfort_testkit::{Cluster, Router};
+use ringfort_testkit::{Cluster, Router, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{basic, client, manage, password, send};
+use crate::auth::support::{PATIENCE, basic, client, manage, password, send};
 
 /// Sends a request, and compares its status and the members of its answer that are given.
 #[track_caller]
@@ -60,6 +60,9 @@ fn single_requests(client: &mut HttpClient, key: &str) -> Result<()> {
         assert_eq!((response.status, response.header("ringfort-replayed")), (409, replayed));
     }
     expect(client, &expire, &[], 400, &none);
+    for line in [&increment, &format!("{expire}?ttl=1ms")] {
+        expect(client, line, &[("Origin", "https://other.example")], 415, &none);
+    }
     for (ttl, seconds) in [("3000s", Some(3000)), ("none", None)] {
         expect(client, &format!("{expire}?ttl={ttl}"), &[("If-Match", "*")], 200, &none);
         assert_eq!(ttl_seconds(client, key)?, seconds);
@@ -142,4 +145,25 @@ fn a_write_that_tells_something_about_the_value_needs_read_too() -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[test]
+fn a_held_upgrade_refuses_new_operations_until_it_is_finished() -> Result<()> {
+    let server = ServerOptions::new().set("cluster.hold_upgrade", "true").start()?;
+    let mut client = server.client();
+    let refused = client.call("POST", "/v1/increment/a")?;
+    ensure!(
+        refused.status == 409 && refused.text().contains("upgrade finish"),
+        "{}",
+        refused.text()
+    );
+    ensure!(client.put("a", b"1")?.status == 200);
+    let finish = || {
+        Ok((server.client().call("POST", "/v1/cluster/upgrade/finish")?.status == 200)
+            .then_some(()))
+    };
+    wait_until("the end of the upgrade", PATIENCE, finish)?;
+    wait_until("an increment", PATIENCE, || {
+        Ok((client.call("POST", "/v1/increment/a")?.json()["value"] == "2").then_some(()))
+    })
 }

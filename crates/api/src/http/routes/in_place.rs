@@ -7,6 +7,7 @@ use super::kv::{key_of_path, parse_ttl};
 use crate::Keys;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
+use crate::http::request::json_body;
 use crate::http::request::query::{self, Query};
 use crate::http::request::upload::Arriving;
 use crate::http::response::reply::Reply;
@@ -28,7 +29,8 @@ pub(super) async fn serve<B: Keys>(
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let operation = operation_of(key_of_path(raw_key)?, &query, head.condition())?;
     let write = Write { operation, identity: head.identity()? };
-    body.expect_none(backend, call.deadline(&head)).await?;
+    // A web page of another origin must not be able to send this.
+    json_body::expect_empty(backend, &head, body, call.deadline(&head)).await?;
     let context = call.hand_over(backend, &head).await?;
     let written = call.access.write(backend, &context, write).await;
     let answered = written.map_err(|refusal| head.explain(refusal))?;

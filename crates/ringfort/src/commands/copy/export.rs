@@ -30,6 +30,7 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     let path = arguments.file.as_deref().filter(|path| *path != "-");
     let file_format = arguments.format.unwrap_or_else(|| format_of(path));
     let client = arguments.connection.client()?;
+    check_rights(&arguments, &client).await?;
     let (destination, file) = Destination::open(path)?;
     let progress = Progress::new(format);
     let bar = if file.is_terminal() { progress.hidden() } else { progress }.keys("exporting", None);
@@ -63,6 +64,28 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
         Format::Json => output::say(&document.to_string()),
     }
     Ok(Exit::Done)
+}
+
+/// A listing leaves out what the user may not read, and the export would look complete.
+async fn check_rights(arguments: &ExportArguments, client: &Client) -> Result<(), Failure> {
+    let connection = &arguments.connection;
+    let security = &connection.access()?.security;
+    if security.credentials.is_none() && security.tls.is_none() {
+        return Ok(());
+    }
+    let user = connection.call(client, async || client.whoami().await).await?;
+    let prefix = arguments.prefix.as_deref().unwrap_or_default().as_bytes();
+    let reading = user.grants.iter().filter(|grant| grant.allow.iter().any(|verb| verb == "read"));
+    let readable = Vec::from_iter(reading.filter_map(|grant| grant.prefix.as_deref()));
+    // Without any right, the server refuses the listing.
+    if readable.is_empty() || readable.iter().any(|granted| prefix.starts_with(granted)) {
+        return Ok(());
+    }
+    let names = readable.iter().map(|granted| format!("\"{}\"", output::escape(granted)));
+    Err(Failure::not_done(format_args!(
+        "permission_denied: the export would be incomplete, because you may read only {}: choose one with --prefix",
+        Vec::from_iter(names).join(", ")
+    )))
 }
 
 fn format_of(path: Option<&Path>) -> FileFormat {

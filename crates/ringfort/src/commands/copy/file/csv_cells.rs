@@ -16,6 +16,9 @@ use crate::output::human_size;
 /// The largest value if all its bytes are quotes, and room for the key.
 const RECORD_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX + (1 << 20);
 
+/// The columns of a spreadsheet.
+const CELLS_MAX: usize = 16_384;
+
 pub(super) struct Cell<'a> {
     pub(super) text: &'a str,
     pub(super) is_quoted: bool,
@@ -25,6 +28,8 @@ pub(super) struct Record<'a> {
     /// The line on which the record begins.
     pub(super) line: u64,
     pub(super) cells: Vec<Cell<'a>>,
+    /// Only the last one may lack it.
+    pub(super) has_line_end: bool,
 }
 
 pub(super) struct Records {
@@ -68,12 +73,16 @@ impl Records {
             Err(error) => return Err(io::Error::from(error).into()),
         }
         let cells = cells(&self.record, raw, self.separator);
-        Ok(Some(Record { line, cells: cells.map_err(|cause| ReadError::file(line, cause))? }))
+        let cells = cells.map_err(|cause| ReadError::file(line, cause))?;
+        Ok(Some(Record { line, cells, has_line_end: matches!(raw.last(), Some(b'\n' | b'\r')) }))
     }
 }
 
 /// Compares the cells of a record with the text that they were read from.
 fn cells<'a>(record: &'a ByteRecord, raw: &[u8], separator: u8) -> Result<Vec<Cell<'a>>, String> {
+    if record.len() > CELLS_MAX {
+        return Err(format!("the row has more than {CELLS_MAX} cells"));
+    }
     let mut cells = Vec::with_capacity(record.len());
     let mut rest = raw;
     for (cell, column) in record.iter().zip(1..) {

@@ -106,13 +106,15 @@ impl Header {
     /// A file that was sorted has rows above its header. In a title, a space follows a comma.
     fn could_be_row(&self, text: &str) -> bool {
         let cells = names(text, self.separator);
-        let is_filled = |(_, cell): &(&Column, &String)| !cell.is_empty() && !cell.starts_with(' ');
+        let is_filled = |(_, cell): &(&Column, &String)| {
+            !cell.is_empty() && (self.pads_start || !cell.starts_with(' '))
+        };
         let filled = self.columns.iter().zip(&cells).filter(is_filled);
         let fields = filled.filter_map(|(column, _)| match column {
             Column::Field(field) => Some(*field),
             Column::Ignored | Column::Spare => None,
         });
-        cells.len() == self.columns.len() && has_key_and_value(&Vec::from_iter(fields))
+        cells.len() <= self.columns.len() && has_key_and_value(&Vec::from_iter(fields))
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn is_sum(text: &str) -> bool {
 
 /// `None`: the record has no data.
 fn row(header: &Header, record: &Record<'_>, notes: &mut Notes) -> Result<Option<Row>, String> {
-    let Record { line, cells } = record;
+    let Record { line, cells, has_line_end } = record;
     if cells.iter().all(|cell| is_blank(cell.text)) {
         return Ok(None);
     }
@@ -61,6 +61,25 @@ fn row(header: &Header, record: &Record<'_>, notes: &mut Notes) -> Result<Option
     if let [only] = &cells[..] {
         let (only, separator) = (shown(only.text), separator());
         return Err(format!("the row {only} has no {separator}, which separates the header"));
+    }
+    if !has_line_end {
+        // An export ends each row, and fills each column. Other programs may leave out the last line end.
+        let is_export = header.columns.last() == Some(&Column::Field(Field::ValueB64));
+        let is_short = cells.len() < header.columns.len();
+        let has_value =
+            header.columns.iter().zip(cells).any(|(column, cell)| {
+                *column == Column::Field(Field::Value) && !cell.text.is_empty()
+            });
+        // With all cells and a text value, a cut can have removed only the line end.
+        if is_export && (is_short || !has_value) {
+            return Err("the last row has no line end, so the export may be cut off: export again, or add the line end".into());
+        }
+        if is_short {
+            notes.add(
+                *line,
+                "the last row lacks cells and its line end: check that the file is not cut off",
+            );
+        }
     }
     let mut fields = Fields::default();
     for (position, cell) in cells.iter().enumerate() {

@@ -76,7 +76,7 @@ pub(super) fn ignore(kind: &str, name: &str, line: u64, notes: &mut Notes) -> Re
             shown(name)
         ));
     }
-    notes.add(line, &format!("the {kind} {} is not imported", shown(name)));
+    notes.add_ignored(line, &format!("the {kind} {} is not imported", shown(name)));
     Ok(())
 }
 

@@ -130,8 +130,13 @@ impl<'de> Visitor<'de> for Members {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(member) = map.next_entry()? {
-            self.0.push(member);
+        while let Some(name) = map.next_key::<String>()? {
+            // As a tree, the value of another member could take many times its size.
+            let value = match Field::named(&name) {
+                Some(_) => map.next_value()?,
+                None => map.next_value::<serde::de::IgnoredAny>().map(|_| Value::Null)?,
+            };
+            self.0.push((name, value));
         }
         Ok(self)
     }

@@ -52,9 +52,15 @@ pub(crate) struct Notes(BTreeMap<String, u64>);
 
 impl Notes {
     pub(crate) fn add(&mut self, line: u64, note: &str) {
-        if self.0.len() < NOTES_MAX && !self.0.contains_key(note) {
+        if !self.0.contains_key(note) {
             self.0.insert(note.to_owned(), line);
         }
+    }
+
+    /// Adds a note that names a column or member. Their number has a limit.
+    pub(crate) fn add_ignored(&mut self, line: u64, note: &str) {
+        let fits = self.0.len() < NOTES_MAX || self.0.contains_key(note);
+        self.add(line, if fits { note } else { "further columns or members are not imported" });
     }
 
     /// The notes in the order of their lines.

@@ -223,3 +223,23 @@ fn a_file_may_end_anywhere() {
         }
     }
 }
+
+#[test]
+fn an_export_that_is_cut_within_a_row_is_refused_or_unchanged() {
+    for last in [item(b"b", b"a text", Some(5000)), item(b"b", b"\xff23456", None)] {
+        let whole = exported(FileFormat::Csv, &[last]);
+        let expected = brief(&read(&whole).unwrap().0);
+        for end in header(FileFormat::Csv).len() + 1..whole.len() {
+            if let Ok((rows, _)) = read(&whole[..end]) {
+                assert_eq!(brief(&rows), expected, "{:?}", &whole[..end]);
+            }
+        }
+    }
+}
+
+#[test]
+fn short_and_padded_rows_above_the_header_are_refused() {
+    for file in ["a,1\nkey,value,ttl\nz,3\n", "a, 1\nkey, value\nz, 3\n"] {
+        assert!(read(file).is_err(), "{file:?}");
+    }
+}

@@ -101,7 +101,7 @@ groups:
           summary: 'More than 1% of the requests fail'
           runbook: docs/operate/alerts.md#ringfortrequestsfailing
       - alert: RingfortRequestsSlow
-        expr: 'histogram_quantile(0.99, sum by (job, namespace, le) (rate(ringfort_request_duration_seconds_bucket{operation=~"get|put|delete"}[5m]))) > 0.5'
+        expr: 'histogram_quantile(0.99, sum by (job, namespace, le) (rate(ringfort_request_duration_seconds_bucket{operation=~"get|put|delete|increment|expire"}[5m]))) > 0.5'
         for: 10m
         labels: {severity: warning}
         annotations:

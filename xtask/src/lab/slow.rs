@@ -72,9 +72,18 @@ fn cargo(root: &Path, arguments: &str) -> Command {
 fn campaign(root: &Path, seeds: u64) -> anyhow::Result<()> {
     let first = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs() * SEEDS_MAX;
     let jobs = std::thread::available_parallelism()?;
-    let campaign =
-        format!("--campaign --seconds 120 --seeds {first}..{} --jobs {jobs}", first + seeds);
-    run(&mut cargo(root, &format!("run --release -p ringfort-sim --bin cluster -- {campaign}")))
+    let (middle, end) = (first + seeds.div_ceil(2), first + seeds);
+    for (from, to, flag) in [(first, middle, " --counters"), (middle, end, "")] {
+        if from < to {
+            let campaign =
+                format!("--campaign --seconds 120 --seeds {from}..{to} --jobs {jobs}{flag}");
+            run(&mut cargo(
+                root,
+                &format!("run --release -p ringfort-sim --bin cluster -- {campaign}"),
+            ))?;
+        }
+    }
+    Ok(())
 }
 
 /// Tests the tables of RocksDB, and servers with that engine.

@@ -22,7 +22,7 @@ pub(super) fn choose(random: &mut Random, era: u64) -> Call {
     let is_read = operation == Operation::Get;
     let (stale, keyed) = (is_read && random.one_in(3), !is_read && random.one_in(4));
     let batch = (!stale && random.one_in(8)).then_some(false);
-    let operations = vec![(format!("c{era}.{which}"), operation)];
+    let operations = vec![(format!("counter{era}.{which}"), operation)];
     Call { operations, batch, stale, keyed, list: None, node: None, until_answered: false }
 }
 

@@ -52,11 +52,13 @@ impl Probe {
             return Operation::Put { value, condition: Condition::Always, ttl_ms: None };
         };
         let ttl_ms = Some(random.between(TTL_MIN_MS, ttl_max_ms));
-        let condition = match random.below(8) {
+        let (condition, ttl_ms) = match random.below(16) {
             0 => return Operation::Delete { condition: Condition::Always },
-            1 => Condition::Always,
-            2..5 => Condition::Absent,
-            _ => Condition::Exists,
+            1 => (Condition::Always, ttl_ms),
+            2 => (Condition::Absent, ttl_ms),
+            3 => (Condition::Exists, ttl_ms),
+            // Mostly the store has a key that lasts. With an expired one, the leader would also remove a pending put that has expired.
+            _ => (Condition::Absent, None),
         };
         Operation::Put { value, condition, ttl_ms }
     }
@@ -95,8 +97,8 @@ mod tests {
 
     #[test]
     fn short_lives_reveal_commands_that_find_an_expired_pending_put() {
-        for mutant in [None, Some(Mutant::WithoutNode(NodeGuard::PendingPutsExpire))] {
-            let mut run = usual_cluster(1, 3, 1, |formed| formed);
+        let violation = |seed, mutant| {
+            let mut run = usual_cluster(seed, 3, 1, |formed| formed);
             (run.options.mutant, run.mix.latency) = (mutant, 5 * MILLI);
             run.pass(3 * SECOND);
             for _ in 0..20 {
@@ -104,9 +106,13 @@ mod tests {
                 run.pass(400 * MILLI);
             }
             run.heal().unwrap_or_else(|violation| panic!("{violation}"));
-            let violation = run.check_history().err();
-            assert_eq!(violation.is_some(), mutant.is_some(), "{violation:?}");
-        }
+            run.check_history().err()
+        };
+        // About one seed in four reveals it.
+        let mutant = Some(Mutant::WithoutNode(NodeGuard::PendingPutsExpire));
+        let seed = (0..32).find(|seed| violation(*seed, mutant).is_some()).expect("it is found");
+        let violation = violation(seed, None);
+        assert!(violation.is_none(), "{violation:?}");
     }
 
     #[test]

@@ -97,9 +97,14 @@ impl Conditions<'_> {
             (_, Some(since)) => down("this node cannot connect to it", self.control.unix_ms(since)),
             (Some((Verdict::Suspect, since)), None) => suspect("it has missed a probe", since),
             (Some((Verdict::Alive, _)), None) => None,
+            // The failure detector knows nothing of a node that fell silent before it began. Without a majority it may never begin.
             (None, None) => {
+                const SILENT: &str = "it is connected, but sends nothing";
                 let heard = self.control.heard(number).filter(|at| now.since(*at) > DEAD_AFTER)?;
-                suspect("it is connected, but sends nothing", heard)
+                match now.since(heard) > 2 * DEAD_AFTER {
+                    true => down(SILENT, self.control.unix_ms(heard)),
+                    false => suspect(SILENT, heard),
+                }
             }
         }
     }

@@ -198,16 +198,19 @@ fn it_works_without_a_majority_and_when_the_first_endpoint_hangs() {
         [0, 1, 2].map(|node| format!("--endpoint=127.0.0.1:{}", patient.cluster.node(node).port()));
     let router = format!("--endpoint=127.0.0.1:{}", patient.router.port());
     for endpoints in [vec![&*hanging, &running], vec![&router]] {
+        let doctor =
+            || run(&[&["doctor", "-o", "json", "--timeout", "3s"], &endpoints[..]].concat());
         let look = || {
-            let ran = run(&[&["doctor", "-o", "json", "--timeout", "3s"], &endpoints[..]].concat());
+            let ran = doctor();
             let document: Value = serde_json::from_slice(&ran.stdout).unwrap_or_default();
             let checks = (0..3).map(|position| &document["findings"][position]["check"]);
             Ok(checks.eq(["majority", "node_down", "node_down"].iter()).then_some(ran))
         };
-        assert_eq!(
-            wait_until("the findings", PATIENCE, look).unwrap().exits(1).json()["answered"][0],
-            "n2"
-        );
+        let found = wait_until("the findings", PATIENCE, look).unwrap_or_else(|error| {
+            let (ran, log) = (doctor(), patient.cluster.node(2).log_text());
+            panic!("{error} at {endpoints:?}: {}{}\n{log}", ran.text(), ran.stderr)
+        });
+        assert_eq!(found.exits(1).json()["answered"][0], "n2");
     }
     run(&["doctor", &hanging, "--timeout", "200ms"]).exits(3);
 }

@@ -79,7 +79,7 @@ fn reads(criterion: &mut Criterion) {
             number = (number + 7919) % RECORDS;
             let start = key(number);
             let mut left = 100;
-            let range = Range { start: &start, end: None };
+            let range = Range::new(&start, None);
             let mut visitor = |key: &[u8], value: &[u8]| {
                 black_box((key, value));
                 left -= 1;

@@ -75,6 +75,34 @@ pub struct Range<'a> {
     pub start: &'a [u8],
     /// End, exclusive.
     pub end: Option<&'a [u8]>,
+    /// The keys come in descending order.
+    pub reverse: bool,
+}
+
+impl<'a> Range<'a> {
+    /// The keys in ascending order.
+    #[must_use]
+    pub fn new(start: &'a [u8], end: Option<&'a [u8]>) -> Self {
+        Self { start, end, reverse: false }
+    }
+
+    /// Whether it can have no key.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.end.is_some_and(|end| end <= self.start)
+    }
+
+    /// Whether a key is within the bounds.
+    #[must_use]
+    pub fn contains(self, key: &[u8]) -> bool {
+        self.start <= key && self.end.is_none_or(|end| key < end)
+    }
+
+    /// Whether one key comes before another.
+    #[must_use]
+    pub fn precedes(self, one: &[u8], other: &[u8]) -> bool {
+        if self.reverse { other < one } else { one < other }
+    }
 }
 
 /// Whether a scan continues.
@@ -333,7 +361,7 @@ pub trait StorageEngine: Send {
         Ok(Scanned::default())
     }
 
-    /// Calls the visitor for each key of a range, in byte order, until the range ends or the
+    /// Calls the visitor for each key of a range, in its order, until the range ends or the
     /// visitor stops. Its work has no limit, and it may wait for the disk.
     ///
     /// # Errors

@@ -40,7 +40,7 @@ pub struct Change<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// Rows in key order. Ends after the first error.
+/// Rows in the order of their range. Ends after the first error.
 pub type Rows = Box<dyn Iterator<Item = Result<(Bytes, Bytes), TableError>> + Send>;
 
 /// What a read of a range meets.
@@ -58,7 +58,7 @@ pub enum TableEntry {
     },
 }
 
-/// Entries in key order. Ends after the first error.
+/// Entries in the order of their range. Ends after the first error.
 pub type TableEntries = Box<dyn Iterator<Item = Result<TableEntry, TableError>> + Send>;
 
 /// Why tables could not be read or written.

@@ -71,10 +71,10 @@ mod tests {
     fn ranges_contain_rows_only() {
         let all = stored_range(Range::default());
         assert_eq!(all, Some((vec![1], vec![2])));
-        let some = stored_range(Range { start: b"b", end: Some(b"c") });
+        let some = stored_range(Range::new(b"b", Some(b"c")));
         assert_eq!(some, Some((vec![1, b'b'], vec![1, b'c'])));
-        assert_eq!(stored_range(Range { start: b"b", end: Some(b"b") }), None);
-        assert_eq!(stored_range(Range { start: b"c", end: Some(b"b") }), None);
-        assert_eq!(stored_range(Range { start: b"", end: Some(b"") }), None);
+        assert_eq!(stored_range(Range::new(b"b", Some(b"b"))), None);
+        assert_eq!(stored_range(Range::new(b"c", Some(b"b"))), None);
+        assert_eq!(stored_range(Range::new(b"", Some(b""))), None);
     }
 }

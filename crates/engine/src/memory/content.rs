@@ -15,7 +15,6 @@
 //!   key. It has no record that no view needed when it was superseded.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use ringfort_types::{Applied, GroupId};
@@ -108,8 +107,8 @@ impl Content {
         range: Range<'_>,
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) {
-        for key in self.index.range(Bound::Included(range.start)) {
-            if range.end.is_some_and(|end| key >= end) {
+        for key in self.index.walk(range) {
+            if !range.contains(key) {
                 return;
             }
             let Some(record) = self.find(key) else {

@@ -22,6 +22,7 @@ use std::collections::btree_map;
 use std::ops::Bound;
 
 use super::block::{BLOCK_BYTES_MAX, Block};
+use crate::store::Range;
 
 const MERGE_BELOW: usize = BLOCK_BYTES_MAX / 4;
 const MERGED_BYTES_MAX: usize = BLOCK_BYTES_MAX / 4 * 3;
@@ -76,7 +77,11 @@ impl OrderedIndex {
             Bound::Unbounded => &[],
         };
         let Some((separator, _)) = self.entry_at(start) else {
-            return Keys { blocks: self.blocks.range::<[u8], _>(..), current: None };
+            return Keys {
+                blocks: self.blocks.range::<[u8], _>(..),
+                current: None,
+                reverse: false,
+            };
         };
         let from_block = (Bound::Included(separator), Bound::Unbounded);
         let mut blocks = self.blocks.range::<[u8], _>(from_block);
@@ -87,7 +92,22 @@ impl OrderedIndex {
             };
             (block, position)
         });
-        Keys { blocks, current }
+        Keys { blocks, current, reverse: false }
+    }
+
+    /// Iterates over keys in the order of a range, from its first one on. The caller stops at its other bound.
+    pub(crate) fn walk(&self, range: Range<'_>) -> Keys<'_> {
+        if !range.reverse {
+            return self.range(Bound::Included(range.start));
+        }
+        let below = range.end.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut blocks = self.blocks.range::<[u8], _>((Bound::Unbounded, below));
+        let current = blocks.next_back().map(|(_, block)| {
+            let (Ok(behind) | Err(behind)) =
+                range.end.map_or(Ok(block.len()), |end| block.search(end));
+            (block, behind)
+        });
+        Keys { blocks, current, reverse: true }
     }
 
     fn entry_at(&self, key: &[u8]) -> Option<(&[u8], &Block)> {
@@ -186,7 +206,22 @@ fn separator_between(left: &Block, right: &Block) -> Box<[u8]> {
 /// Iterator over keys in order. Created by [`OrderedIndex::range`].
 pub(crate) struct Keys<'a> {
     blocks: btree_map::Range<'a, Box<[u8]>, Block>,
+    /// A block, and the number of its keys below the position.
     current: Option<(&'a Block, usize)>,
+    reverse: bool,
+}
+
+impl<'a> Keys<'a> {
+    fn previous(&mut self) -> Option<&'a [u8]> {
+        loop {
+            let (block, position) = self.current.as_mut()?;
+            if let Some(before) = position.checked_sub(1) {
+                *position = before;
+                return block.get(before);
+            }
+            self.current = self.blocks.next_back().map(|(_, block)| (block, block.len()));
+        }
+    }
 }
 
 impl<'a> Iterator for Keys<'a> {
@@ -194,6 +229,9 @@ impl<'a> Iterator for Keys<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
+        if self.reverse {
+            return self.previous();
+        }
         loop {
             let (block, position) = self.current.as_mut()?;
             if let Some(key) = block.get(*position) {

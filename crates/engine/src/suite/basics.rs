@@ -137,7 +137,7 @@ fn scans(harness: &mut Harness) {
     for start in bounds {
         for end in bounds.map(Some).into_iter().chain([None]) {
             for limit in [1, 3, 1000] {
-                model.check_range(&*engine, GROUP, Range { start, end }, limit);
+                model.check_range(&*engine, GROUP, Range::new(start, end), limit);
             }
         }
     }
@@ -172,7 +172,7 @@ fn random_batches(harness: &mut Harness) {
         model.write(&batch);
         model.check_key(&*engine, GROUP, &random_key(&mut random));
         let (start, end) = (random_key(&mut random), random_key(&mut random));
-        let range = Range { start: &start, end: Some(&end) };
+        let range = Range::new(&start, Some(&end));
         model.check_range(&*engine, GROUP, range, random.below(50));
     }
     model.check(&*engine, GROUP);

@@ -141,12 +141,12 @@ impl Run {
         match random.below(4) {
             0 => self.engine.fetch(id, &start),
             1 => self.engine.fetch_head(id, &start),
-            2 => self.engine.fetch_range(id, Range { start: &start, end: None }, 20),
+            2 => self.engine.fetch_range(id, Range::new(&start, None), 20),
             _ => true,
         };
         model.check_key(&*self.engine, id, &start);
         let end = random.percent(50).then_some(&end[..]);
-        let range = Range { start: &start, end };
+        let range = Range::new(&start, end);
         model.check_range(&*self.engine, id, range, 1 + random.below(40));
     }
 

@@ -101,6 +101,18 @@ impl Model {
         range: Range<'_>,
         limit: usize,
     ) {
+        for reverse in [false, true] {
+            self.check_order(engine, group, Range { reverse, ..range }, limit);
+        }
+    }
+
+    fn check_order(
+        &self,
+        engine: &dyn StorageEngine,
+        group: GroupId,
+        range: Range<'_>,
+        limit: usize,
+    ) {
         let mut found = Vec::new();
         let mut visitor = |key: &[u8], value: &[u8]| {
             found.push((key.to_vec(), value.to_vec()));
@@ -108,19 +120,27 @@ impl Model {
         };
         engine.scan(group, range, &mut visitor).unwrap();
         let from = self.records.range(range.start.to_vec()..);
-        let within = from.take_while(|(key, _)| range.end.is_none_or(|end| &key[..] < end));
-        let expected = within.take(limit.max(1)).map(|(key, value)| (key.clone(), value.clone()));
+        let mut within: Vec<_> = from.take_while(|(key, _)| range.contains(key)).collect();
+        if range.reverse {
+            within.reverse();
+        }
+        let expected =
+            within.into_iter().take(limit.max(1)).map(|(key, value)| (key.clone(), value.clone()));
         assert!(found.iter().cloned().eq(expected), "range {range:?}, limit {limit}");
 
-        let (mut heads, mut start) = (Vec::new(), range.start.to_vec());
+        let (mut heads, mut start, mut end) =
+            (Vec::new(), range.start.to_vec(), range.end.map(<[u8]>::to_vec));
         while heads.len() < limit.max(1) {
-            let rest = Range { start: &start, ..range };
+            let rest = Range { start: &start, end: end.as_deref(), ..range };
             let scanned = engine.scan_heads(group, rest, 1 + limit / 3, &mut |key, head| {
                 heads.push((key.to_vec(), head));
                 if heads.len() < limit { ScanControl::Continue } else { ScanControl::Stop }
             });
             let Some(last) = scanned.unwrap().cut_after else { break };
-            start = [&last[..], &[0]].concat();
+            match range.reverse {
+                false => start = [&last[..], &[0]].concat(),
+                true => end = Some(last.to_vec()),
+            }
         }
         let expected = found.into_iter().map(|(key, value)| (key, ValueHead::of(&value)));
         assert!(heads.into_iter().eq(expected), "heads of range {range:?}, limit {limit}");

@@ -257,21 +257,23 @@ impl Tables for ModelTable {
         let Content { mut rows, damaged: unreadable, .. } = lock(&self.content).clone();
         let newest = self.has(TablesDefect::RowsChange).then(|| Arc::clone(&self.content));
         let is_noticed = !self.has(TablesDefect::DamageUnnoticed);
-        let mut next = Bound::Included(Bytes::copy_from_slice(range.start));
-        let end = range.end.map(Bytes::copy_from_slice);
+        let mut from = Bound::Included(Bytes::copy_from_slice(range.start));
+        let mut to = range.end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.to_vec().into()));
+        let (reverse, is_empty) = (range.reverse, range.is_empty());
         let mut has_failed = false;
         Box::new(std::iter::from_fn(move || {
             if let Some(newest) = &newest {
                 rows = Arc::clone(&lock(newest).rows);
             }
-            let (key, value) = rows.range((next.clone(), Bound::Unbounded)).next()?;
-            if end.as_ref().is_some_and(|end| key >= end) {
+            if is_empty {
                 return None;
             }
+            let mut rest = rows.range::<Bytes, _>((from.clone(), to.clone()));
+            let (key, value) = if reverse { rest.next_back() } else { rest.next() }?;
             if has_failed || is_noticed && unreadable.as_ref() == Some(key) {
                 return (!std::mem::replace(&mut has_failed, true)).then(|| Err(damaged()));
             }
-            next = Bound::Excluded(key.clone());
+            *(if reverse { &mut to } else { &mut from }) = Bound::Excluded(key.clone());
             Some(Ok((key.clone(), value.clone())))
         }))
     }

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::records::{KeyHasher, Keys, OrderedIndex, PointTable, Record, Sequence};
+use crate::store::Range;
 
 /// Approximate memory of a record beside its key and value.
 pub(super) const RECORD_OVERHEAD: usize = 48;
@@ -70,6 +71,11 @@ impl Buffer {
     /// All records from a bound on, in key order.
     pub(super) fn range(&self, from: Bound<&[u8]>) -> Changes<'_> {
         Changes { buffer: self, keys: self.index.range(from) }
+    }
+
+    /// All records in the order of a range, from its first key on.
+    pub(super) fn walk(&self, range: Range<'_>) -> Changes<'_> {
+        Changes { buffer: self, keys: self.index.walk(range) }
     }
 
     /// Number of changed keys.

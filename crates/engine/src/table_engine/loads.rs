@@ -30,14 +30,18 @@ const SMALL_VALUE_BYTES: usize = 1 << 10;
 pub(crate) enum Place {
     Value(Box<[u8]>),
     Head(Box<[u8]>),
-    Range { start: Box<[u8]>, end: Option<Box<[u8]>>, rows_max: usize },
+    Range { start: Box<[u8]>, end: Option<Box<[u8]>>, reverse: bool, rows_max: usize },
 }
 
 impl Place {
-    /// The key, or the start of the range.
-    pub(super) fn start(&self) -> &[u8] {
-        let (Self::Value(start) | Self::Head(start) | Self::Range { start, .. }) = self;
-        start
+    /// The range, or one that starts at the key.
+    pub(super) fn range(&self) -> Range<'_> {
+        match self {
+            Self::Value(key) | Self::Head(key) => Range::new(key, None),
+            Self::Range { start, end, reverse, .. } => {
+                Range { start, end: end.as_deref(), reverse: *reverse }
+            }
+        }
     }
 }
 
@@ -118,9 +122,8 @@ impl Load {
                 }
                 Some(value) => Found::Value(value),
             }),
-            Place::Range { start, end, rows_max } => {
-                let range = Range { start, end: end.as_deref() };
-                Piece::read(&*tables, range, *rows_max).map(Found::Piece)
+            Place::Range { rows_max, .. } => {
+                Piece::read(&*tables, place.range(), *rows_max).map(Found::Piece)
             }
         };
         Loaded { group, content, flushes, place, found }

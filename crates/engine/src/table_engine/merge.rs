@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::buffer::{Buffer, Changes, is_deleted};
 use crate::records::Record;
+use crate::store::Range;
 use crate::tables::{Rows, TableError};
 
 /// A row of a merge.
@@ -40,6 +41,8 @@ pub(super) struct Merge<'a> {
     /// Newest first.
     buffers: Vec<Peekable<Changes<'a>>>,
     rows: Option<&'a mut Peekable<Rows>>,
+    /// Only its order counts.
+    order: Range<'static>,
 }
 
 impl<'a> Merge<'a> {
@@ -50,7 +53,22 @@ impl<'a> Merge<'a> {
         rows: Option<&'a mut Peekable<Rows>>,
     ) -> Self {
         let buffers = buffers.filter(|buffer| buffer.len() > 0);
-        Self { buffers: buffers.map(|buffer| buffer.range(from).peekable()).collect(), rows }
+        Self {
+            buffers: buffers.map(|buffer| buffer.range(from).peekable()).collect(),
+            rows,
+            order: Range::default(),
+        }
+    }
+
+    /// The same in the order of a range, from its first key on. The caller stops at its other bound.
+    pub(super) fn walk(
+        buffers: impl Iterator<Item = &'a Buffer>,
+        range: Range<'_>,
+        rows: Option<&'a mut Peekable<Rows>>,
+    ) -> Self {
+        let buffers = buffers.filter(|buffer| buffer.len() > 0);
+        let order = Range { reverse: range.reverse, ..Range::default() };
+        Self { buffers: buffers.map(|buffer| buffer.walk(range).peekable()).collect(), rows, order }
     }
 }
 
@@ -59,11 +77,12 @@ impl<'a> Iterator for Merge<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let peeked = self.buffers.iter_mut().filter_map(Peekable::peek);
-        let first = peeked.map(|record| record.key()).min();
+        let keys = peeked.map(|record| record.key());
+        let first = if self.order.reverse { keys.max() } else { keys.min() };
         if let Some(rows) = &mut self.rows {
             let is_hidden = match (rows.peek(), first) {
                 (None, _) => false,
-                (Some(Ok((key, _))), Some(first)) if first < &key[..] => false,
+                (Some(Ok((key, _))), Some(first)) if self.order.precedes(first, key) => false,
                 (Some(Ok((key, _))), Some(first)) if first == &key[..] => true,
                 (Some(_), _) => {
                     return rows.next().map(|row| row.map(|(key, value)| Row::Stored(key, value)));

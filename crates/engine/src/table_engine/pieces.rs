@@ -3,6 +3,7 @@
 //!
 //! A piece is valid until the next flush of its store ends. Compactions do not change what it shows.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
@@ -29,11 +30,36 @@ const CANDIDATES_MAX: usize = 8;
 /// A key with the head of its value.
 pub(super) type Row = (Box<[u8]>, ValueHead);
 
-/// All rows of the tables from the start of a range up to a key.
+/// The bound at which a read begins. Of one direction, those that come earlier in it are lower.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    Start(Box<[u8]>),
+    End(Option<Reverse<Box<[u8]>>>),
+}
+
+impl Origin {
+    pub(super) fn of(range: Range<'_>) -> Self {
+        match range.reverse {
+            false => Self::Start(range.start.into()),
+            true => Self::End(range.end.map(|end| Reverse(end.into()))),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Start(key) | Self::End(Some(Reverse(key))) => key.len(),
+            Self::End(None) => 0,
+        }
+    }
+}
+
+/// All rows of the tables from the origin of a range up to a key.
 pub(crate) struct Piece {
+    /// In the order of the range.
     rows: Vec<Row>,
-    /// The end of the range.
-    end: Option<Box<[u8]>>,
+    reverse: bool,
+    /// The other bound of the range.
+    far: Option<Box<[u8]>>,
     /// The last key that was examined. `None`: the range has no more.
     pub(super) last: Option<Bytes>,
     /// Number of rows that were asked for.
@@ -52,8 +78,10 @@ impl Piece {
         rows_max: usize,
     ) -> Result<Self, TableError> {
         let bytes_max = rows_max.saturating_mul(BYTES_PER_ROW).min(READ_BYTES_MAX);
-        let (rows, end) = (Vec::new(), range.end.map(Into::into));
-        let mut piece = Self { rows, end, last: None, rows_max, skip_cost: 0, read_bytes: 0 };
+        let (rows, reverse) = (Vec::new(), range.reverse);
+        let far = if reverse { Some(range.start) } else { range.end }.map(Into::into);
+        let mut piece =
+            Self { rows, reverse, far, last: None, rows_max, skip_cost: 0, read_bytes: 0 };
         let mut skipped = 0;
         for entry in tables.entries(range) {
             let (key, value_len) = match entry? {
@@ -85,49 +113,73 @@ impl Piece {
     pub(super) fn of_key(key: &[u8], head: Option<ValueHead>) -> Self {
         let rows = head.map(|head| (key.into(), head)).into_iter().collect();
         let last = Some(Bytes::copy_from_slice(key));
-        Self { rows, end: None, last, rows_max: 1, skip_cost: 0, read_bytes: 0 }
+        Self { rows, reverse: false, far: None, last, rows_max: 1, skip_cost: 0, read_bytes: 0 }
     }
 
-    /// The rows from a key on.
-    pub(super) fn rows_from(&self, start: &[u8]) -> &[Row] {
-        &self.rows[self.rows.partition_point(|(key, _)| **key < *start)..]
+    /// The rows from the origin of a range on, which has the same direction.
+    pub(super) fn rows_of(&self, range: Range<'_>) -> &[Row] {
+        let is_before = |(key, _): &Row| match self.reverse {
+            false => **key < *range.start,
+            true => range.end.is_some_and(|end| **key >= *end),
+        };
+        &self.rows[self.rows.partition_point(is_before)..]
     }
 
     /// The head of a key that the piece covers. `None`: the tables do not have the key.
     pub(super) fn head(&self, key: &[u8]) -> Option<ValueHead> {
-        self.rows_from(key).first().filter(|(first, _)| **first == *key).map(|(_, head)| *head)
+        let at = self.rows.partition_point(|(other, _)| self.rest().precedes(other, key));
+        self.rows.get(at).filter(|(first, _)| **first == *key).map(|(_, head)| *head)
     }
 
-    /// Whether it reaches a key that is not before its start.
-    pub(super) fn covers(&self, key: &[u8]) -> bool {
+    /// Its range without the origin.
+    fn rest(&self) -> Range<'_> {
+        match self.reverse {
+            false => Range::new(&[], self.far.as_deref()),
+            true => {
+                Range { start: self.far.as_deref().unwrap_or_default(), end: None, reverse: true }
+            }
+        }
+    }
+
+    /// Whether it reaches a key that is not before its origin.
+    fn covers(&self, key: &[u8]) -> bool {
         match &self.last {
-            Some(last) => key <= &last[..],
-            None => self.end.as_deref().is_none_or(|end| key < end),
+            Some(last) => !self.rest().precedes(last, key),
+            None => self.rest().contains(key),
         }
     }
 
-    /// Whether a scan of a range that does not start before it can use it.
-    pub(super) fn serves(&self, range: Range<'_>) -> bool {
-        match (&self.last, self.end.as_deref()) {
-            (Some(last), _) => range.start <= &last[..],
-            (None, None) => true,
-            (None, Some(end)) => range.end.is_some_and(|wanted| wanted <= end),
+    /// Whether a scan in its direction can use it, if that does not begin before it.
+    fn serves(&self, range: Range<'_>) -> bool {
+        match (self.last.as_deref(), self.reverse) {
+            (Some(last), false) => range.start <= last,
+            (Some(last), true) => range.end.is_none_or(|end| last < end),
+            (None, false) => {
+                self.rest().end.is_none_or(|end| range.end.is_some_and(|wanted| wanted <= end))
+            }
+            (None, true) => self.rest().start <= range.start,
         }
     }
 
-    fn memory(&self, start: &[u8]) -> usize {
+    /// Whether it has examined more than another one that serves the same range.
+    pub(super) fn reaches_beyond(&self, other: &Self) -> bool {
+        let Some(other) = &other.last else { return false };
+        self.last.as_ref().is_none_or(|last| self.rest().precedes(other, last))
+    }
+
+    fn memory(&self, origin: &Origin) -> usize {
         let rows: usize = self.rows.iter().map(|(key, _)| key.len() + ROW_OVERHEAD).sum();
-        let ends = self.end.as_deref().map_or(0, <[u8]>::len)
+        let ends = self.far.as_deref().map_or(0, <[u8]>::len)
             + self.last.as_deref().map_or(0, <[u8]>::len);
-        PIECE_OVERHEAD + 2 * start.len() + ends + rows
+        PIECE_OVERHEAD + 2 * origin.len() + ends + rows
     }
 }
 
 /// The rows of a store's tables between two flushes: its content, and the number of flushes before.
 pub(super) type TablesVersion = (ContentId, u64);
 
-/// The tables of a piece, its start, and the number of reads that had ended when it was read.
-type Position = (TablesVersion, Box<[u8]>, u64);
+/// The tables of a piece, its origin, and the number of reads that had ended when it was read.
+type Position = (TablesVersion, Origin, u64);
 
 /// The pieces that were read last.
 pub(super) struct Pieces {
@@ -136,32 +188,57 @@ pub(super) struct Pieces {
     order: VecDeque<Position>,
     bytes: usize,
     bytes_max: usize,
+    /// A range was read in reverse. Until then, reads of keys do not search for such pieces.
+    has_reverse: bool,
 }
 
 impl Pieces {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { pieces: BTreeMap::new(), order: VecDeque::new(), bytes: 0, bytes_max }
+        Self {
+            pieces: BTreeMap::new(),
+            order: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+            has_reverse: false,
+        }
     }
 
     /// Adds a piece, and drops the oldest ones to make room. Each piece has its own `read_at`.
-    pub(super) fn insert(&mut self, of: TablesVersion, start: &[u8], read_at: u64, piece: Piece) {
-        self.bytes += piece.memory(start);
+    pub(super) fn insert(&mut self, of: TablesVersion, origin: Origin, read_at: u64, piece: Piece) {
+        self.bytes += piece.memory(&origin);
+        self.has_reverse |= piece.reverse;
         while let Some(oldest) = self.order.pop_front_if(|_| self.bytes > self.bytes_max) {
             self.bytes -= self.pieces.remove(&oldest).map_or(0, |piece| piece.memory(&oldest.1));
         }
-        let position = (of, start.into(), read_at);
+        let position = (of, origin, read_at);
         self.order.push_back(position.clone());
         self.pieces.insert(position, piece);
     }
 
-    /// Pieces that start at a key or shortly before it, each with the time of its read.
-    pub(super) fn before(
-        &self,
+    /// Pieces that a scan of a range can use, each with the time of its read.
+    pub(super) fn serving<'a, 'r>(
+        &'a self,
         of: TablesVersion,
-        key: &[u8],
-    ) -> impl Iterator<Item = (&Piece, u64)> + use<'_> {
-        let (first, last): (Position, Position) =
-            ((of, Box::default(), 0), (of, key.into(), u64::MAX));
+        range: Range<'r>,
+    ) -> impl Iterator<Item = (&'a Piece, u64)> + use<'a, 'r> {
+        self.before(of, Origin::of(range)).filter(move |(piece, _)| piece.serves(range))
+    }
+
+    /// The newest piece that covers a key, with the time of its read.
+    pub(super) fn covering(&self, of: TablesVersion, key: &[u8]) -> Option<(&Piece, u64)> {
+        let behind = || Origin::End(Some(Reverse([key, &[0]].concat().into())));
+        let reverse = self.has_reverse.then(|| self.before(of, behind())).into_iter().flatten();
+        let pieces = self.before(of, Origin::Start(key.into())).chain(reverse);
+        pieces.filter(|(piece, _)| piece.covers(key)).max_by_key(|(_, read_at)| *read_at)
+    }
+
+    /// Pieces that begin at an origin or shortly before it.
+    fn before(&self, of: TablesVersion, origin: Origin) -> impl Iterator<Item = (&Piece, u64)> {
+        let earliest = match origin {
+            Origin::Start(_) => Origin::Start(Box::default()),
+            Origin::End(_) => Origin::End(None),
+        };
+        let (first, last): (Position, Position) = ((of, earliest, 0), (of, origin, u64::MAX));
         let pieces = self.pieces.range(first..=last).rev().take(CANDIDATES_MAX);
         pieces.map(|((_, _, read_at), piece)| (piece, *read_at))
     }

@@ -10,7 +10,7 @@ use super::cache::{Cached, head_record};
 use super::errors::engine_error;
 use super::guard::TableGuard;
 use super::loads::{Found, Load, LoadJob, Loaded, Place};
-use super::pieces::Piece;
+use super::pieces::{Origin, Piece};
 use super::store::Store;
 use crate::heads::ValueHead;
 use crate::store::{EngineError, Range, Value};
@@ -92,12 +92,12 @@ impl TableEngine {
     /// See [`StorageEngine::fetch_range`](crate::StorageEngine::fetch_range).
     pub(super) fn load_range(&mut self, group: GroupId, range: Range<'_>, rows_max: usize) -> bool {
         let Some(store) = self.stores.get(&group) else { return true };
-        let is_ready = self.pieces.before(store.version(), range.start).any(|(piece, read_at)| {
+        let is_ready = self.pieces.serving(store.version(), range).any(|(piece, read_at)| {
             let is_long = piece.last.is_none() || piece.rows_max >= rows_max;
-            piece.serves(range) && is_long && self.is_recent(read_at)
+            is_long && self.is_recent(read_at)
         });
         let (start, end) = (range.start.into(), range.end.map(Into::into));
-        is_ready || self.load(group, Place::Range { start, end, rows_max })
+        is_ready || self.load(group, Place::Range { start, end, reverse: range.reverse, rows_max })
     }
 
     /// Handles the end of a job that has read.
@@ -112,14 +112,14 @@ impl TableEngine {
         let Loaded { group, content, flushes, place, found } = loaded;
         let store = self.stores.get(&group).filter(|store| store.content == content);
         let Some(store) = store else { return };
-        let key = place.start();
+        let (key, origin) = (place.range().start, || Origin::of(place.range()));
         // A newer record may have gone through the buffers since. The key is then fetched again.
         let is_outdated = store.flushes != flushes && self.guards.has(TableGuard::ReadsAreCurrent);
         let (record, head) = match found {
             Err(error) => return self.fail(group, error),
             Ok(Found::Piece(piece)) => {
                 self.count_stored_skips(group, piece.skip_cost);
-                return self.pieces.insert((content, flushes), key, self.loads.ended(), piece);
+                return self.pieces.insert((content, flushes), origin(), self.loads.ended(), piece);
             }
             Ok(_) if is_outdated || matches!(self.find(store, key), Some(Cached::Whole(_))) => {
                 return;
@@ -132,7 +132,7 @@ impl TableEngine {
         };
         if !self.cache.put(content, record) {
             let piece = Piece::of_key(key, head);
-            self.pieces.insert((content, flushes), key, self.loads.ended(), piece);
+            self.pieces.insert((content, flushes), origin(), self.loads.ended(), piece);
         }
     }
 
@@ -143,9 +143,7 @@ impl TableEngine {
 
     /// If a piece covers a key: its head in the tables, and whether they have cached its block.
     fn in_pieces(&self, store: &Store, key: &[u8]) -> Option<(Option<ValueHead>, bool)> {
-        let pieces = self.pieces.before(store.version(), key);
-        let covering = pieces.filter(|(piece, _)| piece.covers(key));
-        let (piece, read_at) = covering.max_by_key(|(_, read_at)| *read_at)?;
+        let (piece, read_at) = self.pieces.covering(store.version(), key)?;
         Some((piece.head(key), self.is_recent(read_at)))
     }
 

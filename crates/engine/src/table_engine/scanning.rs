@@ -1,7 +1,5 @@
 //! Scans: those of whole values, which read the tables, and those of heads, which do a limited amount of work.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use ringfort_types::GroupId;
 
@@ -47,13 +45,12 @@ impl TableEngine {
     ) -> Result<Scanned, EngineError> {
         let store = self.store(group)?;
         self.check_readable(store)?;
-        if range.end.is_some_and(|end| end <= range.start) {
+        if range.is_empty() {
             return Ok(Scanned::default());
         }
-        let pieces = self.pieces.before(store.version(), range.start).map(|(piece, _)| piece);
-        let fetched = pieces
-            .filter(|piece| piece.serves(range))
-            .max_by_key(|piece| (piece.last.is_none(), piece.last.clone()));
+        let serving = self.pieces.serving(store.version(), range).map(|(piece, _)| piece);
+        let fetched =
+            serving.reduce(|one, other| if one.reaches_beyond(other) { one } else { other });
         let read = match (fetched, &store.tables) {
             (None, Some((id, tables))) => {
                 self.count_blocked();
@@ -76,10 +73,10 @@ fn merge_heads(
     range: Range<'_>,
     visitor: &mut dyn FnMut(&[u8], ValueHead) -> ScanControl,
 ) -> (Scanned, u64) {
-    let is_inside = |key: &[u8]| range.end.is_none_or(|end| key < end);
+    let is_inside = |key: &[u8]| range.contains(key);
     let mut last = piece.and_then(|piece| piece.last.as_deref()).filter(|last| is_inside(last));
-    let mut stored = piece.map_or(&[][..], |piece| piece.rows_from(range.start)).iter().peekable();
-    let merge = Merge::new(store.buffers(), Bound::Included(range.start), None);
+    let mut stored = piece.map_or(&[][..], |piece| piece.rows_of(range)).iter().peekable();
+    let merge = Merge::walk(store.buffers(), range, None);
     let records = merge.filter_map(|row| match row {
         Ok(Row::Buffered(record)) => Some(record),
         _ => None,
@@ -87,7 +84,8 @@ fn merge_heads(
     let mut records = records.peekable();
     let (mut skipped, mut cost) = (0, 0);
     loop {
-        let record = records.next_if(|it| stored.peek().is_none_or(|(key, _)| *it.key() <= **key));
+        let record = records
+            .next_if(|it| stored.peek().is_none_or(|(key, _)| !range.precedes(key, it.key())));
         let row = stored.next_if(|(key, _)| record.is_none_or(|record| *record.key() == **key));
         let (key, head) = match (record, row) {
             (Some(record), _) => {
@@ -96,7 +94,7 @@ fn merge_heads(
             (None, Some((key, head))) => (&key[..], Some(*head)),
             (None, None) => break,
         };
-        if !is_inside(key) || last.is_some_and(|last| key > last) {
+        if !is_inside(key) || last.is_some_and(|last| range.precedes(last, key)) {
             break;
         }
         if let Some(head) = head {

@@ -1,7 +1,6 @@
 //! One store: its buffers in memory over its tables on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use ringfort_types::Applied;
@@ -131,14 +130,14 @@ impl Store {
         range: Range<'_>,
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) -> Result<(), TableError> {
-        if range.end.is_some_and(|end| end <= range.start) {
+        if range.is_empty() {
             return Ok(());
         }
         let mut rows = self.tables.as_ref().map(|(_, tables)| tables.rows(range).peekable());
-        let merge = Merge::new(self.buffers(), Bound::Included(range.start), rows.as_mut());
+        let merge = Merge::walk(self.buffers(), range, rows.as_mut());
         for row in merge {
             let row = row?;
-            if range.end.is_some_and(|end| row.key() >= end) {
+            if !range.contains(row.key()) {
                 return Ok(());
             }
             if let Some(value) = row.value()

@@ -104,7 +104,7 @@ fn a_value_that_was_read_before_a_flush_is_not_cached() {
 fn reads_that_were_fetched_do_not_wait_for_the_disk() {
     let rows = [("a", "1"), ("b", "2"), ("c", "3"), ("d", "4")];
     let mut engine = restarted(&ModelTables::default(), &rows);
-    let range = Range { start: b"b", end: None };
+    let range = Range::new(b"b", None);
     assert!(!engine.fetch(GROUP, b"a") && !engine.fetch_range(GROUP, range, 2));
     run_jobs(&mut engine);
     assert_eq!(engine.poll_fetched(), Some(GROUP));

@@ -215,7 +215,7 @@ impl Tables for LsmStore {
     fn entries(&self, range: Range<'_>) -> TableEntries {
         let Some((start, end)) = stored_range(range) else { return Box::new(std::iter::empty()) };
         let view = self.0.view();
-        match view.scan(start, end) {
+        match view.scan(start, end, range.reverse) {
             Ok(entries) => Box::new(ViewRows {
                 entries: Some(entries),
                 _view: view,

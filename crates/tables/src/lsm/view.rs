@@ -13,7 +13,7 @@ use super::guard::reading;
 use crate::row::{STATE_KEY, decode_state};
 
 type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<Slice>> + Send + Sync;
-type Scan = dyn Fn(Vec<u8>, Vec<u8>) -> Entries + Send + Sync;
+type Scan = dyn Fn(Vec<u8>, Vec<u8>, bool) -> Entries + Send + Sync;
 
 /// Keeps its files on disk while it exists.
 pub(super) struct View {
@@ -45,8 +45,13 @@ impl View {
     }
 
     /// The entries from `start` (inclusive) to `end` (exclusive). Reads nothing yet.
-    pub(super) fn scan(&self, start: Vec<u8>, end: Vec<u8>) -> Result<Entries, TableError> {
-        reading(|| Ok((self.scan)(start, end)))
+    pub(super) fn scan(
+        &self,
+        start: Vec<u8>,
+        end: Vec<u8>,
+        reverse: bool,
+    ) -> Result<Entries, TableError> {
+        reading(|| Ok((self.scan)(start, end, reverse)))
     }
 }
 
@@ -73,13 +78,13 @@ fn readers(tree: &AnyTree) -> (Box<Get>, Box<Scan>, TableStats) {
         }
         Ok(None)
     };
-    let scan = move |start: Vec<u8>, end: Vec<u8>| -> Entries {
+    let scan = move |start: Vec<u8>, end: Vec<u8>, reverse: bool| -> Entries {
         let range = Slice::from(start)..Slice::from(end);
         let runs = scanned.iter_levels().flat_map(|level| level.iter()).filter_map(|run| {
             let (first, last) = run.range_overlap_indexes(&range)?;
             Some(run.get(first..=last)?.to_vec())
         });
-        Entries::new(runs, &range)
+        Entries::new(runs, &range, reverse)
     };
     (Box::new(get), Box::new(scan), stats)
 }

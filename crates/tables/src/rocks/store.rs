@@ -7,7 +7,7 @@ use ringfort_engine::{
     Change, Generation, Range, Rows, TableError, TableStats, Tables, TablesId, TablesState,
 };
 use ringfort_types::GroupId;
-use rocksdb::{DBIterator, Direction, IteratorMode, ReadOptions};
+use rocksdb::{DBIterator, IteratorMode, ReadOptions};
 use self_cell::self_cell;
 
 use super::Shared;
@@ -150,7 +150,8 @@ impl Tables for RocksStore {
         let cursor = Cursor::new(Arc::clone(&self.shared), |shared| {
             let mut options = ReadOptions::default();
             options.set_iterate_upper_bound(end);
-            let mode = IteratorMode::From(&start, Direction::Forward);
+            options.set_iterate_lower_bound(start);
+            let mode = if range.reverse { IteratorMode::End } else { IteratorMode::Start };
             shared.database.iterator_opt(mode, options)
         });
         Box::new(CursorRows { cursor: Some(cursor) })

@@ -60,12 +60,14 @@ pub(crate) fn ranges_have_exact_bounds(open: &Open) {
         let (start, end) = (random.key(), random.key());
         let start = if random.below(5) == 0 { Vec::new() } else { start };
         let end = (random.below(5) > 0).then_some(end);
-        let range = Range { start: &start, end: end.as_deref() };
+        let range = Range::new(&start, end.as_deref());
         let expected = model
             .iter()
             .filter(|(key, _)| **key >= start && end.as_ref().is_none_or(|end| *key < end));
         let expected = expected.map(|(key, value)| (key.clone(), value.clone())).collect();
         assert_rows(tables.rows(range), &expected);
+        let reversed: Vec<_> = tables.rows(Range { reverse: true, ..range }).collect();
+        assert_rows(Box::new(reversed.into_iter().rev()), &expected);
     }
     assert_eq!(tables.get(b"missing").unwrap(), None);
 }

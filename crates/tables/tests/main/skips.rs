@@ -41,7 +41,7 @@ fn scans_pass_deleted_rows_in_pieces_and_have_them_compacted() {
     let mut find_first = || {
         let (mut start, mut first) = (Vec::new(), None);
         for scans in 1.. {
-            let range = Range { start: &start, end: None };
+            let range = Range::new(&start, None);
             engine.fetch_range(ID.group, range, 100);
             while let Some(job) = engine.poll_job() {
                 engine.handle_job(job.run()).unwrap();

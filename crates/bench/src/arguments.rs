@@ -40,6 +40,8 @@ pub enum Workload {
     Scan,
     /// Deletes of random keys, which may be absent already
     Delete,
+    /// Increments of random keys, which must be absent or numbers; only for Ringfort
+    Increment,
     /// One write of every key, in order; the keys remain for later runs
     Load,
 }
@@ -192,6 +194,14 @@ impl Arguments {
                     "--value-bytes must be at most {SCANNED_VALUE_BYTES_MAX} with --workload scan"
                 ));
             }
+        }
+        if self.workload == Workload::Increment
+            && (self.route || self.load || self.target != TargetKind::Ringfort)
+        {
+            return refuse(
+                "--workload increment requires --target ringfort without --route and --load"
+                    .to_owned(),
+            );
         }
         if self.requests == Some(0) {
             return refuse("--requests must be at least 1".to_owned());

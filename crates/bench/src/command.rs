@@ -168,6 +168,7 @@ pub(crate) mod tests {
             (&["--workload", "load", "--load"], "--workload"),
             (&["--workload", "scan", "--target", "redis"], "--target"),
             (&["--workload", "scan", "--route"], "--route"),
+            (&["--workload", "increment", "--load"], "--load"),
             (&["--workload", "scan", "--value-bytes", "901"], "--value-bytes"),
             (&["--target", "etcd", "--endpoint", "https://127.0.0.1:1"], "TLS"),
         ] {

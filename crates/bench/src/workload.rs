@@ -30,11 +30,13 @@ pub(crate) enum Kind {
     /// Reads a page of keys, from this key on.
     Scan,
     Delete,
+    Increment,
 }
 
 impl Kind {
     /// All kinds, in the order of their numbers.
-    pub(crate) const ALL: [Self; 4] = [Self::Put, Self::Get, Self::Scan, Self::Delete];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Put, Self::Get, Self::Scan, Self::Delete, Self::Increment];
 }
 
 /// An operation.
@@ -117,6 +119,7 @@ impl Operations {
             Workload::Mixed => (arguments.read_share, Kind::Get, Kind::Put),
             Workload::Scan => (1.0, Kind::Scan, Kind::Put),
             Workload::Delete => (0.0, Kind::Get, Kind::Delete),
+            Workload::Increment => (0.0, Kind::Get, Kind::Increment),
         };
         let zipf = (arguments.distribution == Distribution::Zipfian)
             .then(|| Zipf::new(arguments.keys, ZIPF_EXPONENT));
@@ -185,7 +188,7 @@ impl Operations {
             }
         };
         let window = match kind {
-            Kind::Get | Kind::Scan | Kind::Delete => 0,
+            Kind::Get | Kind::Scan | Kind::Delete | Kind::Increment => 0,
             Kind::Put => (self.random.next() & 0xfff) as usize,
         };
         Some(Operation { kind, key: key_of(number), window })
@@ -200,7 +203,7 @@ fn next_removal(written: &mut Vec<(Operations, u64)>) -> Option<Operation> {
         while *left > 0 {
             *left -= 1;
             match operations.next() {
-                Some(Operation { kind: Kind::Put, key, .. }) => {
+                Some(Operation { kind: Kind::Put | Kind::Increment, key, .. }) => {
                     return Some(Operation { kind: Kind::Delete, key, window: 0 });
                 }
                 Some(_) => {}

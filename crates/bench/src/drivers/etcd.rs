@@ -168,7 +168,7 @@ impl Client for EtcdClient {
                 }
                 expected.check_value(found.map(|found| found.value.as_ref()))
             }
-            Kind::Scan => Err(super::no_scans()),
+            Kind::Scan | Kind::Increment => Err(super::unsupported()),
             Kind::Delete => {
                 let request = DeleteRangeRequest { key };
                 let path = "/etcdserverpb.KV/DeleteRange";

@@ -45,12 +45,15 @@ impl Codec for HttpCodec {
             Kind::Get => b"GET /v1/kv/",
             Kind::Scan => b"GET /v1/kv?limit=100&start=",
             Kind::Delete => b"DELETE /v1/kv/",
+            Kind::Increment => b"POST /v1/increment/",
         };
         out.extend_from_slice(method);
         out.extend_from_slice(&operation.key);
         out.extend_from_slice(&self.after_key);
         match operation.kind {
-            Kind::Get | Kind::Scan | Kind::Delete => out.extend_from_slice(b"\r\n"),
+            Kind::Get | Kind::Scan | Kind::Delete | Kind::Increment => {
+                out.extend_from_slice(b"\r\n");
+            }
             Kind::Put => {
                 // Writing to a vector cannot fail.
                 let _ = write!(out, "Content-Length: {}\r\n\r\n", values.value_bytes());
@@ -73,7 +76,7 @@ impl Codec for HttpCodec {
         };
         let verdict = match (expected.kind, head.status) {
             (Kind::Put, 200) => judge_put(body),
-            (Kind::Delete, 200) => Ok(()),
+            (Kind::Delete | Kind::Increment, 200) => Ok(()),
             (Kind::Scan, 200) => judge_page(expected, body),
             (Kind::Get, 200) => expected.check_value(Some(body)),
             (Kind::Get, 404) if head.code == "key_not_found" => expected.check_value(None),

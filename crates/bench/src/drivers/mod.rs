@@ -52,9 +52,9 @@ impl Failure {
     }
 }
 
-/// The driver cannot scan. Arguments with such a run are refused before.
-fn no_scans() -> Failure {
-    Failure::new("unsupported", "only Ringfort without --route supports scans")
+/// The driver cannot scan or increment. Arguments with such a run are refused before.
+fn unsupported() -> Failure {
+    Failure::new("unsupported", "only Ringfort without --route supports this workload")
 }
 
 /// The expected response.

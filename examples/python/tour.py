@@ -112,13 +112,23 @@ def folders(kv: KVStub) -> None:
 
 
 def many_keys(kv: KVStub) -> None:
-    """Writes 2,000 keys in atomic batches, and removes all keys while it scans them."""
+    """Writes 2,000 keys in atomic batches, deletes a range, and removes the rest while it scans it."""
     for tag in (b"x", b"y"):
         batch = kv_pb2.BatchRequest(atomic=True)
         for number in range(1000):
             key = b"tour/{%b}/%d" % (tag, number)
             batch.ops.add(put=kv_pb2.Operation.Put(key=key, value=b"\xff"))
         kv.Batch(batch, timeout=TIMEOUT)
+
+    last = kv.List(kv_pb2.ListRequest(prefix=b"tour/{x}", reverse=True, limit=2), timeout=TIMEOUT)
+    print("the last two:", [item.key for item in last.items])
+    request, deleted = kv_pb2.DeleteRangeRequest(prefix=b"tour/{y}"), 0
+    while True:
+        part = kv.DeleteRange(request, timeout=TIMEOUT)
+        request.after, deleted = part.next_after, deleted + part.deleted
+        if not part.next_after:
+            break
+    print("deleted by prefix:", deleted)
 
     removed = 0
     for page in kv.Scan(kv_pb2.ScanRequest(prefix=b"tour/", keys_only=True)):

@@ -29,8 +29,9 @@ use ringfort_api::{
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token, Trust};
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Done, Found, Get, Got,
-    Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Done, Found,
+    Get, Got, Limits, List, Operation, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal,
+    SettingsUpdate, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId, Version};
 use tokio::net::{TcpListener, TcpStream};
@@ -92,6 +93,10 @@ impl Keys for Null {
     }
 
     async fn open_session(&self, _: &Context) -> Result<SessionId, Refusal> {
+        Self::unsupported()
+    }
+
+    async fn delete_range(&self, _: &Context, _: DeleteRange) -> Result<RangeDeleted, Refusal> {
         Self::unsupported()
     }
 

@@ -14,13 +14,15 @@ use http::HeaderValue;
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
 use ringfort_request::{
-    Batch, BatchResults, Code, Consistency, Context, Get, Got, List, Operation, OperationResult,
-    Page, Principal, Refusal, Trace, Write,
+    Batch, BatchResults, Code, Consistency, Context, DeleteRange, Get, Got, List, Operation,
+    OperationResult, Page, Principal, RangeDeleted, Refusal, Trace, Write,
 };
 use ringfort_types::{Key, Monotonic, Outcome};
 
 use crate::notes::{Notes, Subject};
-use crate::{Keys, OperationKind, Serving};
+use crate::rules::listing::continues_after;
+use crate::rules::range_delete::common_prefix;
+use crate::{Keys, OperationKind, Serving, walks};
 
 /// What a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -315,8 +317,11 @@ impl<'a> Access<'a> {
         let Err(denied) = caller.check(Verb::Read, &list.prefix) else {
             return self.noted(backend, backend.list(context, list).await);
         };
-        let mut readable = caller.rights.readable_within(&list.prefix).peekable();
-        readable.peek().ok_or(denied)?;
+        let mut readable: Vec<_> = caller.rights.readable_within(&list.prefix).collect();
+        readable.first().ok_or(denied)?;
+        if list.reverse {
+            readable.reverse();
+        }
         // The router would not notice that keys are missing from its stream.
         if caller.via.as_ref().is_some_and(|via| !via.knows_reads) {
             return Err(Refusal::new(
@@ -325,7 +330,7 @@ impl<'a> Access<'a> {
             ));
         }
         let (mut page, mut rest) = (Page::default(), list.clone());
-        for prefix in readable.filter(|prefix| may_have_keys(&list, prefix)) {
+        for prefix in readable.into_iter().filter(|prefix| may_have_keys(&list, prefix)) {
             if page.more || rest.limit == 0 || rest.bytes_max == 0 {
                 page.more = true;
                 break;
@@ -339,6 +344,29 @@ impl<'a> Access<'a> {
             page.items.extend(part.items);
         }
         Ok(page)
+    }
+
+    /// Deletes the first keys of a range, or counts them, if the caller may write the whole range.
+    pub(crate) async fn delete_range<B: Keys>(
+        &self,
+        backend: &B,
+        context: &Context,
+        delete: DeleteRange,
+    ) -> Result<RangeDeleted, Refusal> {
+        self.note_subject(Subject::Prefix(delete.prefix.clone()));
+        if backend.upstream().is_some() {
+            let call = async |context: &Context| {
+                self.noted(backend, backend.delete_range(context, delete.clone()).await)
+            };
+            return self.forward(backend, context, call).await;
+        }
+        self.caller()?.check(Verb::Write, common_prefix(&delete))?;
+        if !delete.dry_run {
+            return self.noted(backend, backend.delete_range(context, delete).await);
+        }
+        let page = self.noted(backend, backend.list(context, walks::keys_of(&delete)).await)?;
+        let next_after = continues_after(&page)?.cloned();
+        Ok(RangeDeleted { keys: page.items.len() as u64, next_after, replayed: false })
     }
 
     /// Begins a change in the audit log.
@@ -398,6 +426,9 @@ pub(crate) fn retryable(refusal: Refusal) -> Refusal {
 pub(crate) fn may_have_keys(list: &List, prefix: &[u8]) -> bool {
     let reaches = |bound: &[u8]| bound <= prefix || bound.starts_with(prefix);
     reaches(&list.start)
-        && list.after.as_ref().is_none_or(|after| reaches(after.as_bytes()))
+        && list.after.as_ref().is_none_or(|after| match list.reverse {
+            false => reaches(after.as_bytes()),
+            true => prefix < after.as_bytes(),
+        })
         && list.end.as_ref().is_none_or(|end| prefix < &end[..])
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Stages, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Get, Got, Limits,
+    List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan, SettingsUpdate, Stages,
+    Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -47,6 +48,8 @@ pub enum OperationKind {
     List,
     /// A count.
     Count,
+    /// The delete of a range.
+    DeleteRange,
     /// A batch.
     Batch,
     /// Cluster routes, health, metrics, documents, and whatever has no route.
@@ -55,7 +58,7 @@ pub enum OperationKind {
 
 impl OperationKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -63,6 +66,7 @@ impl OperationKind {
         Self::Expire,
         Self::List,
         Self::Count,
+        Self::DeleteRange,
         Self::Batch,
         Self::Other,
     ];
@@ -78,6 +82,7 @@ impl OperationKind {
             Self::Expire => "expire",
             Self::List => "list",
             Self::Count => "count",
+            Self::DeleteRange => "delete_range",
             Self::Batch => "batch",
             Self::Other => "other",
         }
@@ -141,6 +146,13 @@ pub trait Keys: Serving {
 
     /// Lists keys in order.
     fn list(&self, context: &Context, list: List) -> impl Future<Output = Result<Page, Refusal>>;
+
+    /// Deletes the first keys of a range. Only a router gets a dry run.
+    fn delete_range(
+        &self,
+        context: &Context,
+        delete: DeleteRange,
+    ) -> impl Future<Output = Result<RangeDeleted, Refusal>>;
 
     /// The stages of the call of [`Keys::get`], [`Keys::write`], [`Keys::batch`] or [`Keys::list`] that has just returned. The caller must
     /// not wait in between, or another request of the thread replaces them.

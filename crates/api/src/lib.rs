@@ -30,4 +30,5 @@ pub use report::{
     ReplicaView, ShardView, TablesView, TaskView, UpgradeView,
 };
 pub use resources::{Resources, Room};
+pub use rules::cursor::key_of_cursor;
 pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};

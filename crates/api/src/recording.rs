@@ -84,6 +84,7 @@ impl<B: Serving> Recording<'_, B> {
             let route = self.rpc.unwrap_or(match self.progress.kind.get() {
                 OperationKind::List => "/v1/kv",
                 OperationKind::Count => "/v1/count",
+                OperationKind::DeleteRange => "/v1/delete",
                 OperationKind::Batch => "/v1/batch",
                 OperationKind::Increment => "/v1/increment/{key}",
                 OperationKind::Expire => "/v1/expire/{key}",

@@ -3,7 +3,7 @@
 //! Each listing checks the permissions and is executed in bounded turns. No further one begins after half of the request's time.
 
 use bytes::Bytes;
-use ringfort_request::{Consistency, Context, List, Page, Refusal};
+use ringfort_request::{Consistency, Context, DeleteRange, List, Page, Refusal};
 use ringfort_types::Key;
 use ringfort_types::limits::{LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
@@ -35,7 +35,14 @@ pub(crate) fn counting(prefix: Bytes, start: Bytes, end: Bytes, consistency: Con
         bytes_max: LIST_PAGE_BYTES_MAX,
         keys_only: true,
         consistency,
+        reverse: false,
     }
+}
+
+/// The listing that counts what a delete would remove.
+pub(crate) fn keys_of(delete: &DeleteRange) -> List {
+    let (prefix, start, end) = (delete.prefix.clone(), delete.start.clone(), delete.end.clone());
+    counting(prefix, start, end.unwrap_or_default(), Consistency::Linearizable)
 }
 
 pub(crate) async fn count<B: Keys>(

@@ -15,9 +15,9 @@ use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, Done, Found, Get,
-    Got, Identity, Item, Limits, List, Operation, OperationResult, Page, ReadyCheck, Refusal,
-    SettingsUpdate, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, DeleteRange, Done,
+    Found, Get, Got, Identity, Item, Limits, List, Operation, OperationResult, Page, RangeDeleted,
+    ReadyCheck, Refusal, SettingsUpdate, Write,
 };
 use ringfort_types::{
     ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, Version, shard_of_token,
@@ -180,6 +180,7 @@ impl Fake {
                 Done::Deleted(all.remove(&key).map(|_| self.next_version()))
             }
             // Real nodes test what these do.
+            Operation::DeleteListed { .. } => unreachable!("only nodes make it"),
             Operation::PutKeepingTtl { .. } | Operation::Expire { .. } => {
                 Done::Put(self.next_version())
             }
@@ -283,6 +284,18 @@ impl Keys for Fake {
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
         self.begin(context).await?;
         Ok(SessionId(123))
+    }
+
+    async fn delete_range(
+        &self,
+        context: &Context,
+        delete: DeleteRange,
+    ) -> Result<RangeDeleted, Refusal> {
+        self.begin(context).await?;
+        let mut stored = self.stored.borrow_mut();
+        let before = stored.len();
+        stored.retain(|key, _| !key.starts_with(&delete.prefix));
+        Ok(RangeDeleted { keys: (before - stored.len()) as u64, ..RangeDeleted::default() })
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {

@@ -127,6 +127,7 @@ impl OperationRequest {
                 Self { op: "expire", ttl: Some("none".into()), ..base }
             }
             Operation::Expire { .. } => Self { op: "expire", ..base },
+            Operation::DeleteListed { .. } => return Err("a batch cannot delete a range".into()),
         })
     }
 }
@@ -216,7 +217,9 @@ impl generated::OperationResult {
                 Done::Incremented { value: counter(self.value.as_deref())?, version: needed()? }
             }
             Operation::Delete { .. } if self.deleted == Some(false) => Done::Deleted(None),
-            Operation::Delete { .. } => Done::Deleted(Some(needed()?)),
+            Operation::Delete { .. } | Operation::DeleteListed { .. } => {
+                Done::Deleted(Some(needed()?))
+            }
             Operation::Get { .. } => Done::Got(Some(Found {
                 version: needed()?,
                 value: self.value.ok_or("a result has no value")?,

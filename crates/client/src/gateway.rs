@@ -20,6 +20,7 @@ use crate::changes;
 use crate::client::{Client, is_success};
 use crate::endpoint::Endpoint;
 use crate::pages::Pages;
+use crate::range_delete::{DeletedPart, RangeDelete};
 use crate::requests::Requester;
 use crate::routing::Health;
 
@@ -153,9 +154,36 @@ impl Gateway {
 
     /// Returns one page of a listing.
     pub async fn list(&self, envelope: Envelope<'_>, list: &List) -> Result<Page, Refusal> {
-        let query = self.pages.query(list);
+        let query = self.pages.query(list, false);
         let (page, staleness_ms) = self.client.requester_for(envelope).list(&query).await?;
         Ok(self.pages.cut(list, page, staleness_ms))
+    }
+
+    /// As [`Gateway::list`], with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_list(
+        &self,
+        envelope: Envelope<'_>,
+        list: ringfort_request::List,
+    ) -> Result<Page, Refusal> {
+        let (reverse, list) = (list.reverse, List::from(list));
+        if !reverse {
+            return self.list(envelope, &list).await;
+        }
+        let query = self.pages.query(&list, true);
+        let (page, staleness_ms) = self.client.requester_for(envelope).list_reverse(&query).await?;
+        Ok(self.pages.cut(&list, page, staleness_ms))
+    }
+
+    /// Deletes a part of a range, with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_delete_range(
+        &self,
+        envelope: Envelope<'_>,
+        delete: &ringfort_request::DeleteRange,
+    ) -> Result<DeletedPart, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        Ok(requester.delete_part(&RangeDelete::of(delete), None, &delete.identity).await?)
     }
 
     /// Opens a session for the caller's own use.

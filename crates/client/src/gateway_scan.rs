@@ -111,7 +111,7 @@ impl GatewayScan<'_> {
     async fn open_stream(&mut self, requester: &Requester<'_>) -> Result<Page, Refusal> {
         let Gateway { client, pages, streams } = self.gateway;
         let list = List::from(self.scan.next_page());
-        let Some(mut call) = requester.list_call(&pages.query(&list)) else {
+        let Some(mut call) = requester.list_call(&pages.query(&list, false)) else {
             let staleness_ms = (list.consistency == Consistency::Stale).then_some(0);
             return Ok(Page { staleness_ms, ..Page::default() });
         };

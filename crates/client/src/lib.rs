@@ -54,6 +54,7 @@ mod node_address;
 mod pages;
 mod pool;
 mod protobuf;
+mod range_delete;
 mod ranges;
 mod requests;
 mod retry;
@@ -89,6 +90,7 @@ pub use keys::{
 };
 pub use lock::{Lock, LockError, LockOptions};
 pub use node_address::NodeAddress;
+pub use range_delete::{DeletedPart, RangeDelete};
 pub use ranges::FolderPage;
 pub use routing::{Health, NodeHealth};
 pub use scan::Scan;

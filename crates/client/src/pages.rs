@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use ringfort_request::successor;
 use ringfort_types::Key;
-use ringfort_types::limits::{KEY_BYTES_MAX, LIST_PAGE_BYTES_MAX};
+use ringfort_types::limits::LIST_PAGE_BYTES_MAX;
 use ringfort_types::request::{List, Page};
 
 use crate::keys::{ListPage, ListQuery};
@@ -20,11 +21,15 @@ pub(crate) struct Pages(Mutex<VecDeque<(Key, usize)>>);
 
 impl Pages {
     /// The query for a page.
-    pub(crate) fn query(&self, list: &List) -> ListQuery {
-        let (start, end) = match list.after.as_ref().map(successor) {
-            None => (list.start.clone(), list.end.clone()),
-            Some(Some(next)) => (next.max(list.start.clone()), list.end.clone()),
-            Some(None) => (Bytes::new(), Some(Bytes::new())),
+    pub(crate) fn query(&self, list: &List, reverse: bool) -> ListQuery {
+        let (start, end) = (list.start.clone(), list.end.clone());
+        let (start, end) = match &list.after {
+            None => (start, end),
+            Some(after) if reverse => (start, end.into_iter().chain([after.to_bytes()]).min()),
+            Some(after) => match successor(after) {
+                Some(next) => (next.max(start), end),
+                None => (Bytes::new(), Some(Bytes::new())),
+            },
         };
         ListQuery {
             prefix: list.prefix.clone(),
@@ -69,14 +74,4 @@ impl Pages {
 
 fn is_small(list: &List) -> bool {
     list.bytes_max < LIST_PAGE_BYTES_MAX
-}
-
-/// The smallest key after this one. `None`: it is the largest possible key.
-fn successor(key: &Key) -> Option<Bytes> {
-    let key = key.as_bytes();
-    if key.len() < KEY_BYTES_MAX {
-        return Some([key, &[0]].concat().into());
-    }
-    let last = key.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&key[..last], &[key[last] + 1]].concat().into())
 }

@@ -114,7 +114,8 @@ fn operation_of(operation: &Operation) -> Result<generated::Operation, String> {
         }
         Operation::PutKeepingTtl { .. }
         | Operation::Increment { .. }
-        | Operation::Expire { .. } => {
+        | Operation::Expire { .. }
+        | Operation::DeleteListed { .. } => {
             return Err("this operation exists only in JSON".into());
         }
     };

@@ -1,4 +1,4 @@
-//! Counts, and listings with a delimiter.
+//! Counts, and listings in reverse or with a delimiter.
 
 use bytes::Bytes;
 use ringfort_types::request::Item;
@@ -6,16 +6,17 @@ use serde::Deserialize;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::ListQuery;
+use crate::keys::{ListPage, ListQuery};
+use crate::requests::Form;
 use crate::wire::{self, ItemAnswer, PageAnswer};
 
 /// One page of a listing with a delimiter.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct FolderPage {
-    /// The keys without the delimiter behind the prefix, in byte order.
+    /// The keys without the delimiter behind the prefix, in the order of the listing.
     pub items: Vec<Item>,
-    /// The beginnings of the other keys up to the delimiter, in byte order.
+    /// The beginnings of the other keys up to the delimiter, in the order of the listing.
     pub prefixes: Vec<Bytes>,
     /// The cursor of the next page. `None`: this is the last page.
     pub next_cursor: Option<String>,
@@ -37,8 +38,33 @@ impl Client {
         query: &ListQuery,
         delimiter: &[u8],
     ) -> Result<FolderPage, Error> {
-        let page = self.requester().read_range("/v1/kv", query, delimiter, folder_page).await?;
+        let form = Form { delimiter, reverse: false };
+        let page = self.requester().read_range("/v1/kv", query, form, folder_page).await?;
         Ok(page.unwrap_or_default())
+    }
+
+    /// As [`Client::list`], in descending order. The bounds keep their meaning.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list_reverse(&self, query: &ListQuery) -> Result<ListPage, Error> {
+        Ok(self.requester().list_reverse(query).await?.0)
+    }
+
+    /// As [`Client::list_folder`], in descending order.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list_folder_reverse(
+        &self,
+        query: &ListQuery,
+        delimiter: &[u8],
+    ) -> Result<FolderPage, Error> {
+        let form = Form { delimiter, reverse: true };
+        let page = self.requester().read_range("/v1/kv", query, form, folder_page).await?;
+        let mut page = page.unwrap_or_default();
+        page.prefixes.reverse();
+        Ok(page)
     }
 
     /// Counts the keys within the query's `prefix`, `start` and `end`. It is not a snapshot. The timeout applies to each request, which
@@ -50,7 +76,8 @@ impl Client {
         let mut query = ListQuery { limit: None, cursor: None, keys_only: false, ..query.clone() };
         let mut sum: u64 = 0;
         loop {
-            let part = self.requester().read_range("/v1/count", &query, b"", Ok).await?;
+            let part =
+                self.requester().read_range("/v1/count", &query, Form::default(), Ok).await?;
             let Some(CountAnswer { count, next_cursor }) = part else { return Ok(0) };
             (sum, query.cursor) = (sum.saturating_add(count), next_cursor);
             if query.cursor.is_none() {

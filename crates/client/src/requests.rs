@@ -22,6 +22,13 @@ use crate::security::Credentials;
 use crate::trace::TraceContext;
 use crate::{batch_wire, wire, write_wire};
 
+/// The parameters of a listing that [`ListQuery`] lacks.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Form<'a> {
+    pub(crate) delimiter: &'a [u8],
+    pub(crate) reverse: bool,
+}
+
 /// Sends the requests of one call, under one deadline.
 #[derive(Clone)]
 pub(crate) struct Requester<'a> {
@@ -60,7 +67,24 @@ impl Requester<'_> {
 
     /// Returns a page, and the bound of its age if it is stale.
     pub(crate) async fn list(&self, query: &ListQuery) -> Result<(ListPage, Option<u64>), Error> {
-        let Some(call) = self.list_call(query) else {
+        self.page(query, self.list_call(query)).await
+    }
+
+    /// The same in descending order.
+    pub(crate) async fn list_reverse(
+        &self,
+        query: &ListQuery,
+    ) -> Result<(ListPage, Option<u64>), Error> {
+        let call = self.page_call(query, Form { reverse: true, ..Form::default() });
+        self.page(query, call).await.map_err(|error| write_wire::name_old_server(error, true))
+    }
+
+    async fn page(
+        &self,
+        query: &ListQuery,
+        call: Option<Call>,
+    ) -> Result<(ListPage, Option<u64>), Error> {
+        let Some(call) = call else {
             let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
             return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
         };
@@ -70,11 +94,15 @@ impl Requester<'_> {
 
     /// The request for a page. `None`: its range is empty.
     pub(crate) fn list_call(&self, query: &ListQuery) -> Option<Call> {
+        self.page_call(query, Form::default())
+    }
+
+    fn page_call(&self, query: &ListQuery, form: Form<'_>) -> Option<Call> {
         // No key is less than the empty one. The server would interpret an empty end as no end.
         if query.end.as_ref().is_some_and(Bytes::is_empty) {
             return None;
         }
-        let target = list_target("/v1/kv", query, self.wants_base64(), b"");
+        let target = list_target("/v1/kv", query, self.wants_base64(), form);
         let call = self.call_for_many(Method::GET, target, RetrySafety::Read);
         Some(Call { is_slow: self.client.is_monitored(), ..call })
     }
@@ -84,14 +112,14 @@ impl Requester<'_> {
         &self,
         route: &str,
         query: &ListQuery,
-        delimiter: &[u8],
+        form: Form<'_>,
         convert: impl FnOnce(T) -> Result<R, String>,
     ) -> Result<Option<R>, Error> {
         if query.end.as_ref().is_some_and(Bytes::is_empty) {
             return Ok(None);
         }
         let call =
-            self.call(Method::GET, list_target(route, query, false, delimiter), RetrySafety::Read);
+            self.call(Method::GET, list_target(route, query, false, form), RetrySafety::Read);
         let call = Call { has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
         let answer = self.execute(None, &call, is_success).await;
         let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
@@ -168,7 +196,7 @@ impl Requester<'_> {
     }
 
     /// Executes a call, and tells the envelope about a server that gave no answer.
-    async fn execute(
+    pub(crate) async fn execute(
         &self,
         key: Option<&Key>,
         call: &Call,
@@ -231,7 +259,7 @@ fn json_page(body: &Bytes) -> Result<ListPage, String> {
 }
 
 /// The target of a request about a range.
-fn list_target(route: &str, query: &ListQuery, base64: bool, delimiter: &[u8]) -> String {
+fn list_target(route: &str, query: &ListQuery, base64: bool, form: Form<'_>) -> String {
     let mut pairs = Vec::new();
     let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
     if !query.prefix.is_empty() {
@@ -243,8 +271,11 @@ fn list_target(route: &str, query: &ListQuery, base64: bool, delimiter: &[u8]) -
     if let Some(end) = &query.end {
         pair("end", wire::encode_query(end));
     }
-    if !delimiter.is_empty() {
-        pair("delimiter", wire::encode_query(delimiter));
+    if !form.delimiter.is_empty() {
+        pair("delimiter", wire::encode_query(form.delimiter));
+    }
+    if form.reverse {
+        pair("reverse", "true".into());
     }
     if let Some(limit) = query.limit {
         pair("limit", limit.to_string());

@@ -29,7 +29,9 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
         Operation::Expire { .. } => {
             (Method::POST, target("/v1/expire/") + "?ttl=" + ttl.as_deref().unwrap_or("none"))
         }
-        Operation::Get { .. } => return Err(Error::invalid("a get is not a write", true)),
+        Operation::Get { .. } | Operation::DeleteListed { .. } => {
+            return Err(Error::invalid("it is not a write of one key", true));
+        }
     })
 }
 
@@ -58,9 +60,14 @@ pub(crate) fn done(operation: &Operation, answer: &Answer) -> Result<Done, Strin
 
 /// Says which server to upgrade, if the refusal is that of a release which does not know an operation.
 pub(crate) fn name_old_server(mut error: Error, is_new: bool) -> Error {
-    /// What earlier releases say about `ttl=keep` and `delimiter`, and about the new members and operations of a batch.
-    const UNKNOWN: [&str; 4] =
-        ["\"delimiter\"", "\"keep\"", "unknown field", r#"one of ["get", "put", "delete"]"#];
+    /// What earlier releases say about `ttl=keep`, `delimiter` and `reverse`, and about the new members and operations of a batch.
+    const UNKNOWN: [&str; 5] = [
+        "\"delimiter\"",
+        "\"reverse\"",
+        "\"keep\"",
+        "unknown field",
+        r#"one of ["get", "put", "delete"]"#,
+    ];
     let (Failure::Refused(rejection), Some(server)) = (&mut error.failure, &error.endpoint) else {
         return error;
     };

@@ -3,11 +3,11 @@
 //! A write moves to a new session only if no attempt in the expired one can have been applied. The caller knows nothing of these
 //! sessions, so it sees neither `session_expired` nor a replay.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use ringfort_request::{Operation, OperationResult};
 use ringfort_types::request::Identity;
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_types::{Code, Key, Outcome, Refusal};
 use tokio::time::Instant;
 
 use crate::batch_wire::BatchResults;
@@ -26,21 +26,51 @@ impl Requester<'_> {
         operation: &Operation,
         identity: &Identity,
     ) -> Result<OperationResult, Error> {
+        let send = |identity| async move { self.send_write(operation, &identity).await };
+        let (result, is_own) = self.in_session(identity, send).await?;
+        Ok(OperationResult { replayed: result.replayed && !is_own, ..result })
+    }
+
+    /// Sends a write with the caller's identity, or else in a session of the client. Also returns whether it was the latter.
+    pub(crate) async fn in_session<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        identity: &Identity,
+        send: impl Fn(Identity) -> F,
+    ) -> Result<(T, bool), Error> {
         let mut replacements = 0;
         loop {
             let ticket = self.ticket(identity).await;
             let own = ticket.as_ref().map(Ticket::identity);
-            let result = self.send_write(operation, own.as_ref().unwrap_or(identity)).await;
-            let Some(ticket) = ticket else { return result };
-            match result {
-                Ok(result) => return Ok(OperationResult { replayed: false, ..result }),
-                Err(error) => handle_error(&ticket, error, &mut replacements)?,
+            let result = send(own.unwrap_or_else(|| identity.clone())).await;
+            match (result, ticket) {
+                (Ok(result), ticket) => return Ok((result, ticket.is_some())),
+                (Err(error), Some(ticket)) => handle_error(&ticket, error, &mut replacements)?,
+                (Err(error), None) => return Err(error),
             }
         }
     }
 
     /// Executes a batch.
     pub(crate) async fn batch(
+        &self,
+        operations: &[Operation],
+        atomic: bool,
+        identity: &Identity,
+    ) -> Result<BatchResults, Error> {
+        let mut results = self.attempt_batch(operations, atomic, identity).await?;
+        let lost = lost_reads(operations, &results);
+        if !lost.is_empty() {
+            let reads: Vec<_> = lost.iter().map(|index| operations[*index].clone()).collect();
+            // After an error the first refusals stay.
+            if let Ok((again, _)) = Box::pin(self.send_batch(&reads, false, &Identity::None)).await
+            {
+                lost.into_iter().zip(again).for_each(|(index, result)| results[index] = result);
+            }
+        }
+        Ok(results)
+    }
+
+    async fn attempt_batch(
         &self,
         operations: &[Operation],
         atomic: bool,
@@ -185,5 +215,51 @@ fn refuse_late_reads(operations: &[Operation], results: &mut BatchResults) {
             let detail = "the read may have been repeated after a later write of the same batch";
             *result = Err(Refusal::new(Code::Unavailable, detail));
         }
+    }
+}
+
+/// The positions of reads that were lost with their leader, and that can be repeated without changing the order on their key: no write
+/// of it follows, or may still be applied.
+fn lost_reads(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
+    let mut lost: HashMap<&Key, Vec<usize>> = HashMap::new();
+    let mut in_doubt = HashSet::new();
+    for (index, (operation, result)) in operations.iter().zip(results).enumerate() {
+        let (key, refusal) = (operation.key(), result.as_ref().err());
+        if operation.is_write() {
+            lost.remove(key);
+            in_doubt.extend(refusal.filter(|it| it.outcome == Some(Outcome::Unknown)).map(|_| key));
+        } else if refusal.is_some_and(|it| it.code == Code::Unavailable) && !in_doubt.contains(key)
+        {
+            lost.entry(key).or_default().push(index);
+        }
+    }
+    lost.into_values().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_request::{Condition, Done};
+
+    use super::*;
+
+    #[test]
+    fn a_lost_read_is_repeated_unless_that_could_reorder_its_key() {
+        let get = |key| {
+            (
+                Operation::Get { key: Key::new(key).unwrap() },
+                Err(Refusal::new(Code::Unavailable, "")),
+            )
+        };
+        let delete = |key, result| {
+            (
+                Operation::Delete { key: Key::new(key).unwrap(), condition: Condition::Always },
+                result,
+            )
+        };
+        let done = || Ok(OperationResult { done: Done::Deleted(None), replayed: false });
+        let unknown = Err(Refusal::unknown(Code::Timeout, ""));
+        let batch = [get("a"), delete("a", done()), get("a"), delete("b", unknown), get("b")];
+        let (operations, results): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        assert_eq!(lost_reads(&operations, &results), [2]);
     }
 }

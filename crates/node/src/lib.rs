@@ -148,6 +148,7 @@ mod member_input;
 mod memory;
 mod open;
 mod outbox;
+mod page_shape;
 mod peer_space;
 mod pending;
 mod readiness;

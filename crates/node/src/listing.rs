@@ -21,6 +21,8 @@ use ringfort_request::{Item, List, Page};
 use ringfort_types::limits::KEY_BYTES_MAX;
 use ringfort_types::{Key, Monotonic, ShardId};
 
+use crate::page_shape::{PageShape, Ranked};
+
 /// The cost of a fetch, in units of one record read: it first has to find its position.
 const FETCH_UNITS: usize = 4;
 /// Bytes of a value that cost as much as one record.
@@ -44,7 +46,7 @@ pub(crate) enum Ahead {
 /// A request for keys of one shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fetch<'a> {
-    /// Only keys greater than this.
+    /// Only keys that come after this.
     pub(crate) after: Option<&'a Key>,
     /// Limit of keys.
     pub(crate) keys: usize,
@@ -68,7 +70,7 @@ pub(crate) struct Listing {
     sources: Vec<Source>,
     /// Sources without a fetched key that may have more.
     unknown: Vec<usize>,
-    heads: BinaryHeap<Reverse<(Key, usize)>>,
+    heads: BinaryHeap<Reverse<(Ranked, usize)>>,
     page: Page,
     bytes: usize,
     /// The value of the next item is being read.
@@ -262,8 +264,10 @@ impl Listing {
     /// Whether the next item can be added without waiting for the disk. Otherwise its value is read.
     fn has_next_value(&mut self, read: &mut impl FnMut(ShardId, &Key) -> Ahead) -> bool {
         let Some(Reverse((key, position))) = self.heads.peek() else { return true };
-        let source = &self.sources[*position];
-        if self.list.keys_only || source.large.binary_search(key).is_err() {
+        let (source, key, shape) = (&self.sources[*position], key.key(), PageShape::of(&self.list));
+        if self.list.keys_only
+            || source.large.binary_search_by(|it| shape.compare(it, key)).is_err()
+        {
             return true;
         }
         let state = read(source.shard, key);
@@ -329,38 +333,14 @@ impl Listing {
     fn note_head(&mut self, position: usize) {
         let source = &self.sources[position];
         match (source.items.front(), &source.rest) {
-            (Some(first), _) => self.heads.push(Reverse((first.key.clone(), position))),
+            (Some(first), _) => {
+                self.heads
+                    .push(Reverse((PageShape::of(&self.list).rank(first.key.clone()), position)));
+            }
             (None, Rest::Behind(_)) => self.unknown.push(position),
             (None, Rest::End) => {}
         }
     }
-}
-
-/// Merges ordered pages of different workers within the same limits. The result is as old as the oldest page.
-#[must_use]
-pub(crate) fn merge_pages(pages: Vec<Page>, limit: usize, bytes_max: usize) -> Page {
-    let more_behind = pages
-        .iter()
-        .filter(|page| page.more)
-        .filter_map(|page| page.items.last())
-        .map(|item| item.key.clone())
-        .min();
-    let staleness_ms = pages.iter().filter_map(|page| page.staleness_ms).max();
-    let mut items: Vec<Item> = pages.into_iter().flat_map(|page| page.items).collect();
-    items.sort_by(|a, b| a.key.cmp(&b.key));
-    // After the last key of a page that has more, that page's next key may be the smallest one.
-    let known = more_behind
-        .as_ref()
-        .map_or(items.len(), |last| items.partition_point(|item| item.key <= *last));
-    let mut bytes = 0;
-    let mut taken = 0;
-    while taken < known.min(limit) && (taken == 0 || bytes < bytes_max) {
-        bytes += items[taken].key.as_bytes().len() + items[taken].value.len();
-        taken += 1;
-    }
-    let more = taken < items.len() || more_behind.is_some();
-    items.truncate(taken);
-    Page { items, more, staleness_ms }
 }
 
 #[cfg(test)]
@@ -394,6 +374,7 @@ mod tests {
             bytes_max,
             keys_only: false,
             consistency: Consistency::Linearizable,
+            reverse: false,
         }
     }
 
@@ -537,15 +518,5 @@ mod tests {
         );
         let page = page.unwrap().unwrap();
         assert_eq!((keys(&page).join(""), page.more), ("567".to_owned(), true));
-    }
-
-    #[test]
-    fn a_merged_page_ends_with_the_shortest_incomplete_page() {
-        let first = Page { items: vec![item("a"), item("c")], more: true, staleness_ms: Some(2) };
-        let second = Page { items: vec![item("b"), item("e")], more: false, staleness_ms: Some(1) };
-        let page = merge_pages(vec![first, second], 10, 1000);
-        assert_eq!(keys(&page), ["a", "b", "c"], "d may follow c in the first");
-        assert!(page.more);
-        assert_eq!(page.staleness_ms, Some(2));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfort_raft::ProposeError;
 use ringfort_replica::{Answer, Reply, Ticket, Unsuitable};
 use ringfort_request::{
-    Code, Done, OperationResult, Refusal, RequestResult, Response, Stage, Stages,
+    Code, Done, OperationResult, RangeDeleted, Refusal, RequestResult, Response, Stage, Stages,
 };
 use ringfort_types::Monotonic;
 
@@ -170,6 +170,9 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
         Reply::Done(done) => return Ok(Response::Operation(answered(done))),
         Reply::All(all) => {
             return Ok(Response::Batch(all.into_iter().map(|done| Ok(answered(done))).collect()));
+        }
+        Reply::RangeDeleted { keys, next_after } => {
+            return Ok(Response::RangeDeleted(RangeDeleted { keys, next_after, replayed }));
         }
         Reply::PreconditionFailed { current, operation } => {
             Refusal { failed_op: operation, ..Refusal::precondition(current) }

@@ -17,6 +17,7 @@ pub(crate) fn list_to_wire(list: List, shards: &[ShardId]) -> peer::List {
         limit: u32::try_from(list.limit).unwrap_or(u32::MAX),
         bytes_max: list.bytes_max as u64,
         keys_only: list.keys_only,
+        reverse: list.reverse,
         stale: list.consistency == Consistency::Stale,
         shards: shards_to_wire(shards),
     }
@@ -36,6 +37,7 @@ pub(crate) fn list_of_wire(wire: peer::List) -> Result<List, DecodeError> {
         limit,
         bytes_max: usize::try_from(wire.bytes_max).unwrap_or(usize::MAX),
         keys_only: wire.keys_only,
+        reverse: wire.reverse,
         consistency: consistency(wire.stale),
     })
 }

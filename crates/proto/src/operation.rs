@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{Condition, Identity, Operation, Step};
-use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
-use ringfort_types::{SessionId, Version};
+use ringfort_request::{Condition, Identity, ListedKeys, Operation, Step};
+use ringfort_types::limits::{BATCH_OPERATIONS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
+use ringfort_types::{Key, SessionId, Version};
 
 use crate::error::{DecodeError, key};
 use crate::peer::{self, condition::Kind};
@@ -27,6 +27,11 @@ impl From<Operation> for peer::Operation {
                 What::Increment(peer::Increment { by, min, max, ttl_ms, condition })
             }
             Operation::Expire { .. } => What::Expire(peer::Expire { ttl_ms, condition }),
+            Operation::DeleteListed { listed, .. } => What::DeleteListed(peer::DeleteListed {
+                range: listed.range,
+                keys: listed.keys.iter().map(Key::to_bytes).collect(),
+                more: listed.more,
+            }),
         };
         Self { key, what: Some(what) }
     }
@@ -60,6 +65,7 @@ impl TryFrom<peer::Operation> for Operation {
                     condition: condition_of_wire(condition)?,
                 }
             }
+            What::DeleteListed(wire) => Self::DeleteListed { key, listed: listed(wire)?.into() },
             What::Expire(peer::Expire { ttl_ms, condition }) => Self::Expire {
                 key,
                 ttl: ttl_ms.map(lifetime).transpose()?,
@@ -67,6 +73,17 @@ impl TryFrom<peer::Operation> for Operation {
             },
         })
     }
+}
+
+fn listed(
+    peer::DeleteListed { range, keys, more }: peer::DeleteListed,
+) -> Result<ListedKeys, DecodeError> {
+    const FIELD: &str = "operation.delete_listed.keys";
+    if keys.len() > BATCH_OPERATIONS_MAX {
+        return Err(DecodeError::invalid(FIELD, "has more than 1000 keys"));
+    }
+    let keys = keys.into_iter().map(|bytes| key(FIELD, bytes)).collect::<Result<_, _>>()?;
+    Ok(ListedKeys { range, keys, more })
 }
 
 fn lifetime(ms: u64) -> Result<Duration, DecodeError> {

@@ -138,7 +138,13 @@ fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, DecodeError>
             "must contain 1 to 1000 operations",
         ));
     }
-    wire.into_iter().map(TryInto::try_into).collect()
+    let of_batch = |wire: peer::Operation| match wire.try_into()? {
+        Operation::DeleteListed { .. } => {
+            Err(DecodeError::invalid("operations.operations", "contains the delete of a range"))
+        }
+        operation => Ok(operation),
+    };
+    wire.into_iter().map(of_batch).collect()
 }
 
 fn part(wire: peer::Operations) -> Result<Request, DecodeError> {

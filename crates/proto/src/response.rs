@@ -1,10 +1,12 @@
 //! Responses to forwarded requests.
 
-use ringfort_request::{BatchResults, Done, Found, Got, OperationResult, Refusal, Response};
+use ringfort_request::{
+    BatchResults, Done, Found, Got, OperationResult, RangeDeleted, Refusal, Response,
+};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{Epoch, ReplicaId, ShardId, Term, Version};
 
-use crate::error::DecodeError;
+use crate::error::{DecodeError, key};
 use crate::listing::{page_of_wire, page_to_wire};
 use crate::peer::{self, response::What};
 use crate::request_id::RequestId;
@@ -78,6 +80,10 @@ fn response_to_wire(response: Response, shards: &[ShardId]) -> What {
             results: results.into_iter().map(batch_result_to_wire).collect(),
         }),
         Response::Page(page) => What::Page(page_to_wire(page, shards)),
+        Response::RangeDeleted(RangeDeleted { keys, next_after, replayed }) => {
+            let next_after = next_after.map(|key| key.to_bytes()).unwrap_or_default();
+            What::RangeDeleted(peer::RangeDeleted { keys, next_after, replayed })
+        }
     }
 }
 
@@ -95,6 +101,12 @@ impl TryFrom<peer::Response> for ForwardedResponse {
             What::Page(wire) => {
                 let (page, shards) = page_of_wire(wire)?;
                 ForwardResult::Served { response: Response::Page(page), shards }
+            }
+            What::RangeDeleted(peer::RangeDeleted { keys, next_after, replayed }) => {
+                let last = Some(next_after).filter(|last| !last.is_empty());
+                let next_after =
+                    last.map(|last| key("range_deleted.next_after", last)).transpose()?;
+                Response::RangeDeleted(RangeDeleted { keys, next_after, replayed }).into()
             }
             What::Refusal(wire) => ForwardResult::Refused((*wire).try_into()?),
             What::NotLeader(wire) => ForwardResult::NotLeader {

@@ -16,6 +16,7 @@
 //!            04 put keeping the deadline   value(v,…)
 //!            05 increment    ttl  by(8)  min(8)  max(8)
 //!            06 set ttl      ttl
+//!            07 delete listed   range(8)  more(1)  count(v)  data key(v,…)…
 //! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
 //!            05 value is     value(v,…)
@@ -33,7 +34,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::{Condition, Identity, Operation, Step};
 use ringfort_types::idempotency::written_otherwise;
-use ringfort_types::{FeatureLevel, NamespaceId, SessionId, ShardTime, Version};
+use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
 
@@ -139,6 +140,19 @@ pub enum Action {
     },
     /// Sets the time to live in milliseconds, or removes it.
     SetTtl(Option<u64>),
+    /// Removes other keys, for the delete of a range.
+    DeleteListed(Box<Listed>),
+}
+
+/// [`ringfort_request::ListedKeys`] as the log has them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The hash of the range.
+    pub range: u64,
+    /// The keys to remove, in order.
+    pub data_keys: Vec<Bytes>,
+    /// The shard may have more.
+    pub more: bool,
 }
 
 /// A replicated operation.
@@ -300,12 +314,21 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::PutKeepingTtl { .. } => (4, false),
         Operation::Increment { .. } => (5, true),
         Operation::Expire { .. } => (6, true),
+        Operation::DeleteListed { .. } => (7, false),
     };
     out.put_u8(kind);
     put_condition(out, operation.condition());
-    let key = operation.key().as_bytes();
-    put_varint(out, (DATA_PREFIX_BYTES + key.len()) as u64);
-    put_data_key(out, namespace, key);
+    let put_key = |out: &mut BytesMut, key: &Key| {
+        put_varint(out, (DATA_PREFIX_BYTES + key.as_bytes().len()) as u64);
+        put_data_key(out, namespace, key.as_bytes());
+    };
+    put_key(out, operation.key());
+    if let Operation::DeleteListed { listed, .. } = operation {
+        out.put_u64_le(listed.range);
+        out.put_u8(listed.more.into());
+        put_varint(out, listed.keys.len() as u64);
+        listed.keys.iter().for_each(|key| put_key(out, key));
+    }
     if has_ttl {
         let ms = |ttl: Duration| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
         put_varint(out, operation.ttl().map_or(0, ms));
@@ -440,8 +463,10 @@ fn read_operations(rest: &mut Bytes) -> Option<Operations> {
     if flags > 1 || operations.is_empty() || (operations.len() > 1 && !atomic) {
         return None;
     }
-    let fingerprint = match identity {
-        CommandIdentity::None => 0,
+    let fingerprint = match (&identity, &operations[0].action) {
+        (CommandIdentity::None, _) => 0,
+        // A retry lists other keys.
+        (_, Action::DeleteListed(listed)) => listed.range.into(),
         // The seed distinguishes an atomic batch of one operation from a single operation.
         _ => xxhash_rust::xxh3::xxh3_128_with_seed(
             &encoded[..encoded.len() - rest.len()],
@@ -490,6 +515,12 @@ fn read_operation(rest: &mut Bytes) -> Option<CommandOperation> {
             }
         }
         6 => Action::SetTtl(ttl_of(read_varint(rest)?)),
+        7 => {
+            let (range, more) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()? != 0);
+            let count = read_count(rest, 1 + DATA_PREFIX_BYTES)?;
+            let data_keys = (0..count).map(|_| read_data_key(rest)).collect::<Option<_>>()?;
+            Action::DeleteListed(Box::new(Listed { range, data_keys, more }))
+        }
         _ => return None,
     };
     Some(CommandOperation { data_key, condition, action })

@@ -9,7 +9,7 @@ use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_request::Operation;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Command, CommandIdentity, PayloadReader, SessionWrite};
+use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};
 use crate::read::ListQuery;
 use crate::session::Session;
 use crate::{batches, layout};
@@ -25,7 +25,7 @@ pub fn fetch_key(engine: &mut dyn StorageEngine, group: GroupId, key: &Key) -> b
 /// Fetches the first keys of a listing. Returns whether they are in memory.
 pub fn fetch_list(engine: &mut dyn StorageEngine, group: GroupId, query: &ListQuery) -> bool {
     let (start, end) = crate::read::bounds(query);
-    let range = Range { start: &start, end: Some(&end) };
+    let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
     engine.fetch_range(group, range, query.rows_max())
 }
 
@@ -130,7 +130,7 @@ impl<'a> Fetcher<'a> {
         let mut start = layout::forget_key(first, &[]);
         let (mut due, mut is_complete) = (Vec::new(), false);
         while !is_complete {
-            let range = Range { start: &start, end: Some(layout::FORGET_ALL.1) };
+            let range = Range::new(&start, Some(layout::FORGET_ALL.1));
             let is_ready = self.engine.fetch_range(group, range, FORGET_MAX);
             if !self.note(group, is_ready) {
                 break;
@@ -172,6 +172,12 @@ pub(crate) fn fetch_entries(
         while let Ok(Some(command)) = reader.command() {
             match command {
                 Command::Operations(command) => {
+                    if let Action::DeleteListed(listed) = &command.operations[0].action {
+                        listed
+                            .data_keys
+                            .iter()
+                            .for_each(|key| fetcher.key(group, key.clone(), false));
+                    }
                     let operations = command.operations.into_iter();
                     let keys = operations.map(|each| {
                         let reads_value = each.reads_value();

@@ -138,8 +138,10 @@ pub struct ListQuery {
     pub start: Bytes,
     /// End of the range, exclusive.
     pub end: Option<Bytes>,
-    /// Only keys greater than this.
+    /// Only keys that come after this.
     pub after: Option<Key>,
+    /// The keys come in descending order.
+    pub reverse: bool,
     /// Largest number of items, at least 1.
     pub limit: usize,
     /// Largest number of records to examine, at least 1. Records of expired keys count too.
@@ -175,7 +177,7 @@ pub struct ListPage {
     pub is_cut: bool,
 }
 
-/// Lists keys in byte order, without values: a list that merges several shards reads only the
+/// Lists keys in order, without values: a list that merges several shards reads only the
 /// values it needs. A key that has expired only by this replica's clock is included. A linearizable
 /// list then has a time stamp replicated and starts again.
 ///
@@ -192,7 +194,7 @@ pub(crate) fn list(
     let mut key_bytes = 0;
     let mut malformed = false;
     let key_of = |data_key: &[u8]| Key::new(Bytes::copy_from_slice(&data_key[DATA_PREFIX_BYTES..]));
-    let range = Range { start: &start, end: Some(&end) };
+    let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
     let scanned = engine.scan_heads(group, range, query.rows_max(), &mut |data_key, stored| {
         listed.records += 1;
         let is_last = listed.records >= query.records_max;
@@ -233,13 +235,15 @@ pub(crate) fn list(
 pub(crate) fn bounds(query: &ListQuery) -> (Bytes, Bytes) {
     let data = |key: &[u8]| layout::data_key(query.namespace, key);
     let mut start = data(&query.start).max(data(&query.prefix));
-    if let Some(after) = &query.after {
-        // The smallest key after this one has a zero byte appended.
-        start = start.max(data(&[after.as_bytes(), &[0]].concat()));
-    }
     let mut end = layout::data_end_of_prefix(query.namespace, &query.prefix);
     if let Some(bound) = &query.end {
         end = end.min(data(bound));
+    }
+    match &query.after {
+        Some(after) if query.reverse => end = end.min(data(after.as_bytes())),
+        // The smallest key after this one has a zero byte appended.
+        Some(after) => start = start.max(data(&[after.as_bytes(), &[0]].concat())),
+        None => {}
     }
     (start, end)
 }

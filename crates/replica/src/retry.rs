@@ -9,11 +9,12 @@
 //!              04 got: version(8) ttl(8) length(4) value     ttl: ms + 1, 0 for none
 //!              09 incremented: version(8) value(8)
 //!              0a unsuitable: why(1) current(8) operation(2)
+//!              0b range deleted: keys(8) last key, up to the end; empty if no more follow
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::{Done, Found};
-use ringfort_types::Version;
+use ringfort_types::{Key, Version};
 
 use crate::machine::{Reply, Unsuitable};
 
@@ -40,6 +41,11 @@ pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Byte
         Reply::Unsuitable { why, current, operation } => {
             out.put_slice(&[10, *why as u8]);
             put_failure(&mut out, *current, *operation)?;
+        }
+        Reply::RangeDeleted { keys, next_after } => {
+            out.put_u8(11);
+            out.put_u64_le(*keys);
+            out.put_slice(next_after.as_ref().map_or(&[], Key::as_bytes));
         }
         Reply::TooLarge
         | Reply::Mismatch
@@ -126,6 +132,12 @@ pub(crate) fn decode_remembered(bytes: Bytes) -> Option<(u128, Reply)> {
             rest.advance(1);
             let count = rest.try_get_u16_le().ok()?;
             Reply::All((0..count).map(|_| get_done(&mut rest)).collect::<Option<_>>()?)
+        }
+        11 => {
+            rest.advance(1);
+            let (keys, last) = (rest.try_get_u64_le().ok()?, std::mem::take(&mut rest));
+            let next_after = (!last.is_empty()).then(|| Key::new(last)).transpose().ok()?;
+            Reply::RangeDeleted { keys, next_after }
         }
         8 => {
             rest.advance(1);

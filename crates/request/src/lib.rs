@@ -10,6 +10,7 @@
 
 mod code;
 mod operation;
+mod range;
 mod refusal;
 mod released;
 mod request;
@@ -20,6 +21,7 @@ mod trace;
 
 pub use code::Code;
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
+pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use refusal::Refusal;
 pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{FeatureLevel, Key, Version};
 
-use crate::Found;
+use crate::{Found, ListedKeys};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +63,13 @@ pub enum Operation {
         /// The condition.
         condition: Condition,
     },
+    /// Removes the keys that a shard has listed for the delete of a range. Only nodes make it, and never as a part of a batch.
+    DeleteListed {
+        /// A key that stands for the shard. It is neither read nor changed.
+        key: Key,
+        /// The keys to remove.
+        listed: Arc<ListedKeys>,
+    },
 }
 
 impl Operation {
@@ -75,7 +82,8 @@ impl Operation {
             | Self::Delete { key, .. }
             | Self::PutKeepingTtl { key, .. }
             | Self::Increment { key, .. }
-            | Self::Expire { key, .. } => key,
+            | Self::Expire { key, .. }
+            | Self::DeleteListed { key, .. } => key,
         }
     }
 
@@ -83,7 +91,7 @@ impl Operation {
     #[must_use]
     pub fn condition(&self) -> &Condition {
         match self {
-            Self::Get { .. } => &Condition::Always,
+            Self::Get { .. } | Self::DeleteListed { .. } => &Condition::Always,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
             | Self::PutKeepingTtl { condition, .. }
@@ -95,7 +103,7 @@ impl Operation {
     /// The condition of a write, to change it.
     pub fn condition_mut(&mut self) -> Option<&mut Condition> {
         match self {
-            Self::Get { .. } => None,
+            Self::Get { .. } | Self::DeleteListed { .. } => None,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
             | Self::PutKeepingTtl { condition, .. }
@@ -112,7 +120,8 @@ impl Operation {
             Self::Get { .. }
             | Self::Delete { .. }
             | Self::Increment { .. }
-            | Self::Expire { .. } => None,
+            | Self::Expire { .. }
+            | Self::DeleteListed { .. } => None,
         }
     }
 
@@ -121,13 +130,19 @@ impl Operation {
     pub fn ttl(&self) -> Option<Duration> {
         match self {
             Self::Put { ttl, .. } | Self::Increment { ttl, .. } | Self::Expire { ttl, .. } => *ttl,
-            Self::Get { .. } | Self::Delete { .. } | Self::PutKeepingTtl { .. } => None,
+            Self::Get { .. }
+            | Self::Delete { .. }
+            | Self::PutKeepingTtl { .. }
+            | Self::DeleteListed { .. } => None,
         }
     }
 
-    /// The size of the values in it: the one to write, and the one to compare.
+    /// The size of the values in it: the one to write, and the one to compare. Listed keys count as a value.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
+        if let Self::DeleteListed { listed, .. } = self {
+            return listed.keys.iter().map(|key| key.as_bytes().len()).sum();
+        }
         self.value().map_or(0, Bytes::len) + self.condition().value().map_or(0, <[u8]>::len)
     }
 

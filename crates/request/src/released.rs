@@ -13,9 +13,20 @@ impl From<Get> for released::Get {
     }
 }
 
+/// The caller passes on `reverse` by itself.
 impl From<List> for released::List {
     fn from(list: List) -> Self {
-        let List { prefix, start, end, after, limit, bytes_max, keys_only, consistency } = list;
+        let List {
+            prefix,
+            start,
+            end,
+            after,
+            limit,
+            bytes_max,
+            keys_only,
+            reverse: _,
+            consistency,
+        } = list;
         Self { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
     }
 }
@@ -24,7 +35,7 @@ impl From<released::List> for List {
     fn from(list: released::List) -> Self {
         let released::List { prefix, start, end, after, limit, bytes_max, keys_only, consistency } =
             list;
-        Self { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
+        Self { prefix, start, end, after, limit, bytes_max, keys_only, reverse: false, consistency }
     }
 }
 

@@ -56,7 +56,7 @@ pub struct List {
     pub start: Bytes,
     /// The end, exclusive. `None`: to the last key.
     pub end: Option<Bytes>,
-    /// Lists only keys after this one, the last of the previous page.
+    /// Lists only keys that come after this one, the last of the previous page.
     pub after: Option<Key>,
     /// The maximum number of items on the page: 1 to 10,000.
     pub limit: usize,
@@ -64,6 +64,8 @@ pub struct List {
     pub bytes_max: usize,
     /// The page contains no values.
     pub keys_only: bool,
+    /// The keys come in descending order. A stream does not take this.
+    pub reverse: bool,
     /// The consistency.
     pub consistency: Consistency,
 }

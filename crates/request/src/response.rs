@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Code, Done, Got, Item, OperationResult, Refusal};
+use crate::{Code, Done, Got, Item, OperationResult, RangeDeleted, Refusal};
 
 /// The response to a request that was served. Otherwise the result is a [`Refusal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub enum Response {
     Batch(BatchResults),
     /// A page of a listing.
     Page(Page),
+    /// The result of the delete of a range.
+    RangeDeleted(RangeDeleted),
 }
 
 /// The result of a request.
@@ -26,7 +28,7 @@ pub type BatchResults = Vec<Result<OperationResult, Refusal>>;
 /// One page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The items, in byte order of their keys.
+    /// The items, in the order of the listing.
     pub items: Vec<Item>,
     /// More items may follow.
     pub more: bool,
@@ -58,7 +60,7 @@ impl Response {
             Self::Operation(OperationResult { done: Done::Got(found), .. }) => {
                 Ok(Got { found, staleness_ms: None })
             }
-            Self::Operation(_) | Self::Batch(_) | Self::Page(_) => {
+            Self::Operation(_) | Self::Batch(_) | Self::Page(_) | Self::RangeDeleted(_) => {
                 Err(Refusal { outcome: None, ..mismatch() })
             }
         }
@@ -72,7 +74,7 @@ impl Response {
         match self {
             Self::Operation(result) => Ok(result),
             Self::Read(got) => Ok(OperationResult { done: Done::Got(got.found), replayed: false }),
-            Self::Batch(_) | Self::Page(_) => Err(mismatch()),
+            Self::Batch(_) | Self::Page(_) | Self::RangeDeleted(_) => Err(mismatch()),
         }
     }
 
@@ -83,7 +85,9 @@ impl Response {
     pub fn into_batch(self) -> Result<BatchResults, Refusal> {
         match self {
             Self::Batch(results) => Ok(results),
-            Self::Read(_) | Self::Operation(_) | Self::Page(_) => Err(mismatch()),
+            Self::Read(_) | Self::Operation(_) | Self::Page(_) | Self::RangeDeleted(_) => {
+                Err(mismatch())
+            }
         }
     }
 
@@ -94,10 +98,19 @@ impl Response {
     pub fn into_page(self) -> Result<Page, Refusal> {
         match self {
             Self::Page(page) => Ok(page),
-            Self::Read(_) | Self::Operation(_) | Self::Batch(_) => {
+            Self::Read(_) | Self::Operation(_) | Self::Batch(_) | Self::RangeDeleted(_) => {
                 Err(Refusal { outcome: None, ..mismatch() })
             }
         }
+    }
+
+    /// Returns the result of the delete of a range.
+    ///
+    /// # Errors
+    /// The response belongs to another kind of request.
+    pub fn into_range_deleted(self) -> Result<RangeDeleted, Refusal> {
+        let Self::RangeDeleted(deleted) = self else { return Err(mismatch()) };
+        Ok(deleted)
     }
 
     /// The size of the keys and values that were read, in bytes.
@@ -107,6 +120,7 @@ impl Response {
             Self::Read(got) => got.found.as_ref().map_or(0, |found| found.value.len()),
             Self::Operation(result) => result.read_bytes(),
             Self::Batch(results) => results.iter().flatten().map(OperationResult::read_bytes).sum(),
+            Self::RangeDeleted(_) => 0,
             Self::Page(page) => {
                 let bytes = |item: &Item| item.key.as_bytes().len() + item.value.len();
                 page.items.iter().map(bytes).sum()

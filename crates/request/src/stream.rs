@@ -122,6 +122,7 @@ mod tests {
             bytes_max: 1000,
             keys_only: false,
             consistency: Consistency::Linearizable,
+            reverse: false,
         };
         let mut scan = Scan { list, keys_max: 3 };
         let (mut first, mut second) = (page(&["a", "b"]), page(&["c", "d"]));

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{ArgGroup, Args, Parser, Subcommand};
 use ringfort_types::NodeId;
 
 use crate::access::AccessArguments;
@@ -288,7 +288,7 @@ pub(crate) enum KvCommand {
     Put(PutArguments),
     /// Print the value of a key; exits 1 if it is absent
     Get(GetArguments),
-    /// Remove a key; exits 1 if it is absent
+    /// Remove a key, or a range of keys; exits 1 if the key is absent
     #[command(visible_aliases = ["delete", "rm"])]
     Del(DelArguments),
     /// Add to a number and print it; exits 1 if the result would be outside the bounds
@@ -315,7 +315,7 @@ impl KvCommand {
         match self {
             Self::Put(arguments) => arguments.connection.output,
             Self::Get(arguments) => arguments.connection.output,
-            Self::Del(arguments) => arguments.connection.output,
+            Self::Del(arguments) => arguments.change.connection.output,
             Self::Incr(arguments) => arguments.connection.output,
             Self::Expire(arguments) => arguments.connection.output,
             Self::Scan(arguments) => arguments.connection.output,
@@ -358,14 +358,28 @@ pub(crate) struct GetArguments {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("range").args(["prefix", "start", "end", "all"]).multiple(true))]
 pub(crate) struct DelArguments {
     /// The key
-    pub(crate) key: OsString,
+    #[arg(required_unless_present = "range", conflicts_with_all = ["range", "yes", "dry_run"])]
+    pub(crate) key: Option<OsString>,
     /// Only if the key is at this version
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", conflicts_with = "range")]
     pub(crate) if_version: Option<u64>,
+    /// Remove the keys with this prefix, not atomically
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) prefix: Option<OsString>,
+    /// Remove the keys from this one on
+    #[arg(long, value_name = "KEY")]
+    pub(crate) start: Option<OsString>,
+    /// Remove the keys before this one
+    #[arg(long, value_name = "KEY")]
+    pub(crate) end: Option<OsString>,
+    /// Remove all keys
+    #[arg(long, conflicts_with_all = ["prefix", "start", "end"])]
+    pub(crate) all: bool,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) change: ChangeArguments,
 }
 
 const SCAN_HELP: &str = "\
@@ -405,6 +419,9 @@ pub(crate) struct ScanArguments {
     /// Show keys that have this text behind the prefix as one line, up to it
     #[arg(long, value_name = "TEXT")]
     pub(crate) delimiter: Option<OsString>,
+    /// List the last key first
+    #[arg(long)]
+    pub(crate) reverse: bool,
     /// Stop after this many keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,

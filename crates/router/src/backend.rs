@@ -19,8 +19,9 @@ use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, Scan, SettingsUpdate, Stage, Stages, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
+    Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan, SettingsUpdate,
+    Stage, Stages, Write,
 };
 use ringfort_types::request::Trace;
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, SessionId, ShardId};
@@ -121,9 +122,23 @@ impl Keys for RouterBackend {
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.list(envelope, &list.into()).await)
+        self.forward(context, async |nodes, envelope| nodes.forward_list(envelope, list).await)
             .await
             .map(Into::into)
+    }
+
+    async fn delete_range(
+        &self,
+        context: &Context,
+        delete: DeleteRange,
+    ) -> Result<RangeDeleted, Refusal> {
+        let call = async |nodes: &Gateway, envelope: Envelope<'_>| {
+            nodes.forward_delete_range(envelope, &delete).await
+        };
+        let part = self.forward(context, call).await?;
+        let next_after =
+            part.next_cursor.as_deref().map(ringfort_api::key_of_cursor).transpose()?;
+        Ok(RangeDeleted { keys: part.deleted, next_after, replayed: part.replayed })
     }
 
     fn take_stages(&self) -> Stages {

@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 23] = [
+pub const METHODS: [MethodInfo; 24] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -27,6 +27,7 @@ pub const METHODS: [MethodInfo; 23] = [
     row("/ringfort.v1.KV/Scan", Keys, Method::Scan),
     row("/ringfort.v1.KV/List", Keys, Method::List),
     row("/ringfort.v1.KV/Count", Keys, Method::Count),
+    row("/ringfort.v1.KV/DeleteRange", Keys, Method::DeleteRange),
     row("/ringfort.v1.KV/OpenSession", Identity, Method::OpenSession),
     row("/ringfort.v1.Cluster/GetStatus", FOR_CLUSTER, Method::GetStatus),
     row("/ringfort.v1.Cluster/ListNodes", Identity, Method::ListNodes),
@@ -73,6 +74,7 @@ pub(super) enum Method {
     Scan,
     List,
     Count,
+    DeleteRange,
     OpenSession,
     GetStatus,
     ListNodes,
@@ -99,6 +101,7 @@ impl Method {
             Self::Batch => OperationKind::Batch,
             Self::Scan | Self::List => OperationKind::List,
             Self::Count => OperationKind::Count,
+            Self::DeleteRange => OperationKind::DeleteRange,
             _ => OperationKind::Other,
         }
     }
@@ -111,6 +114,7 @@ impl Method {
             | Self::PutKeepingTtl
             | Self::Increment
             | Self::Expire
+            | Self::DeleteRange
             | Self::Batch
             | Self::OpenSession
             | Self::DrainNode

@@ -1,4 +1,4 @@
-//! `List` and `Count`: one page for each call.
+//! `List`, `Count` and `DeleteRange`: one page for each call.
 
 use ringfort_request::{List, Refusal};
 use ringfort_types::Key;
@@ -7,25 +7,32 @@ use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX};
 use super::call::Call;
 use super::{fields, scan, v1};
 use crate::rules::listing::bound;
+use crate::rules::range_delete::{self, Asked};
 use crate::{Keys, walks};
 
 /// A page ends at this size: far below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 pub(super) async fn list<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
-    let v1::ListRequest { prefix, start, end, limit, keys_only, consistency, after, delimiter } =
-        call.request().await?;
+    let v1::ListRequest {
+        prefix,
+        start,
+        end,
+        limit,
+        keys_only,
+        consistency,
+        after,
+        delimiter,
+        reverse,
+    } = call.request().await?;
     let range = v1::ScanRequest { prefix, start, end, limit: 0, keys_only, consistency, after };
     let limit = match limit as usize {
         0 => LIST_LIMIT_DEFAULT,
         limit @ 1..=LIST_LIMIT_MAX => limit,
         _ => return Err(fields::invalid(format!("limit is at most {LIST_LIMIT_MAX}"))),
     };
-    if delimiter.is_empty() {
-        return Err(fields::invalid("delimiter is empty: Scan lists keys without one"));
-    }
     let delimiter = bound(delimiter, "delimiter")?;
-    let list = List { limit, bytes_max: PAGE_BYTES_MAX, ..scan::parse(range)? };
+    let list = List { limit, bytes_max: PAGE_BYTES_MAX, reverse, ..scan::parse(range)? };
     let context = call.hand_over().await?;
     let page = walks::folders(call.backend, call.access, &context, list, delimiter).await?;
     call.answer_read(&v1::ListResponse {
@@ -50,4 +57,21 @@ pub(super) async fn count<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal
         next_after: count.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
         staleness: call.staleness(count.staleness_ms),
     })
+}
+
+pub(super) async fn delete_range<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
+    let request: v1::DeleteRangeRequest = call.request().await?;
+    let position = [request.session, request.sequence, request.lowest_open];
+    let identity = fields::identity(&request.idempotency_key, position)?;
+    let v1::DeleteRangeRequest { prefix, start, end, all, dry_run, after, .. } = request;
+    let delete = Asked { prefix, start, end, all, dry_run }.check(identity)?;
+    let last = Some(after).filter(|after| !after.is_empty()).map(fields::key).transpose()?;
+    let rest = range_delete::after(delete, last.as_ref())?;
+    let context = call.hand_over().await?;
+    let deleted = call.access.delete_range(call.backend, &context, rest).await?;
+    let next_after = deleted.next_after.as_ref().map(Key::to_bytes).unwrap_or_default();
+    call.answer(
+        &v1::DeleteRangeResponse { deleted: deleted.keys, next_after, replayed: deleted.replayed },
+        None,
+    )
 }

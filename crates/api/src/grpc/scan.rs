@@ -41,6 +41,7 @@ pub(super) fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
         bytes_max: ITEM_BYTES_MAX,
         keys_only: request.keys_only,
         consistency: fields::consistency(request.consistency)?,
+        reverse: false,
     })
 }
 

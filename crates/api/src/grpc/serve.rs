@@ -198,6 +198,7 @@ impl<B: Backend> Arrival<B> {
             Method::Scan => scan::serve(call).await,
             Method::List => Box::pin(pages::list(call)).await,
             Method::Count => Box::pin(pages::count(call)).await,
+            Method::DeleteRange => Box::pin(pages::delete_range(call)).await,
             Method::OpenSession => kv::open_session(call).await,
             Method::GetStatus => cluster::get_status(call).await,
             Method::ListNodes => cluster::list_nodes(call).await,

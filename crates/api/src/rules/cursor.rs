@@ -7,7 +7,8 @@
 //!
 //! checksum = XXH3-64, seed 0, over
 //!   format · flags · limit (8) · len (4) prefix · len (4) start · len (4) end · [len (4) delimiter] · last key
-//!   flags: bit 0 keys_only, bit 1 stale, bit 2 base64, bit 3 there is an end, bit 4 a delimiter, bit 5 a count; numbers little endian
+//!   flags: bit 0 keys_only, bit 1 stale, bit 2 base64, bit 3 there is an end, bit 4 a delimiter, bit 5 a count or a dry run,
+//!   bit 6 reverse, bit 7 a delete; numbers little endian
 //! ```
 //!
 //! Frozen: a cursor outlives restarts, and moves of shards, as it names no place but a key. The checksum is no secret: who
@@ -30,6 +31,7 @@ pub(crate) struct Form {
     /// Empty: none.
     pub(crate) delimiter: Bytes,
     pub(crate) is_count: bool,
+    pub(crate) is_delete: bool,
 }
 
 /// The cursor behind a page that ended with this key.
@@ -45,19 +47,29 @@ pub(crate) fn write(list: &List, form: &Form, last: &Key) -> String {
 /// The key behind which a page goes on.
 pub(crate) fn read(list: &List, form: &Form, cursor: &[u8]) -> Result<Key, Refusal> {
     let bad = |detail| Refusal::new(Code::InvalidArgument, detail);
-    let unreadable = || bad("the query parameter cursor is not a cursor of this server");
-    let token = URL_SAFE_NO_PAD.decode(cursor).map_err(|_| unreadable())?;
-    let (header, key) = token.split_at_checked(HEADER_BYTES).ok_or_else(unreadable)?;
-    let key = Key::new(key.to_vec()).map_err(|_| unreadable())?;
-    if header[0] != FORMAT {
-        return Err(unreadable());
-    }
-    if header[1..] != checksum(list, form, key.as_bytes()).to_le_bytes() {
-        let detail = "the query parameter cursor came with other parameters than these; all others stay as they were on \
-                      the first page";
+    let (sum, key) =
+        decode(cursor).ok_or_else(|| bad("the cursor is not a cursor of this server"))?;
+    if sum != checksum(list, form, key.as_bytes()) {
+        let detail = "the cursor came with other parameters than these; all others stay as they were on the first page";
         return Err(bad(detail));
     }
     Ok(key)
+}
+
+/// The key in a cursor that a node has given to a router.
+///
+/// # Errors
+/// It is malformed.
+pub fn key_of_cursor(cursor: &str) -> Result<Key, Refusal> {
+    let malformed =
+        || Refusal::unknown(Code::Internal, "a node has answered with a malformed cursor");
+    decode(cursor.as_bytes()).map(|(_, key)| key).ok_or_else(malformed)
+}
+
+fn decode(cursor: &[u8]) -> Option<(u64, Key)> {
+    let token = URL_SAFE_NO_PAD.decode(cursor).ok()?;
+    let ([FORMAT, sum @ ..], key) = token.split_first_chunk::<HEADER_BYTES>()? else { return None };
+    Some((u64::from_le_bytes(*sum), Key::new(key.to_vec()).ok()?))
 }
 
 fn checksum(list: &List, form: &Form, last: &[u8]) -> u64 {
@@ -66,7 +78,9 @@ fn checksum(list: &List, form: &Form, last: &[u8]) -> u64 {
         | u8::from(form.base64) << 2
         | u8::from(list.end.is_some()) << 3
         | u8::from(!form.delimiter.is_empty()) << 4
-        | u8::from(form.is_count) << 5;
+        | u8::from(form.is_count) << 5
+        | u8::from(list.reverse) << 6
+        | u8::from(form.is_delete) << 7;
     let mut hasher = Xxh3::new();
     hasher.update(&[FORMAT, flags]);
     hasher.update(&(list.limit as u64).to_le_bytes());
@@ -96,6 +110,7 @@ mod tests {
             bytes_max: 1,
             keys_only: false,
             consistency: Consistency::Linearizable,
+            reverse: false,
         }
     }
 
@@ -118,6 +133,7 @@ mod tests {
             List { end: Some(Bytes::new()), ..list() },
             List { limit: 101, ..list() },
             List { keys_only: true, ..list() },
+            List { reverse: true, ..list() },
             List { consistency: Consistency::Stale, ..list() },
         ];
         for other in others {
@@ -128,6 +144,7 @@ mod tests {
             Form { base64: true, ..Form::default() },
             Form { delimiter: "/".into(), ..Form::default() },
             Form { is_count: true, ..Form::default() },
+            Form { is_delete: true, ..Form::default() },
         ] {
             assert!(read(&list(), &other, cursor.as_bytes()).is_err());
         }

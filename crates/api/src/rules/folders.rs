@@ -4,7 +4,7 @@
 //! begins behind it. Each asks for about as many keys as were of use in the one before, so the cost follows the answer.
 
 use bytes::Bytes;
-use ringfort_request::{Item, List, Page};
+use ringfort_request::{Item, List, Page, end_of_prefix};
 use ringfort_types::Key;
 use ringfort_types::limits::LIST_LIMIT_MAX;
 
@@ -42,7 +42,7 @@ pub(crate) struct Folders {
 }
 
 impl Folders {
-    /// Begins a page. The delimiter is not empty.
+    /// Begins a page. With an empty delimiter, it has no folders.
     pub(crate) fn new(list: List, delimiter: Bytes) -> Self {
         let (examined, found) = (FIRST_ENTRIES, FIRST_ENTRIES);
         Self {
@@ -60,8 +60,13 @@ impl Folders {
     pub(crate) fn next_step(&mut self) -> Option<List> {
         let mut step = self.list.clone();
         if let Some(folder) = self.list.after.as_ref().and_then(|last| self.folder_of(last)) {
-            let Some(behind) = behind(folder) else { return self.end(false) };
-            (step.start, step.after) = (step.start.max(behind), None);
+            step.after = None;
+            if step.reverse {
+                step.end = step.end.into_iter().chain([Bytes::copy_from_slice(folder)]).min();
+            } else {
+                let Some(behind) = end_of_prefix(folder) else { return self.end(false) };
+                step.start = step.start.max(behind);
+            }
         }
         if self.is_done {
             return None;
@@ -133,16 +138,10 @@ impl Folders {
 
     fn folder_of<'a>(&self, key: &'a Key) -> Option<&'a [u8]> {
         let (key, prefix, delimiter) = (key.as_bytes(), &self.list.prefix, &self.delimiter);
-        let rest = key.strip_prefix(&prefix[..])?;
+        let rest = key.strip_prefix(&prefix[..]).filter(|_| !delimiter.is_empty())?;
         let at = rest.windows(delimiter.len()).position(|part| part == delimiter)?;
         Some(&key[..prefix.len() + at + delimiter.len()])
     }
-}
-
-/// The first key behind all that begin with these bytes. `None`: there is none.
-fn behind(folder: &[u8]) -> Option<Bytes> {
-    let last = folder.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&folder[..last], &[folder[last] + 1]].concat().into())
 }
 
 #[cfg(test)]
@@ -166,6 +165,7 @@ mod tests {
             bytes_max: 1 << 20,
             keys_only: true,
             consistency: Consistency::Linearizable,
+            reverse: false,
         }
     }
 
@@ -173,7 +173,16 @@ mod tests {
         key.starts_with(&list.prefix)
             && key >= &list.start[..]
             && list.end.as_ref().is_none_or(|end| key < &end[..])
-            && list.after.as_ref().is_none_or(|after| key > after.as_bytes())
+            && list.after.as_ref().is_none_or(|after| {
+                if list.reverse { key < after.as_bytes() } else { key > after.as_bytes() }
+            })
+    }
+
+    fn ordered<'a, T>(
+        all: impl DoubleEndedIterator<Item = T> + 'a,
+        reverse: bool,
+    ) -> Box<dyn Iterator<Item = T> + 'a> {
+        if reverse { Box::new(all.rev()) } else { Box::new(all) }
     }
 
     /// The entries of all pages, and the number of keys that were read. Each page has at most so many steps.
@@ -188,7 +197,8 @@ mod tests {
             let mut folders = Folders::new(list.clone(), Bytes::copy_from_slice(delimiter));
             for _ in 0..steps {
                 let Some(step) = folders.next_step() else { break };
-                let mut within = keys.iter().filter(|key| is_within(&step, key));
+                let mut within =
+                    ordered(keys.iter(), list.reverse).filter(|key| is_within(&step, key));
                 let item = |key: &Vec<u8>| Item {
                     key: Key::new(key.clone()).unwrap(),
                     version: Version(1),
@@ -203,7 +213,7 @@ mod tests {
             let names = page.items.iter().map(|item| &item.key).chain(&page.folders);
             let names: BTreeSet<_> = names.map(|key| key.as_bytes().to_vec()).collect();
             assert!(names.len() <= list.limit);
-            entries.extend(names);
+            entries.extend(ordered(names.into_iter(), list.reverse));
             let Some(after) = page.next_after else { return (entries, read) };
             list.after = Some(after);
         }
@@ -225,15 +235,15 @@ mod tests {
         fn each_key_or_its_folder_appears_once_and_in_order(
             keys in btree_set(text(1..6), 0..300),
             (prefix, start, end, delimiter) in (text(0..2), text(0..3), prop::option::of(text(1..4)), text(1..3)),
-            (limit, steps) in (1..9_usize, 1..9_usize),
+            (limit, steps, reverse) in (1..9_usize, 1..9_usize, any::<bool>()),
         ) {
-            let list = List { start: start.into(), end: end.map(Bytes::from), ..list(&prefix, limit) };
+            let list = List { start: start.into(), end: end.map(Bytes::from), reverse, ..list(&prefix, limit) };
             let entry = |key: &Vec<u8>| {
                 let ends = |end: &usize| key[prefix.len()..*end].ends_with(&delimiter);
                 key[..(prefix.len()..key.len()).find(ends).unwrap_or(key.len())].to_vec()
             };
             let expected: BTreeSet<_> = keys.iter().filter(|key| is_within(&list, key)).map(entry).collect();
-            prop_assert_eq!(walk(&keys, list, &delimiter, steps).0, Vec::from_iter(expected));
+            prop_assert_eq!(walk(&keys, list, &delimiter, steps).0, Vec::from_iter(ordered(expected.into_iter(), reverse)));
         }
     }
 }

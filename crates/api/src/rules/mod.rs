@@ -13,3 +13,4 @@ pub(crate) mod identity;
 pub(crate) mod listing;
 pub(crate) mod operation;
 pub(crate) mod outcome;
+pub(crate) mod range_delete;

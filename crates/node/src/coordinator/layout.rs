@@ -1,7 +1,7 @@
 //! Which worker of a node takes a request.
 
-use ringfort_request::{Batch, Get, Identity, List, Operation, Write};
-use ringfort_types::{Key, NamespaceId, ShardId, shard_of_token};
+use ringfort_request::{Batch, DeleteRange, Get, Identity, List, Operation, Write};
+use ringfort_types::{FeatureLevel, Key, NamespaceId, ShardId, shard_of_token};
 
 /// A client's request about keys.
 #[derive(Clone, Debug)]
@@ -14,6 +14,8 @@ pub enum KeyRequest {
     Batch(Batch),
     /// One page of a listing.
     List(List),
+    /// A part of the delete of a range. It is no dry run.
+    DeleteRange(DeleteRange),
 }
 
 impl KeyRequest {
@@ -22,7 +24,7 @@ impl KeyRequest {
     pub fn is_write(&self) -> bool {
         match self {
             Self::Get(_) | Self::List(_) => false,
-            Self::Write(_) => true,
+            Self::Write(_) | Self::DeleteRange(_) => true,
             Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
         }
     }
@@ -30,15 +32,27 @@ impl KeyRequest {
     pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Get(_) | Self::List(_) => None,
-            Self::Write(Write { identity, .. }) | Self::Batch(Batch { identity, .. }) => {
-                Some(identity)
-            }
+            Self::Write(Write { identity, .. })
+            | Self::Batch(Batch { identity, .. })
+            | Self::DeleteRange(DeleteRange { identity, .. }) => Some(identity),
         }
+    }
+
+    /// The feature level that all nodes must have for it.
+    pub(super) fn level(&self) -> FeatureLevel {
+        let own = match (self, self.identity()) {
+            (Self::DeleteRange(_) | Self::List(List { reverse: true, .. }), _) => {
+                FeatureLevel::OPERATIONS
+            }
+            (_, Some(Identity::Session { .. })) => FeatureLevel::SESSIONS,
+            _ => FeatureLevel::FIRST,
+        };
+        self.operations().iter().map(Operation::level).fold(own, FeatureLevel::max)
     }
 
     pub(super) fn operations(&self) -> &[Operation] {
         match self {
-            Self::Get(_) | Self::List(_) => &[],
+            Self::Get(_) | Self::List(_) | Self::DeleteRange(_) => &[],
             Self::Write(write) => std::slice::from_ref(&write.operation),
             Self::Batch(batch) => &batch.operations,
         }
@@ -76,7 +90,7 @@ impl Layout {
             KeyRequest::Get(get) => &get.key,
             KeyRequest::Write(write) => write.operation.key(),
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
-            KeyRequest::Batch(_) | KeyRequest::List(_) => return None,
+            KeyRequest::Batch(_) | KeyRequest::List(_) | KeyRequest::DeleteRange(_) => return None,
         };
         Some(self.worker_of(self.shard_of(key)))
     }

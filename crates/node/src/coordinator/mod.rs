@@ -4,7 +4,8 @@
 //! | --- | --- | --- |
 //! | a batch or a listing | the worker that took the request | [`parts`] |
 //! | a stream | the same; its producers also on other nodes | [`streams`] |
-//! | the session check of a write | the same | [`sessions`] |
+//! | the delete of a range | the same | [`range_deletes`] |
+//! | a wait for the feature level, after the check of the [session](sessions) | the same | [`levels`] |
 //! | a pass of eviction | the first worker | [`eviction`] |
 //! | a wait for the catalog or for other nodes | the first worker | [`waits`] |
 //!
@@ -19,7 +20,9 @@
 
 mod eviction;
 mod layout;
+mod levels;
 mod parts;
+mod range_deletes;
 mod sessions;
 mod streaming;
 mod streams;
@@ -35,9 +38,10 @@ use ringfort_types::{ClusterId, Monotonic};
 pub use eviction::Shortage;
 use eviction::{Action, Orders, Passes};
 pub use layout::{KeyRequest, Layout};
+use levels::{Held, LevelGate, LevelReport, LevelState};
 pub use parts::{Part, PartId, Waiter};
 use parts::{Split, SplitRequests};
-use sessions::{Held, LevelReport, LevelState, Sessions};
+use range_deletes::{RangeDeletes, Step};
 use streams::{Leaders, PageRead, Streams};
 pub use streams::{StreamInput, StreamStats};
 use waits::Waits;
@@ -90,6 +94,13 @@ pub(crate) enum Effect<W> {
     Stream(StreamId, Box<StreamEvent>),
 }
 
+/// What the coordinator has made a request for.
+#[derive(Debug)]
+enum Purpose {
+    Stream(PageRead),
+    RangeDelete(Step),
+}
+
 /// The coordinator of one worker.
 #[derive(Debug)]
 pub(crate) struct Coordinator<W> {
@@ -97,9 +108,11 @@ pub(crate) struct Coordinator<W> {
     layout: Layout,
     split: SplitRequests<W>,
     streams: Streams,
-    /// The split requests that read pages for streams, by their numbers.
-    page_reads: BTreeMap<u64, PageRead>,
-    sessions: Sessions<W>,
+    range_deletes: RangeDeletes<W>,
+    /// The split requests of the coordinator itself, by their numbers.
+    purposes: BTreeMap<u64, Purpose>,
+    cluster: ClusterId,
+    levels: LevelGate<W>,
     /// Present on the first worker of a node that evicts.
     passes: Option<Passes>,
     waits: Waits,
@@ -114,13 +127,16 @@ impl<W: Waiter> Coordinator<W> {
     /// The coordinator of a worker whose node has `started` at this time.
     pub(crate) fn new(config: &WorkerConfig, cluster: ClusterId, started: Monotonic) -> Self {
         let number = config.source.0.into();
+        let layout = Layout { shards: config.shards, workers: config.workers.into() };
         Self {
             number,
-            layout: Layout { shards: config.shards, workers: config.workers.into() },
+            layout,
             split: SplitRequests::new(number),
             streams: Streams::new(config),
-            page_reads: BTreeMap::new(),
-            sessions: Sessions::new(cluster, config.requests_max, config.unapplied_bytes_max),
+            range_deletes: RangeDeletes::new(layout),
+            purposes: BTreeMap::new(),
+            cluster,
+            levels: LevelGate::new(config.requests_max, config.unapplied_bytes_max),
             passes: None,
             waits: Waits::new(config.node, started),
             is_due: false,
@@ -138,14 +154,15 @@ impl<W: Waiter> Coordinator<W> {
         request: KeyRequest,
         waiter: impl FnOnce() -> W,
     ) -> Option<RequestResult> {
-        match self.sessions.check(context, &request) {
-            Ok(true) => self.execute(now, worker, context, request, waiter),
-            Ok(false) => {
-                self.is_due = true;
-                self.sessions.hold(now, context, request, waiter).err().map(Err)
-            }
-            Err(refusal) => Some(Err(refusal)),
+        if let Err(refusal) = sessions::check(self.cluster, &context.principal, request.identity())
+        {
+            return Some(Err(refusal));
         }
+        if self.levels.is_open_for(&request) {
+            return self.execute(now, worker, context, request, waiter);
+        }
+        self.is_due = true;
+        self.levels.hold(now, context, request, waiter).err().map(Err)
     }
 
     /// Executes this worker's part of a request.
@@ -158,8 +175,14 @@ impl<W: Waiter> Coordinator<W> {
     /// Handles the result of a part of a request that this coordinator has split.
     pub(crate) fn handle_part_result(&mut self, now: Monotonic, id: PartId, result: RequestResult) {
         let Some((waiter, result)) = self.split.handle_result(id, result) else { return };
-        match self.page_reads.remove(&id.request()) {
-            Some(read) => self.streams.handle_page(now, read, result.and_then(Response::into_page)),
+        match self.purposes.remove(&id.request()) {
+            Some(Purpose::Stream(read)) => {
+                self.streams.handle_page(now, read, result.and_then(Response::into_page));
+            }
+            Some(Purpose::RangeDelete(step)) => {
+                let answer = self.range_deletes.handle_result(now, step, result);
+                self.effects.extend(answer.map(|(waiter, whole)| Effect::Response(waiter, whole)));
+            }
             None => self.effects.push_back(Effect::Response(waiter, result)),
         }
     }
@@ -209,20 +232,23 @@ impl<W: Waiter> Coordinator<W> {
 
     /// Whether a turn has work to do.
     pub(crate) fn has_work(&self) -> bool {
-        self.is_due || !self.effects.is_empty() || self.streams.has_work()
+        self.is_due
+            || !self.effects.is_empty()
+            || self.streams.has_work()
+            || self.range_deletes.has_requests()
     }
 
     /// When a turn is needed although no input arrives.
     pub(crate) fn turn_due(&self) -> Option<Monotonic> {
         let pass = self.passes.as_ref().and_then(Passes::due);
-        [pass, self.sessions.due(), self.waits.due()].into_iter().flatten().min()
+        [pass, self.levels.due(), self.waits.due()].into_iter().flatten().min()
     }
 
     /// Does what is due. Runs after the worker's turn. If the host measures at once, the worker then applies nothing between its survey and
     /// its search, so keys that were just evicted are not counted again.
     pub(crate) fn poll(&mut self, now: Monotonic, worker: &mut Worker<W>, member: Option<&Member>) {
         self.is_due = false;
-        if self.sessions.poll_question(now) {
+        if self.levels.poll_question(now) {
             self.send(0, Message::AskLevel { from: self.number });
         }
         self.continue_pass(|passes| passes.poll(now));
@@ -230,6 +256,11 @@ impl<W: Waiter> Coordinator<W> {
         while let Some(action) = self.streams.poll_action() {
             self.act_for_stream(now, worker, action);
             self.handle_own(now, worker, member);
+        }
+        while let Some((step, context, request)) = self.range_deletes.poll_request() {
+            let split = Split::single(self.layout, step.shard(), request);
+            self.scatter(now, worker, &context, split, W::internal());
+            self.purposes.insert(self.split.last(), Purpose::RangeDelete(step));
         }
     }
 
@@ -243,7 +274,7 @@ impl<W: Waiter> Coordinator<W> {
         self.effects.pop_front()
     }
 
-    /// Executes a request that has passed the session check.
+    /// Executes a request that has passed the checks of its session and its level.
     fn execute(
         &mut self,
         now: Monotonic,
@@ -263,6 +294,9 @@ impl<W: Waiter> Coordinator<W> {
             KeyRequest::Batch(batch) => {
                 self.scatter(now, worker, context, Split::of_batch(self.layout, batch), waiter());
                 return None;
+            }
+            KeyRequest::DeleteRange(delete) => {
+                return self.range_deletes.begin(context, delete, waiter).err().map(Err);
             }
             KeyRequest::List(list) => {
                 self.scatter(now, worker, context, Split::of_list(self.layout, &list), waiter());
@@ -325,7 +359,7 @@ impl<W: Waiter> Coordinator<W> {
     }
 
     fn handle_level(&mut self, now: Monotonic, worker: &mut Worker<W>, report: &LevelReport) {
-        for (held, verdict) in self.sessions.handle_level(now, report) {
+        for (held, verdict) in self.levels.handle_level(now, report) {
             let Held { waiter, context, request, .. } = held;
             let at_once = with_waiter(waiter, |waiter| match verdict {
                 Ok(()) => self.execute(now, worker, &context, request, waiter),

@@ -15,7 +15,7 @@ use ringfort_request::{
 use ringfort_types::ShardId;
 
 use super::layout::Layout;
-use crate::listing::merge_pages;
+use crate::page_shape::PageShape;
 use crate::worker::shards_of_worker;
 
 /// The host's handle for a request that waits for its answer.
@@ -71,8 +71,9 @@ pub(super) struct Split {
 enum Merge {
     /// For each part, the position of each operation in the batch, and whether it is a write.
     Batch(Vec<Vec<(u16, bool)>>),
-    /// The limits of the page.
-    List { limit: usize, bytes_max: usize },
+    List(PageShape),
+    /// There is only one part.
+    Single,
 }
 
 impl Split {
@@ -91,6 +92,11 @@ impl Split {
         Self { parts: by_worker.into_iter().map(part).collect(), merge: Merge::Batch(places) }
     }
 
+    /// A request for one shard, which may belong to another worker.
+    pub(super) fn single(layout: Layout, shard: ShardId, request: Request) -> Self {
+        Self { parts: vec![(layout.worker_of(shard), request)], merge: Merge::Single }
+    }
+
     /// Splits a listing among the workers that may have its keys. There is at least one.
     pub(super) fn of_list(layout: Layout, list: &List) -> Self {
         Self::of_shards(layout, list, shards_of_worker(0, 1, layout.shards, &list.prefix))
@@ -103,7 +109,7 @@ impl Split {
             by_worker.entry(layout.worker_of(shard)).or_default().push(shard);
         }
         let part = |(worker, shards)| (worker, Request::List { list: list.clone(), shards });
-        let merge = Merge::List { limit: list.limit, bytes_max: list.bytes_max };
+        let merge = Merge::List(PageShape::of(list));
         Self { parts: by_worker.into_iter().map(part).collect(), merge }
     }
 }
@@ -168,12 +174,11 @@ impl<W> SplitRequests<W> {
             return None;
         }
         let Open { waiter, results, merge } = self.open.remove(&id.request)?;
-        let results = results.into_iter().flatten();
+        let mut results = results.into_iter().flatten();
         let whole = match merge {
             Merge::Batch(places) => Ok(Response::Batch(merge_batch(&places, results))),
-            Merge::List { limit, bytes_max } => {
-                merge_list(results, limit, bytes_max).map(Response::Page)
-            }
+            Merge::List(shape) => merge_list(results, shape).map(Response::Page),
+            Merge::Single => results.next()?,
         };
         Some((waiter, whole))
     }
@@ -183,7 +188,7 @@ impl<W> Open<W> {
     fn is_decided(&self) -> bool {
         let mut first = self.results.iter().map_while(Option::as_ref);
         self.results.iter().all(Option::is_some)
-            || matches!(self.merge, Merge::List { .. }) && first.any(Result::is_err)
+            || matches!(self.merge, Merge::List(_)) && first.any(Result::is_err)
     }
 }
 
@@ -208,13 +213,12 @@ fn merge_batch(
 
 fn merge_list(
     parts: impl Iterator<Item = RequestResult>,
-    limit: usize,
-    bytes_max: usize,
+    shape: PageShape,
 ) -> Result<Page, Refusal> {
     let pages = parts.map(|part| part.and_then(Response::into_page));
     Ok(match <[Page; 1]>::try_from(pages.collect::<Result<Vec<_>, _>>()?) {
         Ok([only]) => only,
-        Err(pages) => merge_pages(pages, limit, bytes_max),
+        Err(pages) => shape.merge(pages),
     })
 }
 
@@ -261,6 +265,7 @@ mod tests {
             bytes_max: 1000,
             keys_only: false,
             consistency: Consistency::Linearizable,
+            reverse: false,
         }
     }
 

@@ -6,7 +6,7 @@ use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
 
 use super::parts::{Split, Waiter};
 use super::streams::{Action, PageRead, StreamInput, StreamStats};
-use super::{Coordinator, Effect, Message};
+use super::{Coordinator, Effect, Message, Purpose};
 use crate::worker::{PeerAccess, Worker};
 
 impl<W: Waiter> Coordinator<W> {
@@ -91,7 +91,7 @@ impl<W: Waiter> Coordinator<W> {
         }
         let split = Split::of_shards(self.layout, &list, shards);
         self.scatter(now, worker, &context, split, W::internal());
-        self.page_reads.insert(self.split.last(), read);
+        self.purposes.insert(self.split.last(), Purpose::Stream(read));
     }
 
     /// Answers which node should produce each shard of the worker that may have keys with a prefix: its leader, or else this node.

@@ -11,7 +11,7 @@ use ringfort_types::{
     Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, SessionId, Version, join_names,
 };
 
-use super::sessions::{LevelReport, LevelState, NO_LEVEL, level_deadline};
+use super::levels::{LevelReport, LevelState, NO_LEVEL, level_deadline};
 use crate::member::Member;
 
 /// A node that has not gossiped for this long cannot be reached. Nodes gossip every second.

@@ -6,7 +6,7 @@ use ringfort_retry::{Eligible, Failure, RetryState};
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::{Entry, Forwardable, Forwarder, State};
-use crate::listing::merge_pages;
+use crate::page_shape::PageShape;
 
 impl<W> Forwarder<W> {
     /// Handles a node's answer to an attempt. If the attempt has ended, the answer is dropped.
@@ -116,7 +116,7 @@ impl<W> Forwarder<W> {
             return self.fail(now, id, &Failure::Malformed);
         }
         let pages = listed.take().into_iter().chain([page]).collect();
-        let page = merge_pages(pages, list.limit, list.bytes_max);
+        let page = PageShape::of(list).merge(pages);
         if missing.is_empty() {
             self.finish(id, Ok(Response::Page(page)));
         } else {
@@ -173,7 +173,8 @@ fn each(
 /// Whether a response matches the kind and size of its request.
 fn answers(request: &Request, response: &Response) -> bool {
     match (request, response) {
-        (Request::Get(_), Response::Read(_)) | (Request::Write(_), Response::Operation(_)) => true,
+        (Request::Get(_), Response::Read(_))
+        | (Request::Write(_), Response::Operation(_) | Response::RangeDeleted(_)) => true,
         // An atomic batch that is not executed is refused as a whole.
         (Request::Atomic(batch), Response::Batch(results)) => {
             results.len() == batch.operations.len() && results.iter().all(Result::is_ok)

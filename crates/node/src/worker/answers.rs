@@ -20,7 +20,7 @@ use super::Worker;
 use super::forwarding::Search;
 use super::peer_requests::fit_for_peer;
 use super::request_table::read_bytes;
-use crate::listing::merge_pages;
+use crate::page_shape::PageShape;
 use crate::pending::{Kind, Waiting};
 
 /// Who gets an answer.
@@ -62,7 +62,7 @@ pub(crate) enum Gathered {
     /// The results of a batch, by the position of their operation; `None` until they arrive.
     Operations(Vec<Option<Result<OperationResult, Refusal>>>),
     /// Pages of a listing, and the limits of the merged page.
-    Pages { pages: Vec<Page>, limit: usize, bytes_max: usize },
+    Pages { pages: Vec<Page>, shape: PageShape },
 }
 
 /// All partial answers of a worker. Limited by the number of requests under way, and in bytes by [`Gatherings::fits`].
@@ -149,9 +149,7 @@ impl<W> Gatherings<W> {
             (None, Gathered::Operations(results)) => {
                 Ok(Response::Batch(results.into_iter().flatten().collect()))
             }
-            (None, Gathered::Pages { pages, limit, bytes_max }) => {
-                Ok(Response::Page(merge_pages(pages, limit, bytes_max)))
-            }
+            (None, Gathered::Pages { pages, shape }) => Ok(Response::Page(shape.merge(pages))),
         };
         Some((waiter, whole, stages))
     }

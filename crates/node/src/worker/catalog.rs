@@ -74,6 +74,7 @@ impl<W> Worker<W> {
             limit: RECORDS_MAX,
             records_max: usize::MAX,
             key_bytes_max: usize::MAX,
+            reverse: false,
         };
         let mut items = Vec::new();
         loop {

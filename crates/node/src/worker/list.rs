@@ -23,6 +23,7 @@ use super::requests::Place;
 use super::stale::milliseconds;
 use super::{Waiter, Worker};
 use crate::listing::{Ahead, Fetch, Listing};
+use crate::page_shape::PageShape;
 use crate::pending::Kind;
 
 /// Shards in which all listings together read ahead. More would push each other's records out of the cache.
@@ -115,8 +116,7 @@ impl<W> Worker<W> {
         };
         let parts: Vec<Vec<ShardId>> = parts.into_iter().flat_map(split).collect();
         let missing = parts.len() + usize::from(!here.is_empty());
-        let (pages, limit, bytes_max) = (Vec::new(), list.limit, list.bytes_max);
-        let pages = Gathered::Pages { pages, limit, bytes_max };
+        let pages = Gathered::Pages { pages: Vec::new(), shape: PageShape::of(list) };
         let gathering = self.requests.gatherings.begin(waiter, missing, pages);
         let page = || Waiter::Part { gathering, position: 0 };
         for shards in parts {
@@ -450,6 +450,7 @@ fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {
         start: list.start.clone(),
         end: list.end.clone(),
         after: part.after.cloned(),
+        reverse: list.reverse,
         limit: part.keys,
         records_max: part.records,
         key_bytes_max: part.key_bytes,

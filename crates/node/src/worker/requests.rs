@@ -335,7 +335,7 @@ pub(super) fn growth_of(operations: &[Operation]) -> u64 {
             Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
             Operation::Expire { .. } => 0,
-            Operation::Get { .. } | Operation::Delete { .. } => {
+            Operation::Get { .. } | Operation::Delete { .. } | Operation::DeleteListed { .. } => {
                 return 0;
             }
         };

@@ -406,6 +406,7 @@ pub(crate) fn list() -> List {
         bytes_max: 1 << 30,
         keys_only: false,
         consistency: Consistency::Linearizable,
+        reverse: false,
     }
 }
 

@@ -390,7 +390,7 @@ pub struct Write {
 pub struct Operation {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub what: ::core::option::Option<operation::What>,
 }
 /// Nested message and enum types in `Operation`.
@@ -410,7 +410,31 @@ pub mod operation {
         Increment(super::Increment),
         #[prost(message, tag = "7")]
         Expire(super::Expire),
+        /// `key` only stands for the shard.
+        #[prost(message, tag = "8")]
+        DeleteListed(super::DeleteListed),
     }
+}
+/// The keys that one shard deletes for the delete of a range.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteListed {
+    /// A hash of the range, by which a retry is recognised.
+    #[prost(fixed64, tag = "1")]
+    pub range: u64,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bool, tag = "3")]
+    pub more: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RangeDeleted {
+    #[prost(uint64, tag = "1")]
+    pub keys: u64,
+    /// Empty: no more follow.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next_after: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub replayed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Increment {
@@ -575,6 +599,9 @@ pub struct List {
     /// The shards of the receiver to be listed.
     #[prost(uint32, repeated, tag = "9")]
     pub shards: ::prost::alloc::vec::Vec<u32>,
+    /// Needs feature level 5.
+    #[prost(bool, tag = "10")]
+    pub reverse: bool,
 }
 /// The response to a forwarded request.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -585,7 +612,7 @@ pub struct Response {
     /// Absent: the request did not wait, or the sender has an earlier version.
     #[prost(message, optional, tag = "8")]
     pub stages: ::core::option::Option<Stages>,
-    #[prost(oneof = "response::What", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "response::What", tags = "2, 3, 4, 5, 6, 7, 9")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -604,6 +631,8 @@ pub mod response {
         Refusal(::prost::alloc::boxed::Box<super::Refusal>),
         #[prost(message, tag = "7")]
         NotLeader(super::NotLeader),
+        #[prost(message, tag = "9")]
+        RangeDeleted(super::RangeDeleted),
     }
 }
 /// How long a request has waited at the node that served it, in microseconds. 0: it skipped the stage.

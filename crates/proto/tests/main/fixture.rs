@@ -106,6 +106,7 @@ fn requests() -> Vec<Request> {
         bytes_max: 4_194_304,
         keys_only: true,
         consistency: Consistency::Stale,
+        reverse: false,
     };
     vec![
         Request::Get(Get { key: key("get"), consistency: Consistency::Stale }),
@@ -372,6 +373,7 @@ fn stream_messages() -> Vec<StreamMessage> {
         bytes_max: 4096,
         keys_only: true,
         consistency: Consistency::Stale,
+        reverse: false,
     };
     let open = OpenStream {
         principal: Principal(Some("ada".into())),

@@ -14,8 +14,9 @@ use ringfort_raft::{
     SnapshotMeta,
 };
 use ringfort_request::{
-    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
-    OperationResult, Page, Principal, Refusal, Request, Response, Step, Trace, Write,
+    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, ListedKeys,
+    Operation, OperationResult, Page, Principal, RangeDeleted, Refusal, Request, Response, Step,
+    Trace, Write,
 };
 use ringfort_types::{
     Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
@@ -185,12 +186,12 @@ fn shards() -> BoxedStrategy<Vec<ShardId>> {
 
 fn list() -> BoxedStrategy<List> {
     let ends = (bytes(0..8), bytes(0..8), option::of(bytes(0..8)), option::of(key()));
-    let bounds = (1_usize..=10_000, any::<usize>(), any::<bool>(), consistency());
+    let bounds = (1_usize..=10_000, any::<usize>(), any::<[bool; 2]>(), consistency());
     (ends, bounds)
         .prop_map(|(ends, bounds)| {
             let (prefix, start, end, after) = ends;
-            let (limit, bytes_max, keys_only, consistency) = bounds;
-            List { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
+            let (limit, bytes_max, [keys_only, reverse], consistency) = bounds;
+            List { prefix, start, end, after, limit, bytes_max, keys_only, reverse, consistency }
         })
         .boxed()
 }
@@ -201,10 +202,16 @@ fn ask() -> BoxedStrategy<Request> {
     });
     let part = (vec((0_u16..1000, operation()), 1..4), identity())
         .prop_map(|(operations, identity)| Request::Operations { identity, operations });
+    let listed = (key(), any::<u64>(), vec(key(), 0..4), any::<bool>()).prop_map(
+        |(key, range, keys, more)| Operation::DeleteListed {
+            key,
+            listed: ListedKeys { range, keys, more }.into(),
+        },
+    );
     prop_oneof![
         (key(), consistency())
             .prop_map(|(key, consistency)| Request::Get(Get { key, consistency })),
-        (write_operation(), identity())
+        (prop_oneof![write_operation(), listed], identity())
             .prop_map(|(operation, identity)| Request::Write(Write { operation, identity })),
         atomic,
         part,
@@ -286,6 +293,13 @@ pub(crate) fn reply() -> BoxedStrategy<ForwardedResponse> {
         got.prop_map(Response::Read),
         answered().prop_map(Response::Operation),
         vec(result, 0..4).prop_map(Response::Batch),
+        (any::<u64>(), option::of(key()), any::<bool>()).prop_map(
+            |(keys, next_after, replayed)| Response::RangeDeleted(RangeDeleted {
+                keys,
+                next_after,
+                replayed
+            })
+        ),
     ];
     let result = prop_oneof![
         served.prop_map(ForwardResult::from),

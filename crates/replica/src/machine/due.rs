@@ -97,7 +97,8 @@ impl Machine {
         after: Option<&[u8]>,
         count_max: usize,
     ) -> bool {
-        let range = Range { start: &self.deadlines_start(after), end: Some(layout::EXPIRY_ALL.1) };
+        let start = self.deadlines_start(after);
+        let range = Range::new(&start, Some(layout::EXPIRY_ALL.1));
         engine.fetch_range(self.group, range, count_max)
     }
 
@@ -112,7 +113,7 @@ impl Machine {
         visitor: &mut dyn FnMut(&[u8], &[u8]) -> ScanControl,
     ) -> Result<Option<Bytes>, MachineError> {
         let start = self.deadlines_start(after);
-        let range = Range { start: &start, end: Some(end) };
+        let range = Range::new(&start, Some(end));
         let mut first = None;
         let scanned = engine.scan_heads(self.group, range, count_max, &mut |key, value| {
             first.get_or_insert_with(|| Bytes::copy_from_slice(key));
@@ -164,7 +165,7 @@ fn first_key(
     (start, end): (&[u8], &[u8]),
 ) -> Result<Option<Bytes>, EngineError> {
     let mut first = None;
-    engine.scan(group, Range { start, end: Some(end) }, &mut |key, _| {
+    engine.scan(group, Range::new(start, Some(end)), &mut |key, _| {
         first = Some(Bytes::copy_from_slice(key));
         ScanControl::Stop
     })?;

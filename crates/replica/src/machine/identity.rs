@@ -99,7 +99,7 @@ impl Machine {
         let mut start = layout::forget_key(self.next_forget.unwrap_or_default(), &[]);
         // What is deleted must not depend on where the engine cuts a scan.
         while next.is_none() {
-            let range = Range { start: &start, end: Some(layout::FORGET_ALL.1) };
+            let range = Range::new(&start, Some(layout::FORGET_ALL.1));
             let scanned = engine.scan_heads(self.group, range, FORGET_MAX, &mut |key, _| {
                 next = layout::parse_forget_key(key).map(|(time, _)| time);
                 if next.take_if(|time| *time <= now && due.len() < count_max).is_none() {

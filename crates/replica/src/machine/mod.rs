@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
 use ringfort_request::Done;
-use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, ShardTime, Version};
+use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, Key, ShardTime, Version};
 
 use crate::batches;
 use crate::command::{Command, DecodeError, PayloadReader};
@@ -40,6 +40,13 @@ pub enum Reply {
     Done(Done),
     /// The results of all operations of an atomic batch.
     All(Vec<Done>),
+    /// Listed keys were removed.
+    RangeDeleted {
+        /// How many of them existed.
+        keys: u64,
+        /// The last one, if the shard may have more.
+        next_after: Option<Key>,
+    },
     /// A condition did not hold, and nothing changed.
     PreconditionFailed {
         /// The current version; 0 if the key does not exist.

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{Done, Found, Step};
 use ringfort_types::limits::VERSION_MAX;
-use ringfort_types::{FeatureLevel, ShardTime, Version};
+use ringfort_types::{FeatureLevel, Key, ShardTime, Version};
 
 use super::{EntryContext, Machine, MachineError, Reply, Unsuitable, counter};
-use crate::command::{Action, CommandOperation, Operations};
+use crate::command::{Action, CommandOperation, Listed, Operations};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 
 impl Machine {
@@ -21,6 +21,9 @@ impl Machine {
             let Some(operation) = command.operations.into_iter().next() else {
                 return Err(MachineError::Malformed("command without an operation"));
             };
+            if let Action::DeleteListed(listed) = &operation.action {
+                return self.delete_listed(engine, at, listed);
+            }
             return Ok(match self.operation(engine, at, operation)? {
                 Ok(done) => Reply::Done(done),
                 Err(rejection) => rejection.reply(None),
@@ -101,7 +104,27 @@ impl Machine {
                 };
                 Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
             }
+            Action::DeleteListed(_) => return Err(MachineError::Malformed("atomic batch")),
         }))
+    }
+
+    /// Removes the keys that still exist. One that has expired meanwhile is removed too, but does not count.
+    fn delete_listed(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        listed: &Listed,
+    ) -> Result<Reply, MachineError> {
+        let mut keys = 0;
+        for data_key in &listed.data_keys {
+            let Some(before) = self.before(engine, data_key, false)? else { continue };
+            keys += u64::from(before.head.due.is_none_or(|due| due > at.stamp));
+            self.delete(data_key, &before);
+        }
+        let last = listed.data_keys.last().filter(|_| listed.more);
+        let last = last.map(|last| Key::new(Bytes::copy_from_slice(&last[DATA_PREFIX_BYTES..])));
+        let next_after = last.transpose().map_err(|_| MachineError::Malformed("key"))?;
+        Ok(Reply::RangeDeleted { keys, next_after })
     }
 
     /// The current value of a key. Its bytes are read only if `wants_value`.

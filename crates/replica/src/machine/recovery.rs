@@ -104,7 +104,8 @@ impl Machine {
             while let Some(command) = reader.command().map_err(malformed)? {
                 let Command::Operations(command) = command else { continue };
                 let operations = command.operations.into_iter();
-                let writes = operations.filter(|operation| operation.action != Action::Get);
+                let writes = operations
+                    .filter(|it| !matches!(it.action, Action::Get | Action::DeleteListed(_)));
                 keys.extend(writes.map(|write| write.data_key));
             }
         }

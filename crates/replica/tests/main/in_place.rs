@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{NewHistory, Reply, Unsuitable};
-use ringfort_request::{Condition, Done, Operation, Step};
+use ringfort_request::{Condition, Done, ListedKeys, Operation, Step};
 use ringfort_types::{Applied, Entry, FeatureLevel, Index, NamespaceId, ReplicaId, Term, Version};
 
 use crate::sessions::{hex, records};
@@ -164,4 +164,39 @@ fn entries_and_records_keep_their_bytes() {
     let payload = hex(&payload.finish(bench.now, FeatureLevel::OPERATIONS));
     let found = format!("{payload}\n{}\n", records(&bench, 0).join("\n"));
     assert_eq!(found, include_str!("../../fixtures/operations-level5.txt"));
+}
+
+fn delete_listed(range: u64, names: &[&str], more: bool) -> Operation {
+    let listed = ListedKeys { range, keys: names.iter().map(|name| key(name)).collect(), more };
+    Operation::DeleteListed { key: key("shard"), listed: listed.into() }
+}
+
+#[test]
+fn the_delete_of_a_range_keeps_its_format_and_a_retry_spares_other_keys() {
+    let fill = |payload: &mut PayloadBuilder| {
+        for name in ["a", "c", "shard"] {
+            payload.operations(
+                NamespaceId::default(),
+                &CommandIdentity::None,
+                false,
+                &[keep(name, "x")],
+            );
+        }
+        for operation in [
+            delete_listed(7, &["a", "b"], true),
+            delete_listed(7, &["c"], false),
+            delete_listed(8, &["c"], false),
+        ] {
+            payload.operations(NamespaceId::default(), &idempotent("1"), false, &[operation]);
+        }
+    };
+    let (mut bench, mut payload) = (Bench::new(), PayloadBuilder::new());
+    fill(&mut payload);
+    let replies: Vec<_> = bench.entry(fill).into_iter().map(|answer| answer.reply).collect();
+    let deleted = Reply::RangeDeleted { keys: 1, next_after: Some(key("b")) };
+    assert_eq!(replies[3..], [deleted.clone(), deleted, Reply::Mismatch]);
+    assert_eq!(bench.machine.size().keys, 2);
+    let payload = hex(&payload.finish(bench.now, FeatureLevel::OPERATIONS));
+    let found = format!("{payload}\n{}\n", records(&bench, 0).join("\n"));
+    assert_eq!(found, include_str!("../../fixtures/range-delete-level5.txt"));
 }

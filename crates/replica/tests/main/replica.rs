@@ -167,6 +167,7 @@ fn everything() -> ListQuery {
         limit: 100,
         records_max: usize::MAX,
         key_bytes_max: 100,
+        reverse: false,
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn records(bench: &Bench, kind: u8) -> Vec<String> {
         records.push(format!("{}={}", hex(key), hex(value)));
         ScanControl::Continue
     };
-    bench.engine.scan(GROUP, Range { start: &[kind], end: None }, &mut add).unwrap();
+    bench.engine.scan(GROUP, Range::new(&[kind], None), &mut add).unwrap();
     records
 }
 

@@ -52,7 +52,7 @@ fn key(text: OsString) -> Result<Key, Failure> {
 }
 
 /// Lets the client try again without writing twice.
-fn identity() -> Result<Option<String>, Failure> {
+pub(super) fn identity() -> Result<Option<String>, Failure> {
     let key = random_idempotency_key();
     key.map(Some)
         .ok_or_else(|| Failure::not_done("the operating system provides no random numbers"))
@@ -193,13 +193,13 @@ fn absent(key: &Key, format: Format) -> Result<Exit, Failure> {
 }
 
 async fn delete(arguments: DelArguments) -> Result<Exit, Failure> {
-    let key = key(arguments.key)?;
-    let format = arguments.connection.output;
-    let client = arguments.connection.client()?;
+    let Some(name) = arguments.key else { return super::delete_range::run(&arguments).await };
+    let (key, connection) = (key(name)?, arguments.change.connection);
+    let (format, client) = (connection.output, connection.client()?);
     let options =
         DeleteOptions { condition: condition(arguments.if_version), idempotency_key: identity()? };
     let delete = async || client.delete(&key, &options).await;
-    let version = arguments.connection.call(&client, delete).await?.version;
+    let version = connection.call(&client, delete).await?.version;
     match (version, format) {
         (None, Format::Table) => return absent(&key, format),
         (Some(version), Format::Table) => output::say(&format!("deleted, version {version}")),
@@ -222,10 +222,18 @@ async fn scan(arguments: ScanArguments) -> Result<Exit, Failure> {
     };
     let mut printer = ItemPrinter::new(format, arguments.keys_only);
     loop {
-        let list = async || match &arguments.delimiter {
-            Some(delimiter) => client.list_folder(&query, delimiter.as_bytes()).await.map(merged),
-            None => client.list(&query).await,
-        };
+        let list =
+            async || match (arguments.delimiter.as_deref().map(OsStr::as_bytes), arguments.reverse)
+            {
+                (None, false) => client.list(&query).await,
+                (None, true) => client.list_reverse(&query).await,
+                (Some(delimiter), false) => client.list_folder(&query, delimiter).await.map(merged),
+                (Some(delimiter), true) => {
+                    let mut page = merged(client.list_folder_reverse(&query, delimiter).await?);
+                    page.items.reverse();
+                    Ok(page)
+                }
+            };
         let page = arguments.connection.call(&client, list).await?;
         let take = usize::try_from(left).unwrap_or(usize::MAX).min(page.items.len());
         left -= take as u64;

@@ -8,6 +8,7 @@ mod cluster;
 mod completions;
 mod confirm;
 mod copy;
+mod delete_range;
 mod dev;
 mod dev_router;
 mod doctor;
@@ -15,6 +16,7 @@ mod health;
 mod kv;
 mod lock;
 mod node_process;
+mod progress;
 mod server;
 
 use std::future::Future;

@@ -269,3 +269,29 @@ fn a_delimiter_shows_folders_and_count_adds_up() {
     let range = target.run(&["kv", "count", "--start", "a/b", "--end", "b", "-o", "json"]);
     assert_eq!(range.exits(0).json()["count"], 3);
 }
+
+#[test]
+fn a_range_is_listed_in_reverse_and_deleted_after_a_confirmation() {
+    let target = Target::start();
+    for key in ["a/1", "a/b/1", "a/c", "b", "c"] {
+        target.run(&["kv", "put", key, "v"]).exits(0);
+    }
+    let kv = |line: &str| target.run(&Vec::from_iter(["kv"].into_iter().chain(line.split(' '))));
+    assert_eq!(kv("scan --reverse --limit 2 --keys-only").exits(0).text(), "c\nb\n");
+    assert_eq!(kv("scan a/ --reverse --delimiter /").exits(0).text(), "a/c\tv\na/b/\na/1\tv\n");
+    for wrong in [
+        "del",
+        "del --prefix a/",
+        "del --prefix= --yes",
+        "del --end= --yes",
+        "del b --dry-run",
+        "del b --prefix a/ --yes",
+        "del --all --start b --yes",
+    ] {
+        kv(wrong).exits(2);
+    }
+    assert!(kv("del --prefix a/ --dry-run").exits(0).stderr.contains("would delete 3 keys"));
+    assert_eq!(kv("del --prefix a/ --yes -o json").exits(0).json()["deleted"], 3);
+    assert!(kv("del --start a --end c --yes").exits(0).stderr.contains("deleted 1 key"));
+    assert_eq!(kv("del --all --yes -o json").exits(0).json()["deleted"], 1);
+}

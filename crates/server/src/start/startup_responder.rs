@@ -30,8 +30,8 @@ use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
 use ringfort_listener::{clock, limits};
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, SettingsUpdate, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
+    Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
 use ringfort_tls::Acceptor;
 use ringfort_types::{ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, shard_of_token};
@@ -232,6 +232,10 @@ impl Keys for StartingBackend {
     }
 
     async fn open_session(&self, _: &Context) -> Result<SessionId, Refusal> {
+        Err(self.not_applied())
+    }
+
+    async fn delete_range(&self, _: &Context, _: DeleteRange) -> Result<RangeDeleted, Refusal> {
         Err(self.not_applied())
     }
 

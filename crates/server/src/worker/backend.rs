@@ -12,9 +12,9 @@ use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, Get, Got, Limits, List,
-    OperationResult, Page, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate,
-    Stages, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Get, Got, Limits,
+    List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, RequestResult, Response, Scan,
+    SettingsUpdate, Stages, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -105,6 +105,17 @@ impl Keys for NodeBackend {
         let page =
             self.execute_many(context, KeyRequest::List(list)).await.and_then(Response::into_page);
         page.map_err(|refusal| explained_listing(&self.host, refusal))
+    }
+
+    async fn delete_range(
+        &self,
+        context: &Context,
+        delete: DeleteRange,
+    ) -> Result<RangeDeleted, Refusal> {
+        let deleted = self.execute_many(context, KeyRequest::DeleteRange(delete)).await;
+        deleted
+            .and_then(Response::into_range_deleted)
+            .map_err(|refusal| explained_listing(&self.host, refusal))
     }
 
     fn take_stages(&self) -> Stages {

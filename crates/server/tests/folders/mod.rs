@@ -1,4 +1,6 @@
-//! Listings with a delimiter, and counts.
+//! Listings in reverse and with a delimiter, and counts.
+
+mod deletes;
 
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::http::HttpClient;
@@ -48,12 +50,19 @@ fn entries(client: &mut HttpClient, query: &str) -> Result<String> {
     Ok(names.join(" "))
 }
 
+/// The keys of all pages, in their order.
+fn keys(client: &mut HttpClient, query: &str) -> Result<Vec<String>> {
+    let pages = pages(client, &format!("/v1/kv?{query}"))?;
+    let items = pages.iter().flat_map(|page| page["items"].as_array()).flatten();
+    Ok(items.map(|item| item["key"].as_str().unwrap_or("binary").to_owned()).collect())
+}
+
 #[test]
 fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
     let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
     let cluster =
         Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
-    cluster.await_agreement()?;
+    cluster.await_feature_level()?;
     let mut writer = cluster.node(0).client();
     put_all(&mut writer, (0..10_500).map(|n| format!("a/{}/{n}", n % 3)))?;
     put_all(&mut writer, ["a/", "a/0", "a/10", "b"].into_iter().map(str::to_owned))?;
@@ -62,7 +71,12 @@ fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
     }
     let router = Router::start(&cluster.ports(), |options| options)?;
     for mut client in [cluster.node(1).client(), router.client()] {
-        for limit in [1, 3, 100] {
+        for query in ["prefix=a/&limit=4000", "start=a/1/10&end=a/1/11&limit=7", "start=a/big"] {
+            let mut descending = keys(&mut client, &format!("{query}&reverse=true"))?;
+            descending.reverse();
+            assert!(descending.len() > 4 && descending == keys(&mut client, query)?, "{query}");
+        }
+        for limit in ["1", "3", "100", "1&reverse=true", "100&reverse=true"] {
             let all = entries(&mut client, &format!("prefix=a/&limit={limit}"))?;
             assert_eq!(all, "YS//Lw== a/ a/0 a/0/ a/1/ a/10 a/2/ a/big/ a/large");
         }
@@ -70,6 +84,31 @@ fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
         assert_eq!(count(&mut client, "prefix=a/")?, 10_507);
         assert_eq!(count(&mut client, "start=a/1/&end=a/2")?, 3501);
         assert_eq!(count(&mut client, "prefix=none")?, 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_reverse_listing_passes_the_readable_prefixes_from_the_last() -> Result<()> {
+    let routed = Routed::start(|options| options)?;
+    put_all(
+        &mut routed.node.client(),
+        ["a/1", "a/2", "b/1", "c/", "c/1"].into_iter().map(str::to_owned),
+    )?;
+    let grants = ["a/", "c/"].map(|prefix| json!({"prefix": prefix, "allow": ["read"]}));
+    manage(&routed.node, "PUT", "roles/app", &json!({"grants": grants}))?;
+    manage(
+        &routed.node,
+        "PUT",
+        "users/app",
+        &json!({"password": password("app"), "roles": ["app"]}),
+    )?;
+    for server in [&routed.node, &*routed.router()?] {
+        for limit in [1, 3] {
+            let found =
+                keys(&mut client(server, &basic("app")), &format!("reverse=true&limit={limit}"))?;
+            assert_eq!(found, ["c/1", "c/", "a/2", "a/1"]);
+        }
     }
     Ok(())
 }

@@ -84,7 +84,7 @@ impl BrokenEngine {
         let mut operations = Vec::new();
         for first in RETRIES {
             let (start, end) = ([first], [first + 1]);
-            let range = Range { start: &start, end: Some(&end) };
+            let range = Range::new(&start, Some(&end));
             self.inner.scan(group, range, &mut |key, _| {
                 operations.push(WriteOperation::Delete { key: Bytes::copy_from_slice(key) });
                 ScanControl::Continue

@@ -227,6 +227,7 @@ fn list_of(listing: &Listing) -> List {
         limit: listing.limit,
         bytes_max: listing.bytes_max,
         keys_only: false,
+        reverse: listing.reverse,
         consistency: Consistency::Linearizable,
     }
 }

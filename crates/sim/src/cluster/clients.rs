@@ -26,6 +26,7 @@ use super::probes::Probe;
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::session::Session;
+use super::sweeper::{self, Sweeper};
 use super::{calls, counters};
 use crate::Random;
 
@@ -115,6 +116,7 @@ pub(super) struct Clients {
     /// Only calls of the script are made.
     pub(super) script_only: bool,
     probe: Option<Probe>,
+    pub(super) sweeper: Sweeper,
 }
 
 impl Clients {
@@ -136,6 +138,7 @@ impl Clients {
             last_request: 0,
             script_only: false,
             probe: None,
+            sweeper: Sweeper::default(),
         }
     }
 
@@ -195,6 +198,10 @@ pub(super) fn shard_of(key: &str, shards: u32) -> ShardId {
 
 impl Run {
     pub(super) fn wake_client(&mut self, client: usize, wake: Wake) -> Result<(), Violation> {
+        if client == sweeper::CLIENT {
+            self.wake_sweeper(wake);
+            return Ok(());
+        }
         let waits = |run: &Self, request| {
             let pending = run.clients.list[client].pending.as_ref();
             pending.is_some_and(|pending| pending.request == request)
@@ -224,6 +231,9 @@ impl Run {
 
     /// Starts the clients at different times.
     pub(super) fn start_clients(&mut self) {
+        if self.options.counters {
+            self.queue.push(self.now, Event::Client { client: sweeper::CLIENT, wake: Wake::Think });
+        }
         for client in 0..self.mix.clients {
             let at = self.now + self.random.below(SECOND);
             self.queue.push(at, Event::Client { client, wake: Wake::Think });
@@ -266,6 +276,10 @@ impl Run {
             }
             Some(match self.options.counters && random.one_in(3) {
                 true => counters::choose(random, self.now / self.mix.keys_for),
+                false if self.options.counters && random.one_in(100) => {
+                    let listing = Listing::choose(random, self.now / self.mix.keys_for, None);
+                    calls::list(Listing { reverse: true, ..listing }, false)
+                }
                 false => calls::choose(random, known, &self.mix, self.now, number),
             })
         };
@@ -371,7 +385,7 @@ impl Run {
     /// A node sends an answer.
     pub(super) fn send_reply(&mut self, node: usize, client: usize, request: u64, reply: Reply) {
         let lost = self.options.mutant == Some(Mutant::AnswersLost) && self.chance(1);
-        if lost || self.clients.list[client].unreachable.contains(&node) {
+        if lost || self.clients.list.get(client).is_some_and(|it| it.unreachable.contains(&node)) {
             return;
         }
         self.trace(|| {
@@ -402,6 +416,9 @@ impl Run {
         request: u64,
         reply: &Reply,
     ) -> Result<(), Violation> {
+        if client == sweeper::CLIENT {
+            return self.answer_sweeper(request, reply);
+        }
         let pending = self.clients.list[client].pending.as_ref();
         if pending.is_none_or(|pending| pending.request != request) {
             return Ok(());
@@ -426,7 +443,7 @@ impl Run {
         request: u64,
         sent: bool,
     ) -> Result<(), Violation> {
-        let pending = self.clients.list[client].pending.as_ref();
+        let pending = self.clients.list.get(client).and_then(|client| client.pending.as_ref());
         let Some(pending) = pending.filter(|pending| pending.request == request) else {
             return Ok(());
         };

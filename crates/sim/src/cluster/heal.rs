@@ -181,8 +181,14 @@ impl Run {
             keys.into_iter().map(|key| one(key.clone(), Operation::Get, None)).collect();
         self.clients.script.extend(reads);
         // Lists all remaining keys.
-        let listing =
-            Listing { era: None, after: None, limit: 100, bytes_max: 4 << 20, stream: None };
+        let listing = Listing {
+            era: None,
+            after: None,
+            limit: 100,
+            bytes_max: 4 << 20,
+            stream: None,
+            reverse: false,
+        };
         self.clients.script.push_back(calls::list(listing, true));
     }
 

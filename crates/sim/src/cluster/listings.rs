@@ -11,12 +11,12 @@ use ringfort_check::{Event as Asking, Operation, Outcome};
 use ringfort_request::{Code, Page};
 
 use super::Run;
-use super::calls;
 use super::clients::Wake;
 use super::mix::{MILLI, Mix, SECOND, about};
 use super::node::Reply;
 use super::queue::Event;
 use super::report::{Count, Violation};
+use super::{calls, sweeper};
 use crate::Random;
 
 /// A listing in progress.
@@ -28,6 +28,7 @@ pub(super) struct Listing {
     pub(super) after: Option<String>,
     pub(super) limit: usize,
     pub(super) bytes_max: usize,
+    pub(super) reverse: bool,
     /// For a stream: when it was first requested.
     pub(super) stream: Option<u64>,
 }
@@ -37,7 +38,11 @@ impl Listing {
         let era = era.saturating_sub(u64::from(random.one_in(4)));
         let limit = [1 + random.index(6), 100][random.index(2)];
         let bytes_max = [200, 4 << 20][random.index(2)];
-        Self { era: Some(era), after: None, limit, bytes_max, stream }
+        Self { era: Some(era), after: None, limit, bytes_max, reverse: false, stream }
+    }
+
+    fn precedes(&self, one: &str, other: &str) -> bool {
+        if self.reverse { other < one } else { one < other }
     }
 
     pub(super) fn prefix(&self) -> String {
@@ -66,7 +71,7 @@ fn items(listing: &Listing, page: &Page) -> Result<Vec<(String, String, u64)>, V
     let mut items = Vec::new();
     for item in &page.items {
         let key = String::from_utf8_lossy(item.key.as_bytes()).into_owned();
-        let follows = before.as_ref().is_none_or(|before| *before < key);
+        let follows = before.as_ref().is_none_or(|before| listing.precedes(before, &key));
         if !follows || !key.starts_with(&listing.prefix()) {
             return Err(broken(format!("{listing:?} shows {key} after {before:?}")));
         }
@@ -86,7 +91,9 @@ impl Run {
         let page = match (&reply.page, &reply.results) {
             (Some(page), _) => page,
             (None, Err(refusal))
-                if matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded) =>
+                if matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded)
+// The feature level has not risen, because a node is down.
+|| (listing.reverse && refusal.code == Code::Conflict) =>
             {
                 return self.finish_call(client, None, None);
             }
@@ -118,14 +125,16 @@ impl Run {
         let last = items.last().filter(|_| more).map(|(key, _, _)| key.as_str());
         let keys = listing.keys(&self.mix, &self.clients.history);
         let missing = keys.into_iter().filter(|key| {
-            listing.after.as_ref().is_none_or(|after| key > after)
-                && last.is_none_or(|last| key.as_str() < last)
+            listing.after.as_ref().is_none_or(|after| listing.precedes(after, key))
+                && last.is_none_or(|last| listing.precedes(key, last))
                 && !items.iter().any(|(shown, _, _)| shown == key)
         });
         let missing: Vec<_> = missing.map(|key| (key, Outcome::Absent)).collect();
-        let shown = items.iter().map(|(key, value, version)| {
-            (key.clone(), Outcome::Found { value: value.clone(), version: *version })
-        });
+        let shown = items.iter().filter(|(key, ..)| !key.starts_with(sweeper::PREFIX)).map(
+            |(key, value, version)| {
+                (key.clone(), Outcome::Found { value: value.clone(), version: *version })
+            },
+        );
         for (key, outcome) in missing.into_iter().chain(shown) {
             self.clients.history.push(Asking {
                 client: u32::try_from(client).unwrap_or(u32::MAX),
@@ -162,7 +171,8 @@ mod tests {
     #[test]
     fn pages_in_disorder_are_refused() {
         let after = Some("s1.1".to_owned());
-        let listing = Listing { era: Some(1), after, limit: 2, bytes_max: 100, stream: None };
+        let listing =
+            Listing { era: Some(1), after, limit: 2, bytes_max: 100, reverse: false, stream: None };
         assert!(items(&listing, &page(&["s1.10", "s1.2"], true)).is_ok());
         assert!(items(&listing, &page(&[], false)).is_ok());
         for (keys, more) in [

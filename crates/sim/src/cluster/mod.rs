@@ -99,6 +99,7 @@ mod sizes;
 mod steady_scenarios;
 #[cfg(test)]
 mod stream_scenarios;
+mod sweeper;
 mod threads;
 #[cfg(test)]
 mod wait_scenarios;
@@ -146,7 +147,7 @@ pub struct RunOptions {
     pub on_disk: bool,
     /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
     pub outages: bool,
-    /// Clients also use counters.
+    /// Clients also use counters, list in reverse, and delete ranges.
     pub counters: bool,
     /// Prints the events to standard output.
     pub trace: bool,

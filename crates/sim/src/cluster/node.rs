@@ -33,7 +33,7 @@ use ringfort_node::{
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
-use ringfort_request::{Context, OperationResult, Page, Refusal};
+use ringfort_request::{Context, OperationResult, Page, RangeDeleted, Refusal};
 use ringfort_types::{Applied, BootId, GroupId, Index, Levels, Monotonic, NodeNumber};
 
 use super::disk_engines::EngineMaker;
@@ -112,6 +112,8 @@ pub(super) struct Reply {
     pub(super) staleness_ms: Option<u64>,
     /// Set for a listing. There are no results then.
     pub(super) page: Option<Page>,
+    /// Set for the delete of a range. There are no results then.
+    pub(super) deleted: Option<RangeDeleted>,
 }
 
 /// What waits within a process.

@@ -74,6 +74,8 @@ counts! {
     Unknown = "unknown_writes",
     /// Completed listings.
     Listings = "listings",
+    /// Ranges that were deleted and checked.
+    RangesDeleted = "ranges_deleted",
     /// Pages of listings.
     Pages = "pages_listed",
     /// Histories that the checker could not decide.

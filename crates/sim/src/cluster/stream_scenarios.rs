@@ -19,8 +19,14 @@ fn with_stream() -> Run {
     run.clients.script_only = true;
     run.await_calls();
     run.pass(10 * SECOND);
-    let listing =
-        Listing { era: None, after: None, limit: 100, bytes_max: 200, stream: Some(run.now) };
+    let listing = Listing {
+        era: None,
+        after: None,
+        limit: 100,
+        bytes_max: 200,
+        stream: Some(run.now),
+        reverse: false,
+    };
     run.clients.script.push_back(Call { node: Some(0), ..calls::list(listing, true) });
     run.queue.push(run.now + 1, Event::Client { client: 0, wake: Wake::Think });
     let before = stats(&run, 0).items_received;

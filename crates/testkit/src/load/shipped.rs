@@ -108,6 +108,10 @@ impl Access for Arc<Shipped> {
             };
         let outcomes = results.into_iter().map(|result| match result {
             Ok(done) => Ok(answered(done)),
+            Err(refusal) if refusal.outcome.is_none() => {
+                println!("a read in a batch was refused: {refusal}");
+                refused(&refusal, None)
+            }
             Err(refusal) => refused(&refusal, refusal.outcome),
         });
         outcomes.collect::<Result<_>>().map(Some)

@@ -345,9 +345,12 @@ pub struct ListRequest {
     /// The `next_after` of the previous page.
     #[prost(bytes = "bytes", tag = "7")]
     pub after: ::prost::bytes::Bytes,
-    /// Not empty. A key that has it behind the prefix is left out, and its beginning up to it appears once in `prefixes`.
+    /// Empty: none. A key that has it behind the prefix is left out, and its beginning up to it appears once in `prefixes`.
     #[prost(bytes = "bytes", tag = "8")]
     pub delimiter: ::prost::bytes::Bytes,
+    /// Descending order. The bounds keep their meaning.
+    #[prost(bool, tag = "9")]
+    pub reverse: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
@@ -386,6 +389,46 @@ pub struct CountResponse {
     /// For a stale count: an upper bound of its age.
     #[prost(message, optional, tag = "3")]
     pub staleness: ::core::option::Option<::prost_types::Duration>,
+}
+/// The fields from `idempotency_key` on have the same meaning as in PutRequest. Each part needs an identity of its own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteRangeRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Inclusive.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    /// Exclusive, and not empty. Not set: up to the last key.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub end: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Deletes all keys. It is needed without `prefix`, `start` and `end`, and excludes them.
+    #[prost(bool, tag = "4")]
+    pub all: bool,
+    /// Only counts the keys.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+    /// The `next_after` of the previous part.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub after: ::prost::bytes::Bytes,
+    #[prost(string, tag = "7")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub session: u64,
+    #[prost(uint64, tag = "9")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "10")]
+    pub lowest_open: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteRangeResponse {
+    #[prost(uint64, tag = "1")]
+    pub deleted: u64,
+    /// Empty: this was the last part.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next_after: ::prost::bytes::Bytes,
+    /// This is the remembered answer to an earlier request.
+    #[prost(bool, tag = "3")]
+    pub replayed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Item {

@@ -286,7 +286,7 @@ fn ttl_of((text, ms): (Option<&str>, Option<u64>)) -> Result<Option<Duration>, R
 }
 
 /// The bytes of `name` or `name_b64`; both is an error.
-fn one_of(
+pub(crate) fn one_of(
     name: &'static str,
     text: Option<Cow<'_, str>>,
     base64: Option<Cow<'_, str>>,

@@ -112,10 +112,11 @@ fn parse(query: &Query) -> Result<(List, Form), Refusal> {
         limit,
         bytes_max: LIST_PAGE_BYTES_MAX,
         keys_only: query.flag("keys_only")?,
+        reverse: query.flag("reverse")?,
         consistency: query.consistency()?,
     };
     let form =
-        Form { base64: query.base64()?, delimiter: bound(query, "delimiter")?, is_count: false };
+        Form { base64: query.base64()?, delimiter: bound(query, "delimiter")?, ..Form::default() };
     list.after = after(query, &list, &form)?;
     Ok((list, form))
 }
@@ -189,7 +190,7 @@ fn write_folders(out: &mut Vec<u8>, folders: &[Key], base64: bool) {
     }
 }
 
-fn write_end(out: &mut Vec<u8>, next_cursor: Option<&str>) {
+pub(super) fn write_end(out: &mut Vec<u8>, next_cursor: Option<&str>) {
     out.extend_from_slice(b",\"next_cursor\":");
     match next_cursor {
         Some(cursor) => json::write_text(out, cursor),

@@ -4,6 +4,7 @@ pub(crate) mod auth;
 pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod cluster;
+mod delete;
 mod diagnostics;
 mod in_place;
 pub(crate) mod kv;

@@ -42,6 +42,9 @@ impl<B: Backend> HttpApi<B> {
         match route {
             Route::List => return list::serve(&self.backend, call, parameters, body).await,
             Route::Count => return list::count(backend, call, parameters, body).await,
+            Route::DeleteRange => {
+                return Box::pin(super::delete::serve(backend, call, parameters, body)).await;
+            }
             Route::Batch => return batch::serve(backend, call, parameters, body).await,
             Route::Increment(key) => {
                 return in_place::serve(backend, call, key, parameters, body, in_place::increment)

@@ -23,6 +23,8 @@ pub(crate) enum Route<'a> {
     List,
     /// `/v1/count`.
     Count,
+    /// `/v1/delete`.
+    DeleteRange,
     /// `/v1/batch`.
     Batch,
     /// `/v1/sessions`.
@@ -130,6 +132,7 @@ const LIST_PARAMETERS: &[&str] = &[
     "consistency",
     "encoding",
     "delimiter",
+    "reverse",
 ];
 
 const LIST: RouteInfo =
@@ -185,6 +188,7 @@ const FINISH_UPGRADE: RouteInfo = RouteInfo {
     ..post("/v1/cluster/upgrade/finish", FOR_CLUSTER)
 };
 
+const DELETE_RANGE: RouteInfo = post("/v1/delete", Permission::Keys);
 const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);
 const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
 
@@ -247,12 +251,13 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 34] = [
+pub const ROUTES: [&RouteInfo; 35] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
     &LIST,
     &COUNT,
+    &DELETE_RANGE,
     &BATCH,
     &SESSIONS,
     &CLUSTER,
@@ -302,6 +307,7 @@ impl<'a> Route<'a> {
         Ok(match path {
             "/v1/kv" => Self::List,
             "/v1/count" => Self::Count,
+            "/v1/delete" => Self::DeleteRange,
             "/v1/batch" => Self::Batch,
             "/v1/sessions" => Self::Sessions,
             "/v1/cluster" => Self::Cluster,
@@ -359,6 +365,7 @@ impl<'a> Route<'a> {
             (Self::Expire(_), _) => OperationKind::Expire,
             (Self::List, _) => OperationKind::List,
             (Self::Count, _) => OperationKind::Count,
+            (Self::DeleteRange, _) => OperationKind::DeleteRange,
             (Self::Batch, _) => OperationKind::Batch,
             _ => OperationKind::Other,
         }
@@ -377,6 +384,7 @@ impl<'a> Route<'a> {
             Self::Expire(_) => &EXPIRE,
             Self::List => &LIST,
             Self::Count => &COUNT,
+            Self::DeleteRange => &DELETE_RANGE,
             Self::Batch => &BATCH,
             Self::Sessions => &SESSIONS,
             Self::Cluster => &CLUSTER,

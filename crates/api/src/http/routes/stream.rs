@@ -33,6 +33,7 @@ pub(super) fn asked_for(parts: &Parts, list: &List) -> Option<Scan> {
     let keys_max = keys?.parse().ok()?;
     let is_possible = parts.method == Method::GET
         && parts.version < Version::HTTP_2
+        && !list.reverse
         && list.consistency == Consistency::Linearizable;
     let list = List { limit: ITEM_KEYS_MAX, bytes_max: ITEM_BYTES_MAX, ..list.clone() };
     (is_possible && keys_max > 0).then_some(Scan { list, keys_max })

@@ -78,7 +78,17 @@ impl Pair {
     fn open(&mut self, consistency: Consistency, keys_max: u64) -> Result<StreamId, Refusal> {
         let (prefix, start, bytes_max) = (Bytes::new(), Bytes::new(), ITEM_BYTES);
         let (end, after, limit, keys_only) = (None, None, 1000, false);
-        let list = List { prefix, start, end, after, limit, bytes_max, keys_only, consistency };
+        let list = List {
+            prefix,
+            start,
+            end,
+            after,
+            limit,
+            bytes_max,
+            keys_only,
+            consistency,
+            reverse: false,
+        };
         let (arrived, principal, trace) = (self.now, Principal::default(), Trace::default());
         let context = Context { arrived, deadline: arrived + TIMEOUT, principal, trace };
         self.nodes[0].open(self.now, &context, Scan { list, keys_max })

@@ -103,6 +103,7 @@ pub(super) fn list(shards: &[u32]) -> Request {
         bytes_max: 1 << 20,
         keys_only: false,
         consistency: Consistency::Linearizable,
+        reverse: false,
     };
     Request::List { list, shards: shards.iter().copied().map(ShardId).collect() }
 }

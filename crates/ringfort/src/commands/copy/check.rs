@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::duplicates::Duplicates;
 use super::file::{Hints, Notes, Problem, ReadError, Rows};
 use super::input::{Input, no_room};
-use super::progress::Progress;
+use crate::commands::progress::Progress;
 use crate::exit::Failure;
 use crate::output::{self, Format};
 

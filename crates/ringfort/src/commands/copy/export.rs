@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 use super::destination::Destination;
 use super::file;
 use super::import::joined;
-use super::progress::{Progress, keys};
 use super::retry::{Retries, Streak};
 use crate::arguments::{ExportArguments, FileFormat};
+use crate::commands::progress::{Progress, keys};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 

@@ -13,10 +13,10 @@ use tokio::task::{JoinError, JoinSet, LocalSet};
 use super::check::{self, Checked};
 use super::file::{Hints, ReadError, Row, Rows};
 use super::input::Input;
-use super::progress::{Progress, keys};
 use super::retry::Retries;
 use super::send::{Sender, Stop, Tally};
 use crate::arguments::ImportArguments;
+use crate::commands::progress::{Progress, keys};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, grouped};
 

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use super::progress::Progress;
+use crate::commands::progress::Progress;
 use crate::exit::Failure;
 use crate::output;
 

@@ -20,7 +20,6 @@ mod export;
 mod file;
 mod import;
 mod input;
-mod progress;
 mod retry;
 mod send;
 

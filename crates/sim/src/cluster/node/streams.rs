@@ -125,7 +125,12 @@ impl ClusterNode {
             StreamEvent::Item(page) => {
                 stream.to_grant = Credit::cost(&page);
                 stream.position = page.items.last().map(|item| item.key.clone());
-                Reply { results: Ok(Vec::new()), staleness_ms: None, page: Some(page) }
+                Reply {
+                    results: Ok(Vec::new()),
+                    staleness_ms: None,
+                    page: Some(page),
+                    deleted: None,
+                }
             }
             StreamEvent::End { refusal, .. } => refused(refusal),
         };
@@ -142,5 +147,5 @@ impl ClusterNode {
 }
 
 fn refused(refusal: ringfort_request::Refusal) -> Reply {
-    Reply { results: Err(refusal), staleness_ms: None, page: None }
+    Reply { results: Err(refusal), staleness_ms: None, page: None, deleted: None }
 }

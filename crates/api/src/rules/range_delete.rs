@@ -1,0 +1,119 @@
+//! The delete of a range: which bounds are accepted, and which prefix its permission has to cover.
+
+use bytes::Bytes;
+use ringfort_request::{Code, DeleteRange, Identity, Refusal, end_of_prefix, successor};
+use ringfort_types::Key;
+
+use super::listing::bound;
+
+/// About so many keys are deleted by one request.
+const KEYS_MAX: usize = 8192;
+
+/// What a client has asked for.
+pub(crate) struct Asked {
+    pub(crate) prefix: Bytes,
+    pub(crate) start: Bytes,
+    pub(crate) end: Option<Bytes>,
+    pub(crate) all: bool,
+    pub(crate) dry_run: bool,
+}
+
+impl Asked {
+    /// The request. A bound that is empty by mistake must not delete more than was meant.
+    pub(crate) fn check(self, identity: Identity) -> Result<DeleteRange, Refusal> {
+        let Self { prefix, start, end, all, dry_run } = self;
+        let is_everything = prefix.is_empty() && start.is_empty() && end.is_none();
+        let mistake = match (is_everything, all) {
+            _ if end.as_ref().is_some_and(Bytes::is_empty) => {
+                "end is empty: leave it out to delete up to the last key"
+            }
+            (true, false) => {
+                "the range has neither prefix, start nor end: set all to delete all keys"
+            }
+            (false, true) => "all excludes prefix, start and end",
+            _ => {
+                let (prefix, start) = (bound(prefix, "prefix")?, bound(start, "start")?);
+                let end = end.map(|end| bound(end, "end")).transpose()?;
+                return Ok(DeleteRange {
+                    prefix,
+                    start,
+                    end,
+                    keys_max: KEYS_MAX,
+                    dry_run,
+                    identity,
+                });
+            }
+        };
+        Err(Refusal::not_applied(Code::InvalidArgument, mistake))
+    }
+}
+
+/// The rest of a delete behind a key.
+pub(crate) fn after(delete: DeleteRange, last: Option<&Key>) -> Result<DeleteRange, Refusal> {
+    let Some(last) = last else { return Ok(delete) };
+    let no_key = || Refusal::not_applied(Code::InvalidArgument, "no key follows this position");
+    Ok(DeleteRange { start: delete.start.max(successor(last).ok_or_else(no_key)?), ..delete })
+}
+
+/// The longest prefix that all keys of the range have.
+pub(crate) fn common_prefix(delete: &DeleteRange) -> &[u8] {
+    let DeleteRange { prefix, start, end: Some(end), .. } = delete else { return &delete.prefix };
+    let shared = start.iter().zip(end).take_while(|(one, other)| one == other).count();
+    // All keys from `a/` to `a0` begin with `a/`.
+    let longer = start
+        .get(..=shared)
+        .filter(|longer| end_of_prefix(longer).is_some_and(|behind| *end <= behind));
+    let of_bounds = longer.unwrap_or(&start[..shared]);
+    if of_bounds.len() > prefix.len() { of_bounds } else { prefix }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn delete(
+        prefix: &[u8],
+        start: &[u8],
+        end: Option<&[u8]>,
+        all: bool,
+    ) -> Result<DeleteRange, Refusal> {
+        let bytes = Bytes::copy_from_slice;
+        let (prefix, start, end) = (bytes(prefix), bytes(start), end.map(bytes));
+        Asked { prefix, start, end, all, dry_run: false }.check(Identity::None)
+    }
+
+    #[test]
+    fn all_keys_are_deleted_only_on_purpose() {
+        assert!(delete(b"", b"", None, true).is_ok());
+        assert!(delete(b"", b"", None, false).is_err());
+        assert!(delete(b"a", b"", None, true).is_err());
+        assert!(delete(b"", b"a", Some(b""), false).is_err());
+    }
+
+    #[test]
+    fn bounds_within_a_prefix_need_only_its_permission() {
+        for (start, end, common) in [("a/1", "a/5", "a/"), ("a/", "a0", "a/"), ("a/", "a1", "a")] {
+            let delete = delete(b"", start.as_bytes(), Some(end.as_bytes()), false).unwrap();
+            assert_eq!(common_prefix(&delete), common.as_bytes());
+        }
+    }
+
+    fn text(lengths: std::ops::Range<usize>) -> impl Strategy<Value = Vec<u8>> {
+        proptest::collection::vec(prop::sample::select(&[0, 1, 254, 255][..]), lengths)
+    }
+
+    proptest! {
+        #[test]
+        fn no_key_of_the_range_lacks_the_common_prefix(
+            (prefix, start, end) in (text(0..2), text(0..4), text(1..4)),
+            keys in proptest::collection::vec(text(1..5), 200),
+        ) {
+            let delete = delete(&prefix, &start, Some(&end), false).unwrap();
+            for key in keys.iter().filter(|key| key.starts_with(&prefix) && start <= **key && **key < end) {
+                prop_assert!(key.starts_with(common_prefix(&delete)));
+            }
+        }
+    }
+}

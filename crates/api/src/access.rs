@@ -417,7 +417,10 @@ impl<'a> Access<'a> {
 /// A router and a node that still disagree about a role will agree in a moment.
 pub(crate) fn retryable(refusal: Refusal) -> Refusal {
     match refusal.code {
-        Code::Conflict => Refusal { code: Code::Unavailable, ..refusal },
+        // Unlike nodes that wait for an upgrade.
+        Code::Conflict if !refusal.detail.contains("upgrade") => {
+            Refusal { code: Code::Unavailable, ..refusal }
+        }
         _ => refusal,
     }
 }

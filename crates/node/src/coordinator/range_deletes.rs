@@ -7,7 +7,7 @@
 //!
 //! - A retry gets the remembered result of each shard that has one. So it spares keys that were written since.
 //! - One shard at a time works while they have more, so that other requests are not delayed. One that has no more lets two others
-//!   begin. When a quarter of the time has passed, all begin.
+//!   begin. When a quarter of the time has passed, as many as allowed begin.
 //! - After a refusal no shard begins. The answer waits for those that have begun, so that its outcome is true.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +26,9 @@ use crate::worker::shards_of_worker;
 /// The most deletes that one worker coordinates.
 const OPEN_MAX: usize = 64;
 /// The keys of a request are divided by at most this number of shards.
-const SHARES_MAX: usize = 64;
+const SHARES_MAX: usize = 256;
+/// The most shards that work for one request at the same time.
+const RUNNING_MAX: usize = 64;
 /// A shard's listing ends when its keys have this size.
 const STEP_BYTES_MAX: usize = 64 << 10;
 
@@ -203,16 +205,24 @@ impl<W> Open<W> {
         self.sum.keys += keys;
         self.sum.replayed &= replayed;
         self.sum.next_after = self.sum.next_after.take().into_iter().chain(next_after).min();
-        others
+        others.min(RUNNING_MAX - self.running)
     }
 
     fn finish(self) -> (W, RequestResult) {
         let Some(refusal) = self.refusal else {
             return (self.waiter, Ok(Response::RangeDeleted(self.sum)));
         };
-        let is_untouched = self.sum.keys == 0 && !self.is_in_doubt;
-        let outcome = Some(if is_untouched { Outcome::NotApplied } else { Outcome::Unknown });
-        (self.waiter, Err(Refusal { outcome, ..refusal }))
+        let refusal = match refusal.code {
+            _ if self.sum.keys == 0 && !self.is_in_doubt => {
+                Refusal::not_applied(refusal.code, refusal.detail)
+            }
+            // These codes promise that nothing has happened.
+            Code::Overloaded | Code::StorageFull | Code::SessionExpired => {
+                Refusal::unknown(Code::Unavailable, refusal.detail)
+            }
+            code => Refusal::unknown(code, refusal.detail),
+        };
+        (self.waiter, Err(refusal))
     }
 }
 

@@ -143,14 +143,16 @@ fn it_needs_write_on_the_whole_range() -> Result<()> {
 #[test]
 fn a_held_upgrade_refuses_it_and_reverse_listings() -> Result<()> {
     let server = ServerOptions::new().set("cluster.hold_upgrade", "true").start()?;
-    let mut client = server.client();
-    let deleted = send(&mut client, "POST", "/v1/delete", &json!({"all": true}))?;
-    for refused in [deleted, client.get("/v1/kv?reverse=true")?] {
-        ensure!(
-            refused.status == 409 && refused.text().contains("upgrade finish"),
-            "{}",
-            refused.text()
-        );
+    let router = Router::start(&[server.port()], |options| options)?;
+    for mut client in [server.client(), router.client()] {
+        let deleted = send(&mut client, "POST", "/v1/delete", &json!({"all": true}))?;
+        for refused in [deleted, client.get("/v1/kv?reverse=true")?] {
+            ensure!(
+                refused.status == 409 && refused.text().contains("upgrade finish"),
+                "{}",
+                refused.text()
+            );
+        }
     }
     Ok(())
 }

@@ -58,7 +58,9 @@ fn a_refusal_is_not_applied_only_if_no_key_can_have_been_deleted() {
         let write = |shard| if shard == 6 { Err(refusal.clone()) } else { Ok(deleted(keys, None)) };
         let (rounds, answer) = run(0, write);
         assert_eq!(rounds, [1, 2], "no shard begins after it");
-        answer.unwrap_err().outcome.unwrap()
+        let refusal = answer.unwrap_err();
+        assert_eq!(refusal.code == Code::Overloaded, refusal.outcome == Some(Outcome::NotApplied));
+        refusal.outcome.unwrap()
     };
     assert_eq!(outcome(0, Refusal::not_applied(Code::Overloaded, "")), Outcome::NotApplied);
     assert_eq!(outcome(1, Refusal::not_applied(Code::Overloaded, "")), Outcome::Unknown);

@@ -89,6 +89,19 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Adds the heads of keys that follow each other. One read of their range costs far less than one for each.
+    fn neighbours(&mut self, group: GroupId, keys: &[Bytes]) {
+        let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return };
+        let end = layout::after(last);
+        let is_ready = self.engine.fetch_range(group, Range::new(first, Some(&end)), keys.len());
+        if self.note(group, is_ready) {
+            // That read may have ended early.
+            for key in keys {
+                self.key(group, key.clone(), false);
+            }
+        }
+    }
+
     /// Adds data keys, each with whether its value is read.
     fn operations(
         &mut self,
@@ -173,10 +186,7 @@ pub(crate) fn fetch_entries(
             match command {
                 Command::Operations(command) => {
                     if let Action::DeleteListed(listed) = &command.operations[0].action {
-                        listed
-                            .data_keys
-                            .iter()
-                            .for_each(|key| fetcher.key(group, key.clone(), false));
+                        fetcher.neighbours(group, &listed.data_keys);
                     }
                     let operations = command.operations.into_iter();
                     let keys = operations.map(|each| {

@@ -124,6 +124,9 @@ impl<W> Worker<W> {
             let place = places.next().unwrap_or_default();
             let waiter = || Waiter::Part { gathering, position: place };
             let answer = match limit.take(self, operation) {
+                Err(refusal) if operation.is_write() => {
+                    Some(Err(Refusal::not_applied(refusal.code, refusal.detail)))
+                }
                 Err(refusal) => Some(Err(refusal)),
                 // Otherwise this write would be remembered under its idempotency key. When the client repeats the batch, the refused write
                 // would be executed after it.

@@ -123,6 +123,25 @@ fn each_node_and_a_router_answer_as_the_contract_says() -> Result<()> {
 }
 
 #[test]
+fn an_expire_beyond_the_limit_of_a_batch_is_not_applied_on_any_node() -> Result<()> {
+    let cluster = Cluster::start(3, 3, |_, options| options)?;
+    cluster.await_feature_level()?;
+    let mut client = cluster.node(0).client();
+    let put = || Ok((client.put("large", &vec![0; 6 << 20])?.status == 200).then_some(()));
+    wait_until("the put", PATIENCE, put)?;
+    let ops = vec![json!({"op": "expire", "key": "large", "ttl": "1h"}); 3];
+    for node in 0..3 {
+        let refused = wait_until("the refusal", PATIENCE, || {
+            let answer =
+                send(&mut cluster.node(node).client(), "POST", "/v1/batch", &json!({"ops": ops}))?;
+            Ok(Some(answer.json()["results"][2].take()).filter(|last| last["status"] == 413))
+        })?;
+        assert_eq!(refused["outcome"], "not_applied", "node {node}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_write_that_tells_something_about_the_value_needs_read_too() -> Result<()> {
     let routed = Routed::start(|options| options)?;
     let grants = json!([{"prefix": "", "allow": ["write"]}, {"prefix": "both", "allow": ["read"]}]);

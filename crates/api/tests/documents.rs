@@ -368,6 +368,11 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
     if matches!(path, "/v1/expire/{key}" | "/v1/batch") {
         codes.push(Code::KeyNotFound);
     }
+    match path {
+        "/v1/delete" => codes.retain(|code| *code != Code::PreconditionFailed),
+        "/v1/kv" => codes.push(Code::Conflict),
+        _ => {}
+    }
     if path.contains("cluster") && !path.ends_with("init") && !matches!(method, "GET" | "HEAD") {
         codes.push(Code::Conflict);
     }

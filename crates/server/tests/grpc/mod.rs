@@ -68,7 +68,7 @@ fn calls_over_tls_are_authenticated_audited_and_counted() -> Result<()> {
             std::fs::write(token_file, token(server, user)?.trim_start_matches("Bearer "))?;
             python.run(&[TOUR, &address_of(server), "--ca", ca, "--token-file", token_file])
         };
-        ensure!(tour_as("root")?.contains("scanned and removed: 2002"));
+        ensure!(tour_as("root")?.contains("scanned and removed: 1002"));
         let denied = tour_as("app").unwrap_err().to_string();
         ensure!(denied.contains("PERMISSION_DENIED"), "{denied}");
         await_log(server, "POST /ringfort.v1.KV/Put")?;

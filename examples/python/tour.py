@@ -112,7 +112,7 @@ def folders(kv: KVStub) -> None:
 
 
 def many_keys(kv: KVStub) -> None:
-    """Writes 2,000 keys in atomic batches, deletes a range, and removes the rest while it scans it."""
+    """Writes 2,000 keys in atomic batches, deletes a range, and removes the rest in a scan."""
     for tag in (b"x", b"y"):
         batch = kv_pb2.BatchRequest(atomic=True)
         for number in range(1000):

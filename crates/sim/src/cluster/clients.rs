@@ -231,9 +231,7 @@ impl Run {
 
     /// Starts the clients at different times.
     pub(super) fn start_clients(&mut self) {
-        if self.options.counters {
-            self.queue.push(self.now, Event::Client { client: sweeper::CLIENT, wake: Wake::Think });
-        }
+        self.start_sweeper();
         for client in 0..self.mix.clients {
             let at = self.now + self.random.below(SECOND);
             self.queue.push(at, Event::Client { client, wake: Wake::Think });

@@ -125,6 +125,12 @@ impl Sweeper {
 }
 
 impl Run {
+    pub(super) fn start_sweeper(&mut self) {
+        if self.options.counters {
+            self.queue.push(self.now, Event::Client { client: CLIENT, wake: Wake::Think });
+        }
+    }
+
     /// Sends the next request, or the same one again.
     pub(super) fn wake_sweeper(&mut self, wake: Wake) {
         let sweeper = &mut self.clients.sweeper;

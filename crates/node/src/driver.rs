@@ -479,6 +479,12 @@ impl<W: Waiter> Driver<W> {
         self.outputs.extend(others);
     }
 
+    /// Counters of the transactions that this worker has coordinated.
+    #[must_use]
+    pub fn txn_stats(&self) -> crate::TxnStats {
+        self.coordinator.txn_stats()
+    }
+
     /// Whether a turn has work to do.
     #[must_use]
     pub fn has_work(&self) -> bool {

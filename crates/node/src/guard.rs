@@ -31,6 +31,18 @@ pub enum NodeGuard {
     StreamsHaveNoGaps,
     /// A stream sends items only while its reader gives credit.
     StreamsNeedCredit,
+    /// A listing waits for the locks in its range.
+    ListingsWaitForLocks,
+    /// A transaction that only reads compares two passes.
+    SnapshotsReadTwice,
+    /// An old lock is dropped only if its home says that it is aborted.
+    LocksAskTheirHome,
+    /// A commit is remembered until all its locks have ended.
+    CommitsOutlastLocks,
+    /// A transaction keeps its shared locks until it is decided.
+    SharedLocksLast,
+    /// A transaction whose decision may have been logged is not aborted.
+    DoubtIsNoAbort,
 }
 
 /// Which guards are in place.

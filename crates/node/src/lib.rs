@@ -165,7 +165,7 @@ pub use catch_up::{CatchUp, Reputation};
 pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
-pub use coordinator::{
+pub use coordinator::{TxnStats, 
     CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats, Wait,
     WaitId, WaitResult, Waited, Waiter,
 };

@@ -74,6 +74,10 @@ impl<W> Pending<W> {
         ticket
     }
 
+    pub(crate) fn deadline(&self, ticket: Ticket) -> Option<Monotonic> {
+        self.waiting.get(&ticket).map(|waiting| waiting.deadline)
+    }
+
     pub(crate) fn contains(&self, ticket: Ticket) -> bool {
         self.waiting.contains_key(&ticket)
     }
@@ -162,6 +166,16 @@ fn refusal_of(why: Unsuitable) -> Refusal {
     Refusal::not_applied(code, detail)
 }
 
+const LOCKED: &str = "a transaction has kept the key locked until the request's time passed";
+
+/// The reply that a shard has turned into this refusal, if the state of a key was the reason.
+pub(crate) fn failure_of(refusal: &Refusal) -> Option<Reply> {
+    use Unsuitable::{Absent, NotANumber, OutOfBounds, Overflow};
+    let (current, operation) = (refusal.current_version?, refusal.failed_op);
+    let why = [Absent, NotANumber, Overflow, OutOfBounds].into_iter().find(|why| refusal_of(*why).detail == refusal.detail);
+    Some(why.map_or(Reply::PreconditionFailed { current, operation }, |why| Reply::Unsuitable { why, current, operation }))
+}
+
 /// The result of an applied command.
 pub(crate) fn result_of(answer: Answer) -> RequestResult {
     let Answer { reply, replayed } = answer;
@@ -184,6 +198,10 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
             Code::TooLarge,
             "the values that the batch reads are too much for one answer",
         ),
+        Reply::Locked { operation: None } => Refusal::not_applied(Code::Timeout, LOCKED),
+        Reply::Locked { operation } => Refusal { failed_op: operation, ..Refusal::not_applied(Code::Conflict, LOCKED) },
+        Reply::TooManyLocks => Refusal::not_applied(Code::Overloaded, "the shard has too many locks, or too many requests that wait for one"),
+        Reply::Undecided => Refusal::not_applied(Code::Conflict, "the transaction is not known to be aborted"),
         Reply::Mismatch => Refusal::not_applied(
             Code::IdempotencyMismatch,
             "this Idempotency-Key was used for another request on the same key, or this sequence number for another request",

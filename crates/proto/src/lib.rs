@@ -39,6 +39,7 @@ mod response;
 mod stages;
 mod stream;
 mod weight;
+mod txn;
 
 pub use error::{DecodeError, Reason};
 pub use frame::{

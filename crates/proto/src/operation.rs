@@ -27,6 +27,7 @@ impl From<Operation> for peer::Operation {
                 What::Increment(peer::Increment { by, min, max, ttl_ms, condition })
             }
             Operation::Expire { .. } => What::Expire(peer::Expire { ttl_ms, condition }),
+            Operation::Check { .. } => What::Check(peer::Check { condition }),
             Operation::DeleteListed { listed, .. } => What::DeleteListed(peer::DeleteListed {
                 range: listed.range,
                 keys: listed.keys.iter().map(Key::to_bytes).collect(),
@@ -65,6 +66,7 @@ impl TryFrom<peer::Operation> for Operation {
                     condition: condition_of_wire(condition)?,
                 }
             }
+            What::Check(check) => Self::Check { key, condition: condition_of_wire(check.condition)? },
             What::DeleteListed(wire) => Self::DeleteListed { key, listed: listed(wire)?.into() },
             What::Expire(peer::Expire { ttl_ms, condition }) => Self::Expire {
                 key,

@@ -89,6 +89,7 @@ impl From<Request> for What {
                 operations: operations.into_iter().map(|(_, operation)| operation.into()).collect(),
                 identity: identity_to_wire(identity),
             }),
+            Request::Txn(txn) => Self::Txn(crate::txn::to_wire(*txn).into()),
             Request::List { list, shards } => Self::List(Box::new(list_to_wire(list, &shards))),
         }
     }
@@ -109,6 +110,7 @@ impl TryFrom<What> for Request {
                 atomic: true,
                 identity: identity_of_wire(wire.identity)?,
             }),
+            What::Txn(wire) => Self::Txn(Box::new(crate::txn::of_wire(*wire)?)),
             What::Part(wire) => part(wire)?,
             What::List(mut wire) => {
                 let shards = shards_of_wire("list.shards", std::mem::take(&mut wire.shards))?;
@@ -131,7 +133,7 @@ fn write(wire: peer::Write) -> Result<Write, DecodeError> {
     Ok(Write { operation, identity: identity_of_wire(wire.identity)? })
 }
 
-fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, DecodeError> {
+pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, DecodeError> {
     if !(1..=BATCH_OPERATIONS_MAX).contains(&wire.len()) {
         return Err(DecodeError::invalid(
             "operations.operations",

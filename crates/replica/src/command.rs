@@ -5,6 +5,7 @@
 //! payload    format(1) = 1   level(1)   stamp(8)   command…
 //! command    01 operations   flags(1)  identity  count(v)  operation…
 //!            03 expire       count(v)  { data key(v,…)  version(8) }…
+//!            04 step of a transaction, see `txn_command.rs`
 //! flags      bit 0: atomic
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
@@ -17,6 +18,7 @@
 //!            05 increment    ttl  by(8)  min(8)  max(8)
 //!            06 set ttl      ttl
 //!            07 delete listed   range(8)  more(1)  count(v)  data key(v,…)…
+//!            08 check
 //! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
 //!            05 value is     value(v,…)
@@ -31,12 +33,17 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use ringfort_request::{Condition, Identity, Operation, Step};
+use bytes::{BufMut, Bytes, BytesMut};
+use ringfort_request::{Condition, Identity, Operation, Step, TxnStep};
 use ringfort_types::idempotency::written_otherwise;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
+use crate::txn_command;
+pub use read::{DecodeError, PayloadReader};
+pub(crate) use read::{read_bytes, read_count, read_varint};
+
+mod read;
 
 /// The version of the payload format.
 pub const FORMAT: u8 = 1;
@@ -140,6 +147,8 @@ pub enum Action {
     },
     /// Sets the time to live in milliseconds, or removes it.
     SetTtl(Option<u64>),
+    /// Only tests the condition.
+    Check,
     /// Removes other keys, for the delete of a range.
     DeleteListed(Box<Listed>),
 }
@@ -186,6 +195,8 @@ pub struct Operations {
     pub fingerprint: u128,
     /// At least one operation; exactly one if not atomic.
     pub operations: Vec<CommandOperation>,
+    /// They are prepared, or they decide a transaction.
+    pub step: Option<Box<TxnStep>>,
 }
 
 /// A command.
@@ -196,6 +207,8 @@ pub enum Command {
     /// Removes keys if they still have the given versions, and from level 5 also if their deadlines have passed. Without keys, it only
     /// writes a time stamp.
     Expire(Vec<(Bytes, Version)>),
+    /// A step of a transaction that has no operations.
+    Release(TxnStep),
 }
 
 /// Builds payloads, one after another.
@@ -241,11 +254,19 @@ impl PayloadBuilder {
     ) {
         let out = self.begin_command();
         out.put_u8(1);
-        out.put_u8(u8::from(atomic));
-        put_identity(out, identity);
-        put_varint(out, operations.len() as u64);
-        for operation in operations {
-            put_operation(out, namespace, operation);
+        put_operations(out, namespace, identity, atomic, operations);
+    }
+
+    /// Adds a step of a transaction.
+    ///
+    /// # Panics
+    /// The step is not one for the log.
+    pub fn step(&mut self, namespace: NamespaceId, step: &TxnStep, identity: &CommandIdentity, operations: &[Operation]) {
+        let out = self.begin_command();
+        out.put_u8(4);
+        txn_command::put(out, step);
+        if !step.is_release() {
+            put_operations(out, namespace, identity, true, operations);
         }
     }
 
@@ -286,6 +307,27 @@ impl PayloadBuilder {
     }
 }
 
+/// The hash by which the retry of a transaction is recognised.
+#[must_use]
+pub fn fingerprint(operations: &[Operation]) -> u128 {
+    let (mut hasher, mut out) = (xxhash_rust::xxh3::Xxh3::with_seed(2), BytesMut::new());
+    for operation in operations {
+        out.clear();
+        put_operation(&mut out, NamespaceId::default(), operation);
+        hasher.update(&out);
+    }
+    hasher.digest128()
+}
+
+fn put_operations(out: &mut BytesMut, namespace: NamespaceId, identity: &CommandIdentity, atomic: bool, operations: &[Operation]) {
+    out.put_u8(u8::from(atomic));
+    put_identity(out, identity);
+    put_varint(out, operations.len() as u64);
+    for operation in operations {
+        put_operation(out, namespace, operation);
+    }
+}
+
 fn put_identity(out: &mut BytesMut, identity: &CommandIdentity) {
     match identity {
         CommandIdentity::None => out.put_u8(0),
@@ -315,6 +357,7 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::Increment { .. } => (5, true),
         Operation::Expire { .. } => (6, true),
         Operation::DeleteListed { .. } => (7, false),
+        Operation::Check { .. } => (8, false),
     };
     out.put_u8(kind);
     put_condition(out, operation.condition());
@@ -364,213 +407,15 @@ fn put_condition(out: &mut BytesMut, condition: &Condition) {
     }
 }
 
-fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.put_slice(bytes);
 }
 
-fn put_varint(out: &mut BytesMut, mut value: u64) {
+pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8((value & 0x7f) as u8 | 0x80);
         value >>= 7;
     }
     out.put_u8((value & 0x7f) as u8);
-}
-
-/// Why this executable cannot read a payload. The replica must stop, because other replicas may
-/// have applied the entry.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    /// The format or feature level is newer.
-    #[error(
-        "the entry has format {format} and feature level {level}, but this executable supports only format {FORMAT} and levels up to {known}: start a newer one"
-    )]
-    Newer {
-        /// The format of the payload.
-        format: u8,
-        /// The feature level of the payload.
-        level: FeatureLevel,
-        /// The newest level that this executable knows.
-        known: FeatureLevel,
-    },
-    /// The payload is malformed.
-    #[error("the entry is malformed at byte {0}")]
-    Malformed(usize),
-}
-
-/// Reads the time stamp and the commands of a payload.
-#[derive(Debug)]
-pub struct PayloadReader {
-    /// The shard's time when the leader proposed the entry.
-    pub stamp: ShardTime,
-    /// The feature level by which the entry is applied.
-    pub level: FeatureLevel,
-    rest: Bytes,
-    total: usize,
-}
-
-impl PayloadReader {
-    /// Reads the header of a payload with a feature level of at most `known`.
-    ///
-    /// # Errors
-    /// The header is malformed or of a newer format or level.
-    pub fn new(mut payload: Bytes, known: FeatureLevel) -> Result<Self, DecodeError> {
-        let total = payload.len();
-        if total < HEADER_BYTES {
-            return Err(DecodeError::Malformed(total));
-        }
-        let (format, level) = (payload.get_u8(), FeatureLevel(payload.get_u8()));
-        if format != FORMAT || level > known {
-            return Err(DecodeError::Newer { format, level, known });
-        }
-        let stamp = ShardTime(payload.get_u64_le());
-        Ok(Self { stamp, level, rest: payload, total })
-    }
-
-    /// The next command; `None` at the end.
-    ///
-    /// # Errors
-    /// The command is malformed.
-    pub fn command(&mut self) -> Result<Option<Command>, DecodeError> {
-        if self.rest.is_empty() {
-            return Ok(None);
-        }
-        let command = read_command(&mut self.rest);
-        command.map(Some).ok_or(DecodeError::Malformed(self.total - self.rest.len()))
-    }
-}
-
-fn read_command(rest: &mut Bytes) -> Option<Command> {
-    match rest.try_get_u8().ok()? {
-        1 => read_operations(rest).map(Command::Operations),
-        3 => {
-            let count = read_count(rest, 9)?;
-            let due = (0..count)
-                .map(|_| Some((read_data_key(rest)?, Version(rest.try_get_u64_le().ok()?))));
-            due.collect::<Option<Vec<_>>>().map(Command::Expire)
-        }
-        _ => None,
-    }
-}
-
-fn read_operations(rest: &mut Bytes) -> Option<Operations> {
-    let flags = rest.try_get_u8().ok()?;
-    let identity = read_identity(rest)?;
-    let encoded = rest.clone();
-    let count = read_count(rest, 4)?;
-    let operations = (0..count).map(|_| read_operation(rest)).collect::<Option<Vec<_>>>()?;
-    let atomic = flags == 1;
-    if flags > 1 || operations.is_empty() || (operations.len() > 1 && !atomic) {
-        return None;
-    }
-    let fingerprint = match (&identity, &operations[0].action) {
-        (CommandIdentity::None, _) => 0,
-        // A retry lists other keys.
-        (_, Action::DeleteListed(listed)) => listed.range.into(),
-        // The seed distinguishes an atomic batch of one operation from a single operation.
-        _ => xxhash_rust::xxh3::xxh3_128_with_seed(
-            &encoded[..encoded.len() - rest.len()],
-            u64::from(flags),
-        ),
-    };
-    Some(Operations { atomic, identity, fingerprint, operations })
-}
-
-fn read_identity(rest: &mut Bytes) -> Option<CommandIdentity> {
-    match rest.try_get_u8().ok()? {
-        0 => Some(CommandIdentity::None),
-        1 => {
-            let (principal, key) = (read_bytes(rest)?, read_bytes(rest)?);
-            let fits =
-                principal.len() <= usize::from(u16::MAX) && key.len() <= usize::from(u8::MAX);
-            let position = rest.try_get_u16_le().ok()?;
-            fits.then_some(CommandIdentity::Key { principal, key, position })
-        }
-        3 => Some(CommandIdentity::Session(SessionWrite {
-            principal: read_bytes(rest)?,
-            session: SessionId(rest.try_get_u64_le().ok()?),
-            sequence: read_varint(rest)?,
-            lowest_open: read_varint(rest)?,
-            position: rest.try_get_u16_le().ok()?,
-        })),
-        _ => None,
-    }
-}
-
-fn read_operation(rest: &mut Bytes) -> Option<CommandOperation> {
-    let kind = rest.try_get_u8().ok()?;
-    let condition = read_condition(rest)?;
-    let data_key = read_data_key(rest)?;
-    let action = match kind {
-        1 => Action::Get,
-        2 => Action::Put { ttl_ms: ttl_of(read_varint(rest)?), value: read_bytes(rest)? },
-        3 => Action::Delete,
-        4 => Action::PutKeepingTtl(read_bytes(rest)?),
-        5 => {
-            let ttl_ms = ttl_of(read_varint(rest)?);
-            let mut number = || rest.try_get_i64_le().ok();
-            Action::Increment {
-                ttl_ms,
-                step: Step { by: number()?, min: number()?, max: number()? },
-            }
-        }
-        6 => Action::SetTtl(ttl_of(read_varint(rest)?)),
-        7 => {
-            let (range, more) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()? != 0);
-            let count = read_count(rest, 1 + DATA_PREFIX_BYTES)?;
-            let data_keys = (0..count).map(|_| read_data_key(rest)).collect::<Option<_>>()?;
-            Action::DeleteListed(Box::new(Listed { range, data_keys, more }))
-        }
-        _ => return None,
-    };
-    Some(CommandOperation { data_key, condition, action })
-}
-
-fn ttl_of(ms: u64) -> Option<u64> {
-    (ms > 0).then_some(ms)
-}
-
-fn read_condition(rest: &mut Bytes) -> Option<Condition> {
-    Some(match rest.try_get_u8().ok()? {
-        0 => Condition::Always,
-        1 => Condition::Exists,
-        2 => Condition::Absent,
-        3 => Condition::VersionIn(read_versions(rest)?),
-        4 => Condition::VersionNotIn(read_versions(rest)?),
-        5 => Condition::ValueIs(read_bytes(rest)?[..].into()),
-        _ => return None,
-    })
-}
-
-fn read_versions(rest: &mut Bytes) -> Option<Box<[Version]>> {
-    let count = read_count(rest, 8)?;
-    (0..count).map(|_| rest.try_get_u64_le().ok().map(Version)).collect()
-}
-
-fn read_data_key(rest: &mut Bytes) -> Option<Bytes> {
-    read_bytes(rest).filter(|key| key.len() > DATA_PREFIX_BYTES && key[0] == crate::layout::DATA)
-}
-
-/// Reads the number of items that have at least `bytes_min` bytes each. Limited by the remaining
-/// bytes, so that memory can be allocated for it.
-fn read_count(rest: &mut Bytes, bytes_min: usize) -> Option<usize> {
-    let count = usize::try_from(read_varint(rest)?).ok()?;
-    (count <= rest.len() / bytes_min).then_some(count)
-}
-
-fn read_bytes(rest: &mut Bytes) -> Option<Bytes> {
-    let len = usize::try_from(read_varint(rest)?).ok()?;
-    (len <= rest.len()).then(|| rest.split_to(len))
-}
-
-fn read_varint(rest: &mut Bytes) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = rest.try_get_u8().ok()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }

@@ -195,6 +195,7 @@ pub(crate) fn fetch_entries(
                     });
                     fetcher.operations(group, &command.identity, keys);
                 }
+                Command::Release(_) => {}
                 Command::Expire(due) => {
                     due.into_iter().for_each(|(key, _)| fetcher.key(group, key, false));
                 }

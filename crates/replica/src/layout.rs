@@ -10,6 +10,8 @@
 //!   04 session(8) principal…                  session: lowest open sequence, deadline, open answers
 //!   05 session(8) principal… sequence(8)      answers that are too long for the record of their session
 //!   06 deadline(8) key of kind 03 or 04…      when to delete that key: empty
+//!   07 home(4) term(8) number(8)              the lock of a transaction, see `locks.rs`
+//!   08 home(4) term(8) number(8)              a commit that this shard has decided: the locks in other shards
 //! ```
 //!
 //! Numbers in keys are big endian, so that their byte order is the numeric order. Numbers in values
@@ -17,6 +19,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ringfort_engine::ValueHead;
+use ringfort_request::TxnId;
 use ringfort_types::{NamespaceId, SessionId, ShardTime, Version};
 
 /// The key of the meta record.
@@ -30,6 +33,10 @@ const IDEMPOTENCY: u8 = 3;
 const SESSION: u8 = 4;
 const SESSION_ANSWER: u8 = 5;
 const FORGET: u8 = 6;
+/// First byte of the keys of locks.
+pub(crate) const LOCK: u8 = 7;
+/// First byte of the keys of commits.
+pub(crate) const COMMIT: u8 = 8;
 
 /// Length of a data key before the client's key.
 pub(crate) const DATA_PREFIX_BYTES: usize = 5;
@@ -198,6 +205,13 @@ pub(crate) fn parse_forget_key(key: &[u8]) -> Option<(ShardTime, &[u8])> {
     let rest = key.strip_prefix(&[FORGET])?;
     let (due, key) = rest.split_first_chunk()?;
     Some((ShardTime(u64::from_be_bytes(*due)), key))
+}
+
+/// The key of a transaction's lock or commit.
+pub(crate) fn txn_key(kind: u8, id: TxnId) -> Bytes {
+    let mut out = BytesMut::from(&[kind][..]);
+    crate::txn_command::put_id(&mut out, id);
+    out.freeze()
 }
 
 fn time_prefix(space: u8, time: ShardTime) -> [u8; 9] {

@@ -39,6 +39,8 @@
 //!   remembered. A key with and without surrounding quotes is the same key. When the memory for
 //!   remembered answers is full, new writes with a key are refused; answers are never forgotten early.
 //!   A repeated write of a session gets its first answer or is refused, while the shard knows the session.
+//! - **Locks.** A locked key neither changes nor expires until its lock is resolved. No linearizable read shows a key that a
+//!   transaction may have changed. A decision counts only in an entry of the term of its attempt.
 //! - **Creation and removal.** A node creates or removes a replica only when it is instructed to,
 //!   never because of a message. The new replica has a higher id than all replicas of the group that
 //!   the node had before, and sends nothing until its creation is durable. A replica is removed only
@@ -51,6 +53,7 @@ pub mod command;
 mod fetch;
 mod interface;
 mod layout;
+mod locks;
 mod machine;
 mod meta;
 mod read;
@@ -58,6 +61,7 @@ mod replica;
 mod retry;
 mod session;
 mod staged;
+mod txn_command;
 
 pub use fetch::{Fetcher, fetch_key, fetch_list};
 pub use interface::{ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
@@ -68,5 +72,6 @@ pub use machine::{
 pub use read::{ListPage, ListQuery, ReadResult};
 pub use replica::{
     ClockMark, CommandMemory, Evictable, EvictionPlace, LargestPuts, Milestones, ProbeOutcome,
-    Replica,
+    HeldLock, Replica, Submitted,
 };
+pub use retry::encode_reply;

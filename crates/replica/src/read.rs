@@ -10,6 +10,7 @@ use ringfort_request::{Found, Item};
 use ringfort_types::{GroupId, Key, NamespaceId, ShardTime, Version};
 
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
+use crate::locks::Locks;
 use crate::machine::MachineError;
 
 /// The result of reading a key.
@@ -17,24 +18,26 @@ use crate::machine::MachineError;
 pub enum ReadResult {
     /// The value, or `None` if the key does not exist.
     Found(Option<Found>),
-    /// The deadline has passed only by this replica's clock. Before a linearizable read is
-    /// answered, a time stamp must be replicated.
+    /// The deadline has passed only by this replica's clock, or a transaction may have changed the
+    /// key. A linearizable read has to go through the log.
     Due,
 }
 
 /// The times that decide whether a key has expired.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
+pub(crate) struct Times<'a> {
     /// The newest applied time stamp.
     pub(crate) applied: ShardTime,
     /// The shard's time by this replica's clock, which is at least `applied`.
     pub(crate) now: ShardTime,
+    /// A locked key does not expire.
+    pub(crate) locks: &'a Locks,
 }
 
-impl Times {
+impl Times<'_> {
     /// Whether a key with this deadline has expired.
-    fn is_expired(self, due: Option<ShardTime>) -> bool {
-        due.is_some_and(|due| due <= self.applied)
+    fn is_expired(self, data_key: &[u8], due: Option<ShardTime>) -> bool {
+        due.is_some_and(|due| due <= self.applied) && self.locks.of_key(data_key).is_none()
     }
 }
 
@@ -44,14 +47,17 @@ pub(crate) fn get(
     group: GroupId,
     namespace: NamespaceId,
     key: &Key,
-    times: Times,
+    times: Times<'_>,
 ) -> Result<ReadResult, MachineError> {
     let data_key = short_data_key(namespace, key.as_bytes());
+    if times.locks.of_key(data_key.as_slice()).is_some_and(|lock| lock.is_write) {
+        return Ok(ReadResult::Due);
+    }
     let Some(stored) = engine.get(group, data_key.as_slice())? else {
         return Ok(ReadResult::Found(None));
     };
     let (head, len) = Head::decode(&stored).ok_or(MachineError::Malformed("value"))?;
-    if times.is_expired(head.due) {
+    if times.is_expired(data_key.as_slice(), head.due) {
         return Ok(ReadResult::Found(None));
     }
     if head.due.is_some_and(|due| due <= times.now) {
@@ -66,12 +72,12 @@ pub(crate) fn get_applied(
     group: GroupId,
     namespace: NamespaceId,
     key: &Key,
-    times: Times,
+    times: Times<'_>,
 ) -> Result<Option<Found>, MachineError> {
     let data_key = short_data_key(namespace, key.as_bytes());
     let Some(stored) = engine.get(group, data_key.as_slice())? else { return Ok(None) };
     let (head, len) = Head::decode(&stored).ok_or(MachineError::Malformed("value"))?;
-    let is_there = !times.is_expired(head.due);
+    let is_there = !times.is_expired(data_key.as_slice(), head.due);
     Ok(is_there.then(|| found(&head, stored, len, times.now)))
 }
 
@@ -187,7 +193,7 @@ pub(crate) fn list(
     engine: &dyn StorageEngine,
     group: GroupId,
     query: &ListQuery,
-    times: Times,
+    times: Times<'_>,
 ) -> Result<ListPage, MachineError> {
     let (start, end) = bounds(query);
     let mut listed = ListPage::default();
@@ -199,7 +205,7 @@ pub(crate) fn list(
         listed.records += 1;
         let is_last = listed.records >= query.records_max;
         let head = Head::of_stored(stored).map(|(head, _)| head);
-        let is_gone = head.is_some_and(|head| times.is_expired(head.due));
+        let is_gone = head.is_some_and(|head| times.is_expired(data_key, head.due));
         if is_gone && !is_last {
             return ScanControl::Continue;
         }

@@ -25,6 +25,16 @@ const NO_OPERATION: u16 = u16::MAX;
 pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Bytes> {
     let mut out = BytesMut::with_capacity(32);
     out.put_u128_le(fingerprint);
+    put_reply(out, reply)
+}
+
+/// Encodes the results or the failure of other shards for a [`Decision`](ringfort_request::Decision). Empty for a refusal.
+#[must_use]
+pub fn encode_reply(reply: &Reply) -> Bytes {
+    put_reply(BytesMut::new(), reply).unwrap_or_default()
+}
+
+fn put_reply(mut out: BytesMut, reply: &Reply) -> Option<Bytes> {
     match reply {
         Reply::Done(done) => put_done(&mut out, done),
         Reply::All(all) => {
@@ -48,6 +58,7 @@ pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Byte
             out.put_slice(next_after.as_ref().map_or(&[], Key::as_bytes));
         }
         Reply::TooLarge
+| Reply::Locked { .. } | Reply::TooManyLocks | Reply::Undecided
         | Reply::Mismatch
         | Reply::SessionExpired
         | Reply::SessionFull
@@ -110,6 +121,10 @@ fn put_done(out: &mut BytesMut, done: &Done) {
 pub(crate) fn decode_remembered(bytes: Bytes) -> Option<(u128, Reply)> {
     let mut rest = bytes;
     let fingerprint = rest.try_get_u128_le().ok()?;
+    Some((fingerprint, decode_reply(rest)?))
+}
+
+pub(crate) fn decode_reply(mut rest: Bytes) -> Option<Reply> {
     let reply = match *rest.first()? {
         5 => {
             rest.advance(1);
@@ -145,7 +160,7 @@ pub(crate) fn decode_remembered(bytes: Bytes) -> Option<(u128, Reply)> {
         }
         _ => Reply::Done(get_done(&mut rest)?),
     };
-    rest.is_empty().then_some((fingerprint, reply))
+    rest.is_empty().then_some(reply)
 }
 
 fn get_done(rest: &mut Bytes) -> Option<Done> {

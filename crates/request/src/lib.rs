@@ -18,11 +18,12 @@ mod response;
 mod stages;
 mod stream;
 mod trace;
+mod txn;
 
 pub use code::Code;
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
-pub use refusal::Refusal;
+pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged};
 pub use ringfort_types::request::{
@@ -32,3 +33,4 @@ pub use ringfort_types::request::{
 pub use stages::{Stage, Stages};
 pub use stream::{Credit, Scan, StreamEvent};
 pub use trace::{Trace, TraceParent};
+pub use txn::{Decision, TXN_KEYS_MAX, TxnId, TxnRequest, TxnStep};

@@ -63,6 +63,13 @@ pub enum Operation {
         /// The condition.
         condition: Condition,
     },
+    /// A check of a transaction. Its result is a [`Done::Put`] with the key's version, which is 0 if the key is absent.
+    Check {
+        /// The key.
+        key: Key,
+        /// The condition.
+        condition: Condition,
+    },
     /// Removes the keys that a shard has listed for the delete of a range. Only nodes make it, and never as a part of a batch.
     DeleteListed {
         /// A key that stands for the shard. It is neither read nor changed.
@@ -83,7 +90,17 @@ impl Operation {
             | Self::PutKeepingTtl { key, .. }
             | Self::Increment { key, .. }
             | Self::Expire { key, .. }
-            | Self::DeleteListed { key, .. } => key,
+            | Self::Check { key, .. }
+| Self::DeleteListed { key, .. } => key,
+        }
+    }
+
+    /// The keys that it reads or changes.
+    #[must_use]
+    pub fn keys(&self) -> &[Key] {
+        match self {
+            Self::DeleteListed { listed, .. } => &listed.keys,
+            _ => std::slice::from_ref(self.key()),
         }
     }
 
@@ -96,7 +113,8 @@ impl Operation {
             | Self::Delete { condition, .. }
             | Self::PutKeepingTtl { condition, .. }
             | Self::Increment { condition, .. }
-            | Self::Expire { condition, .. } => condition,
+            | Self::Check { condition, .. }
+| Self::Expire { condition, .. } => condition,
         }
     }
 
@@ -108,7 +126,8 @@ impl Operation {
             | Self::Delete { condition, .. }
             | Self::PutKeepingTtl { condition, .. }
             | Self::Increment { condition, .. }
-            | Self::Expire { condition, .. } => Some(condition),
+            | Self::Check { condition, .. }
+| Self::Expire { condition, .. } => Some(condition),
         }
     }
 
@@ -121,6 +140,7 @@ impl Operation {
             | Self::Delete { .. }
             | Self::Increment { .. }
             | Self::Expire { .. }
+            | Self::Check { .. }
             | Self::DeleteListed { .. } => None,
         }
     }
@@ -133,6 +153,7 @@ impl Operation {
             Self::Get { .. }
             | Self::Delete { .. }
             | Self::PutKeepingTtl { .. }
+            | Self::Check { .. }
             | Self::DeleteListed { .. } => None,
         }
     }
@@ -149,7 +170,7 @@ impl Operation {
     /// Whether it may change the key.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        !matches!(self, Self::Get { .. })
+        !matches!(self, Self::Get { .. } | Self::Check { .. })
     }
 
     /// Whether its result tells something about the value, so that it needs the permission to read.

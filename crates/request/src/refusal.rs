@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use ringfort_types::{Outcome, Version};
+use ringfort_types::{Key, Outcome, Version};
 
 use crate::Code;
 
@@ -22,6 +22,17 @@ pub struct Refusal {
     pub failed_op: Option<usize>,
     /// This is the remembered response to an earlier request.
     pub replayed: bool,
+    /// For a transaction, once its protocol module has the refusal. `failed_op` then counts only checks, or only operations.
+    pub at_fault: Option<Box<AtFault>>,
+}
+
+/// The part of a transaction that is at fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AtFault {
+    /// Its key.
+    pub key: Key,
+    /// It is a check.
+    pub is_check: bool,
 }
 
 impl Refusal {
@@ -36,6 +47,7 @@ impl Refusal {
             current_version: None,
             failed_op: None,
             replayed: false,
+            at_fault: None,
         }
     }
 
@@ -61,6 +73,12 @@ impl Refusal {
         };
         let refusal = Self::not_applied(Code::PreconditionFailed, detail);
         Self { current_version: Some(current), ..refusal }
+    }
+
+    /// The name under which clients get `failed_op`.
+    #[must_use]
+    pub fn position_name(&self) -> &'static str {
+        if self.at_fault.as_ref().is_some_and(|it| it.is_check) { "failed_check" } else { "failed_op" }
     }
 
     /// Whether a shard remembers this refusal under the identity of the write. It then holds for all attempts.

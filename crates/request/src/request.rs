@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringfort_types::{Key, Monotonic, ShardId};
 
-use crate::{Consistency, Identity, Operation, Principal, Trace};
+use crate::{Consistency, Identity, Operation, Principal, Trace, TxnRequest};
 
 /// The context of a request: its sender, its deadline and its trace.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub struct Write {
 pub struct Batch {
     /// The operations: 1 to 1,000. Operations on one key take effect in order.
     pub operations: Vec<Operation>,
-    /// All operations take effect at one point, or none does. The protocol module has checked that all keys share one hash tag.
+    /// All operations take effect at one point, or none does. Except in a transaction, all keys share one hash tag.
     pub atomic: bool,
     /// Identifies each operation by its position, or an atomic batch as a whole.
     pub identity: Identity,
@@ -86,6 +86,8 @@ pub enum Request {
         /// The operations in order, each with its position in the batch.
         operations: Vec<(u16, Operation)>,
     },
+    /// A transaction, or one of its steps.
+    Txn(Box<TxnRequest>),
     /// One page of the keys of some shards.
     List {
         /// The listing.

@@ -12,6 +12,8 @@ pub enum KeyRequest {
     Write(Write),
     /// Several operations.
     Batch(Batch),
+    /// A transaction: its checks, and then its operations.
+    Txn(Batch),
     /// One page of a listing.
     List(List),
     /// A part of the delete of a range. It is no dry run.
@@ -25,6 +27,7 @@ impl KeyRequest {
         match self {
             Self::Get(_) | Self::List(_) => false,
             Self::Write(_) | Self::DeleteRange(_) => true,
+            Self::Txn(txn) => txn.operations.iter().any(Operation::is_write),
             Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
         }
     }
@@ -33,7 +36,7 @@ impl KeyRequest {
         match self {
             Self::Get(_) | Self::List(_) => None,
             Self::Write(Write { identity, .. })
-            | Self::Batch(Batch { identity, .. })
+            | Self::Batch(Batch { identity, .. }) | Self::Txn(Batch { identity, .. })
             | Self::DeleteRange(DeleteRange { identity, .. }) => Some(identity),
         }
     }
@@ -41,7 +44,7 @@ impl KeyRequest {
     /// The feature level that all nodes must have for it.
     pub(super) fn level(&self) -> FeatureLevel {
         let own = match (self, self.identity()) {
-            (Self::DeleteRange(_) | Self::List(List { reverse: true, .. }), _) => {
+            (Self::Txn(_) | Self::DeleteRange(_) | Self::List(List { reverse: true, .. }), _) => {
                 FeatureLevel::OPERATIONS
             }
             (_, Some(Identity::Session { .. })) => FeatureLevel::SESSIONS,
@@ -54,7 +57,7 @@ impl KeyRequest {
         match self {
             Self::Get(_) | Self::List(_) | Self::DeleteRange(_) => &[],
             Self::Write(write) => std::slice::from_ref(&write.operation),
-            Self::Batch(batch) => &batch.operations,
+            Self::Batch(batch) | Self::Txn(batch) => &batch.operations,
         }
     }
 }
@@ -76,6 +79,12 @@ impl Layout {
         shard_of_token(key.token(NamespaceId::default()), self.shards)
     }
 
+    /// The shard that decides a transaction. `None`: it has no operation.
+    #[must_use]
+    pub fn home_of(self, operations: &[Operation]) -> Option<ShardId> {
+        operations.iter().map(|operation| self.shard_of(operation.key())).max()
+    }
+
     /// The worker that owns a shard.
     #[inline]
     #[must_use]
@@ -89,6 +98,7 @@ impl Layout {
         let key = match request {
             KeyRequest::Get(get) => &get.key,
             KeyRequest::Write(write) => write.operation.key(),
+            KeyRequest::Txn(txn) => return self.home_of(&txn.operations).map(|home| self.worker_of(home)),
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
             KeyRequest::Batch(_) | KeyRequest::List(_) | KeyRequest::DeleteRange(_) => return None,
         };

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | a batch or a listing | the worker that took the request | [`parts`] |
 //! | a stream | the same; its producers also on other nodes | [`streams`] |
+//! | a transaction | the worker that leads its home | [`transactions`] |
 //! | the delete of a range | the same | [`range_deletes`] |
 //! | a wait for the feature level, after the check of the [session](sessions) | the same | [`levels`] |
 //! | a pass of eviction | the first worker | [`eviction`] |
@@ -26,13 +27,14 @@ mod range_deletes;
 mod sessions;
 mod streaming;
 mod streams;
+mod transactions;
 mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ringfort_proto::StreamId;
-use ringfort_request::{Code, Context, Refusal, Request, RequestResult, Response, StreamEvent};
+use ringfort_request::{Batch, TxnRequest, TxnStep, Code, Context, Refusal, Request, RequestResult, Response, StreamEvent};
 use ringfort_types::{ClusterId, Monotonic};
 
 pub use eviction::Shortage;
@@ -44,6 +46,8 @@ use parts::{Split, SplitRequests};
 use range_deletes::{RangeDeletes, Step};
 use streams::{Leaders, PageRead, Streams};
 pub use streams::{StreamInput, StreamStats};
+use transactions::{Sent, Transactions};
+pub use transactions::TxnStats;
 use waits::Waits;
 pub use waits::{Wait, WaitId, WaitResult, Waited};
 
@@ -52,7 +56,7 @@ use crate::guard::NodeGuard;
 use crate::measurement::Measurement;
 use crate::member::Member;
 use crate::space::Holdings;
-use crate::worker::{Worker, WorkerConfig};
+use crate::worker::{TxnAccess, Worker, WorkerConfig};
 
 /// A message between the coordinators of a node. Hosts only pass it on.
 #[derive(Clone, Debug)]
@@ -99,6 +103,7 @@ pub(crate) enum Effect<W> {
 enum Purpose {
     Stream(PageRead),
     RangeDelete(Step),
+    Txn(Sent),
 }
 
 /// The coordinator of one worker.
@@ -109,6 +114,7 @@ pub(crate) struct Coordinator<W> {
     split: SplitRequests<W>,
     streams: Streams,
     range_deletes: RangeDeletes<W>,
+    transactions: Transactions,
     /// The split requests of the coordinator itself, by their numbers.
     purposes: BTreeMap<u64, Purpose>,
     cluster: ClusterId,
@@ -134,6 +140,7 @@ impl<W: Waiter> Coordinator<W> {
             split: SplitRequests::new(number),
             streams: Streams::new(config),
             range_deletes: RangeDeletes::new(layout),
+            transactions: Transactions::new(layout, config),
             purposes: BTreeMap::new(),
             cluster,
             levels: LevelGate::new(config.requests_max, config.unapplied_bytes_max),
@@ -179,6 +186,7 @@ impl<W: Waiter> Coordinator<W> {
             Some(Purpose::Stream(read)) => {
                 self.streams.handle_page(now, read, result.and_then(Response::into_page));
             }
+            Some(Purpose::Txn(sent)) => self.transactions.handle_result(sent, result),
             Some(Purpose::RangeDelete(step)) => {
                 let answer = self.range_deletes.handle_result(now, step, result);
                 self.effects.extend(answer.map(|(waiter, whole)| Effect::Response(waiter, whole)));
@@ -235,7 +243,7 @@ impl<W: Waiter> Coordinator<W> {
         self.is_due
             || !self.effects.is_empty()
             || self.streams.has_work()
-            || self.range_deletes.has_requests()
+            || self.range_deletes.has_requests() || self.transactions.has_work()
     }
 
     /// When a turn is needed although no input arrives.
@@ -262,6 +270,15 @@ impl<W: Waiter> Coordinator<W> {
             self.scatter(now, worker, &context, split, W::internal());
             self.purposes.insert(self.split.last(), Purpose::RangeDelete(step));
         }
+        for (sent, context, request) in self.transactions.poll(now, &mut TxnAccess(worker)) {
+            let split = Split::single(self.layout, request.shard, Request::Txn(Box::new(request)));
+            self.scatter(now, worker, &context, split, W::internal());
+            self.purposes.insert(self.split.last(), Purpose::Txn(sent));
+        }
+    }
+
+    pub(crate) fn txn_stats(&self) -> TxnStats {
+        self.transactions.stats()
     }
 
     /// Tests the waits. Runs after the member's turn, and before its frames leave.
@@ -286,9 +303,13 @@ impl<W: Waiter> Coordinator<W> {
         let request = match request {
             KeyRequest::Get(get) => Request::Get(get),
             KeyRequest::Write(write) => Request::Write(write),
-            KeyRequest::Batch(batch) if batch.operations.is_empty() => {
+            KeyRequest::Batch(batch) | KeyRequest::Txn(batch) if batch.operations.is_empty() => {
                 let detail = "the batch has no operation";
                 return Some(Err(Refusal::not_applied(Code::InvalidArgument, detail)));
+            }
+            KeyRequest::Txn(Batch { operations, identity, .. }) => {
+                let shard = self.layout.home_of(&operations).unwrap_or_default();
+                Request::Txn(Box::new(TxnRequest { shard, step: TxnStep::Run, identity, operations }))
             }
             KeyRequest::Batch(batch) if batch.atomic => Request::Atomic(batch),
             KeyRequest::Batch(batch) => {

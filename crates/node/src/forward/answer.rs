@@ -175,6 +175,7 @@ fn answers(request: &Request, response: &Response) -> bool {
     match (request, response) {
         (Request::Get(_), Response::Read(_))
         | (Request::Write(_), Response::Operation(_) | Response::RangeDeleted(_)) => true,
+        (Request::Txn(txn), Response::Batch(results)) => results.len() >= txn.operations.len(),
         // An atomic batch that is not executed is refused as a whole.
         (Request::Atomic(batch), Response::Batch(results)) => {
             results.len() == batch.operations.len() && results.iter().all(Result::is_ok)

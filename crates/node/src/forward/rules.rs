@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::mem::size_of;
 
-use ringfort_request::{Consistency, Operation, Principal, Request, Trace};
+use ringfort_request::{TxnStep, Consistency, Operation, Principal, Request, Trace};
 use ringfort_retry::{Eligible, RetrySafety};
 use ringfort_types::{Monotonic, ShardId};
 
@@ -41,6 +41,13 @@ impl Forwardable for Request {
             Self::Get(_) | Self::List { .. } => return RetrySafety::Read,
             Self::Write(write) => (&write.identity, true),
             Self::Atomic(batch) => (&batch.identity, batch.operations.iter().any(writes)),
+            Self::Txn(txn) => match txn.step {
+                TxnStep::Run => (&txn.identity, txn.operations.iter().any(writes)),
+                // Its coordinator begins a new attempt instead.
+                TxnStep::Prepare { .. } => return RetrySafety::NotIdempotent,
+                // The others can be repeated at any time.
+                _ => return RetrySafety::Read,
+            },
             // A second execution would answer the read with what the first one wrote.
             Self::Operations { operations, .. } if writes_what_it_read(operations) => {
                 return RetrySafety::NotIdempotent;
@@ -56,7 +63,7 @@ impl Forwardable for Request {
         let consistency = match self {
             Self::Get(get) => get.consistency,
             Self::List { list, .. } => list.consistency,
-            Self::Write(_) | Self::Atomic(_) | Self::Operations { .. } => Consistency::Linearizable,
+            Self::Write(_) | Self::Atomic(_) | Self::Operations { .. } | Self::Txn(_) => Consistency::Linearizable,
         };
         match consistency {
             Consistency::Linearizable => Eligible::Leader,
@@ -72,6 +79,7 @@ impl Forwardable for Request {
             Self::Get(get) => get.key.as_bytes().len(),
             Self::Write(write) => of(&write.operation),
             Self::Atomic(batch) => batch.operations.iter().map(of).sum(),
+            Self::Txn(txn) => txn.operations.iter().map(of).sum(),
             Self::Operations { operations, .. } => {
                 operations.iter().map(|(_, each)| of(each)).sum()
             }

@@ -35,6 +35,18 @@ impl<'a> AnswerLimit<'a> {
     }
 }
 
+/// Refuses atomic operations that would read too much.
+pub(super) fn check_answer_size<W>(worker: &Worker<W>, operations: &[Operation]) -> Result<(), Refusal> {
+    let mut limit = worker.answer_limit();
+    for (position, operation) in operations.iter().enumerate() {
+        limit.take(worker, operation).map_err(|refusal| Refusal {
+            failed_op: Some(position),
+            ..Refusal::not_applied(refusal.code, refusal.detail)
+        })?;
+    }
+    Ok(())
+}
+
 /// A batch's operations on one shard, with the place of each among the results and whether it is a write.
 type Share = (Vec<(u16, Operation)>, Vec<(usize, bool)>);
 
@@ -85,13 +97,7 @@ impl<W> Worker<W> {
         batch: &Batch,
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Result<(), Refusal> {
-        let mut limit = self.answer_limit();
-        for (position, operation) in batch.operations.iter().enumerate() {
-            limit.take(self, operation).map_err(|refusal| Refusal {
-                failed_op: Some(position),
-                ..Refusal::not_applied(refusal.code, refusal.detail)
-            })?;
-        }
+        check_answer_size(self, &batch.operations)?;
         let identity = CommandIdentity::of(&batch.identity, context.principal.as_str(), 0);
         let command = Command {
             context,

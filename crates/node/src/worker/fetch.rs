@@ -14,7 +14,7 @@ use std::slice::from_ref;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{Fetcher, fetch_key};
-use ringfort_request::{Code, Consistency, Context, Operation, Refusal, Request, Stage, Stages};
+use ringfort_request::{TxnStep, Code, Consistency, Context, Operation, Refusal, Request, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::requests::{Place, refused};
@@ -109,6 +109,15 @@ impl<W> Worker<W> {
                     Some((group_of(operation.key())?, identity, from_ref(operation)))
                 })
                 .collect(),
+            Request::Txn(txn) => {
+                let is_here = self.place_of(txn.shard) == Place::Here;
+                let identity = CommandIdentity::of(&txn.identity, principal, 0);
+                let own = txn.operations.iter().position(|it| self.shard_of(it.key()) == txn.shard);
+                let own = &txn.operations[own.filter(|_| is_here)?..];
+                // The home looks only for a remembered answer before it begins.
+                let own = if txn.step == TxnStep::Run { &own[..1] } else { own };
+                vec![(GroupId::of_shard(txn.shard), identity, own)]
+            }
             // A listing reads ahead while it proceeds.
             Request::List { .. } => return None,
         };
@@ -136,6 +145,7 @@ impl<W> Worker<W> {
             Request::Operations { operations, .. } => {
                 operations.first().map(|(_, operation)| operation.key())
             }
+            Request::Txn(txn) => return txn.shard,
             Request::List { shards, .. } => return shards.first().copied().unwrap_or_default(),
         };
         key.map(|key| self.shard_of(key)).unwrap_or_default()

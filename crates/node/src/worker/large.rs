@@ -24,7 +24,7 @@ use std::time::Duration;
 use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
-use ringfort_request::{
+use ringfort_request::{TxnStep, 
     Batch, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, Write,
 };
 use ringfort_types::{GroupId, Key, Monotonic};
@@ -45,7 +45,21 @@ pub(super) struct Command<'a> {
     pub(super) identity: &'a CommandIdentity,
     pub(super) atomic: bool,
     pub(super) operations: &'a [Operation],
+    pub(super) step: Option<&'a TxnStep>,
     pub(super) kind: Kind,
+}
+
+impl Command<'_> {
+    /// Whether overload refuses it.
+    pub(super) fn is_limited(&self) -> bool {
+        self.group != GroupId::CATALOG && !self.step.is_some_and(TxnStep::is_release)
+    }
+
+    /// Until when it waits for a lock.
+    pub(super) fn until(&self, now: Monotonic) -> Monotonic {
+        let left = self.context.deadline.since(now);
+        now + left.saturating_sub(ANSWER_TIME.min(left / 4))
+    }
 }
 
 /// A command that waits here.
@@ -56,6 +70,7 @@ struct Waiting<W> {
     identity: CommandIdentity,
     atomic: bool,
     operations: Vec<Operation>,
+    step: Option<TxnStep>,
     kind: Kind,
     waiter: Waiter<W>,
     bytes: usize,
@@ -189,6 +204,7 @@ impl<W> Worker<W> {
             identity: command.identity.clone(),
             atomic: command.atomic,
             operations: command.operations.to_vec(),
+            step: command.step.cloned(),
             kind: command.kind,
             waiter: waiter(),
             bytes,
@@ -244,7 +260,7 @@ impl<W> Worker<W> {
     }
 
     fn redirect(&mut self, now: Monotonic, waiting: Waiting<W>, is_alone: bool) {
-        let Waiting { context, group, identity, atomic, operations, kind, waiter, .. } = waiting;
+        let Waiting { context, group, identity, atomic, operations, step, kind, waiter, .. } = waiting;
         let shard = group.shard().unwrap_or_default();
         // An operation of a batch is remembered under its position in the batch, which it would lose when forwarded by itself.
         let is_whole = match &identity {
@@ -254,7 +270,7 @@ impl<W> Worker<W> {
             }
             CommandIdentity::None => true,
         };
-        let may_go = is_alone && is_whole;
+        let may_go = is_alone && is_whole && step.is_none();
         let identity = match identity {
             CommandIdentity::None => Identity::None,
             CommandIdentity::Key { key, .. } => Identity::IdempotencyKey(key),
@@ -288,7 +304,7 @@ impl<W> Worker<W> {
     }
 
     fn enqueue_waiting(&mut self, now: Monotonic, waiting: Waiting<W>) {
-        let Waiting { context, group, identity, atomic, operations, kind, waiter, since, .. } =
+        let Waiting { context, group, identity, atomic, operations, step, kind, waiter, since, .. } =
             waiting;
         let command = Command {
             context: &context,
@@ -296,6 +312,7 @@ impl<W> Worker<W> {
             identity: &identity,
             atomic,
             operations: &operations,
+            step: step.as_ref(),
             kind,
         };
         self.large.groups.insert(group);

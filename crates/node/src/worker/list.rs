@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringfort_engine::StorageEngine;
 use ringfort_proto::RequestId;
 use ringfort_replica::{
-    ListPage, ListQuery, MachineError, ProbeOutcome, Ticket, fetch_key, fetch_list,
+    ListPage, ListQuery, MachineError, ProbeOutcome, Replica, Ticket, fetch_key, fetch_list,
 };
 use ringfort_request::{
     Code, Consistency, Context, Found, Item, List, Page, Principal, Refusal, Request,
@@ -22,6 +22,7 @@ use super::replicas::Replicas;
 use super::requests::Place;
 use super::stale::milliseconds;
 use super::{Waiter, Worker};
+use crate::guard::NodeGuard;
 use crate::listing::{Ahead, Fetch, Listing};
 use crate::page_shape::PageShape;
 use crate::pending::Kind;
@@ -49,7 +50,7 @@ pub(super) struct Listings {
 
 /// Why a listing cannot continue.
 enum ListError {
-    /// A replica leads and has not yet applied all that is committed, or its log has not yet recorded that expired keys are gone.
+    /// A replica leads and has not yet applied all that is committed, its log has not yet recorded that expired keys are gone, or a key is locked.
     NotYet,
     /// The listing met a key that had expired when the listing was requested, but that the log does not yet record as gone.
     Due,
@@ -324,6 +325,11 @@ impl<W> Worker<W> {
     fn ready(&self, now: Monotonic, listing: &Listing) -> Result<(), ListError> {
         let mut ready = Ok(());
         let stale = listing.list().consistency == Consistency::Stale;
+        let is_locked = |replica: &Replica| {
+            let (list, waits) = (listing.list(), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
+            let all = Fetch { after: list.after.as_ref(), keys: 0, records: 0, key_bytes: 0 };
+            waits && replica.is_range_locked(now, listing.asked(), &query_of(list, all))
+        };
         for shard in listing.shards() {
             let replica = match self.replicas.of_shard(shard) {
                 Ok(open) => &open.replica,
@@ -331,11 +337,12 @@ impl<W> Worker<W> {
                 Err(refusal) => return Err(ListError::Refused(refusal)),
             };
             let readable = match stale {
-                true => replica.staleness(now).is_some(),
+                true => replica.staleness_of(now, None).is_some(),
                 // Only a leader can stamp the log.
                 false => {
                     replica.is_current(now, listing.asked())
                         && (replica.leads() || !listing.stamps())
+                        && !(replica.has_transactions() && is_locked(replica))
                 }
             };
             if readable {
@@ -398,7 +405,7 @@ impl<W> Worker<W> {
 
     /// How old the applied state of a listing's shards may be; the largest of their bounds.
     fn bound_of(&self, now: Monotonic, listing: &Listing) -> Duration {
-        let of = |shard| self.replicas.of_shard(shard).ok()?.replica.staleness(now);
+        let of = |shard| self.replicas.of_shard(shard).ok()?.replica.staleness_of(now, None);
         listing.shards().filter_map(of).max().unwrap_or_default()
     }
 

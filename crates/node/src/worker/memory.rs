@@ -221,7 +221,7 @@ fn put_bytes(entry: &Entry) -> u64 {
                 Action::Put { value, .. } | Action::PutKeepingTtl(value) => value.len(),
                 Action::Increment { .. } => ringfort_request::Step::TEXT_BYTES_MAX,
                 Action::SetTtl(_) => 0,
-                Action::Get | Action::Delete | Action::DeleteListed(_) => continue,
+                Action::Get | Action::Check | Action::Delete | Action::DeleteListed(_) => continue,
             };
             bytes += (data_key.len() + value) as u64;
         }

@@ -34,6 +34,7 @@ use request_table::RequestTable;
 use stale::StaleReads;
 pub use status::Reach;
 use submissions::Submissions;
+pub(crate) use transactions::{Arrived, TxnAccess};
 
 use crate::batching::ProposalBatching;
 use crate::clocks::Clocks;
@@ -79,6 +80,7 @@ mod stale;
 mod status;
 mod submissions;
 mod tick;
+mod transactions;
 mod turn;
 
 /// A shard without a leader for this many election timeouts has no quorum: an election takes about one and a half.

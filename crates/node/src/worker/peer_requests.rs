@@ -2,7 +2,7 @@
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
-use ringfort_request::{
+use ringfort_request::{TxnStep, 
     Code, Consistency, Context, Done, Got, Operation, OperationResult, Refusal, Request,
     RequestResult, Response, Stages,
 };
@@ -230,6 +230,11 @@ impl<W> Worker<W> {
             Request::Atomic(batch) => batch.operations.iter().all(there),
             Request::Operations { operations, .. } => {
                 operations.iter().all(|(_, each)| there(each))
+            }
+            Request::Txn(txn) => {
+                let home = txn.operations.iter().map(|each| self.shard_of(each.key())).max();
+                let fits = if txn.step == TxnStep::Run { home == Some(shard) } else { txn.operations.iter().all(there) };
+                fits && txn.shard == shard
             }
             // A listing names shards, not keys.
             Request::List { .. } => true,

@@ -3,11 +3,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::{RequestResult, Stages};
+use ringfort_request::{Operation, RequestResult, Stages};
 use ringfort_types::{GroupId, Key};
 
 use super::answers::{Gatherings, Waiter};
+use super::transactions::Inbox;
 use crate::pending::Pending;
+
+/// What a linearizable read asks for.
+pub(super) enum Wanted {
+    Key(Key),
+    /// The gets and checks of a transaction.
+    Together(Vec<Operation>),
+}
 
 /// Requests under way. Bounded by the worker's admission.
 pub(super) struct RequestTable<W> {
@@ -16,7 +24,8 @@ pub(super) struct RequestTable<W> {
     /// Answers that are put together from several parts.
     pub(super) gatherings: Gatherings<W>,
     /// Reads that wait until a replica has confirmed that it still leads.
-    pub(super) reads: BTreeMap<Ticket, (GroupId, Key)>,
+    pub(super) reads: BTreeMap<Ticket, (GroupId, Wanted)>,
+    pub(super) transactions: Inbox,
     /// Answers to proposals to the catalog.
     pub(super) to_catalog: VecDeque<(u64, RequestResult)>,
     /// Each with its part of `to_host_bytes`.
@@ -31,6 +40,7 @@ impl<W> RequestTable<W> {
             pending: Pending::new(),
             gatherings: Gatherings::default(),
             reads: BTreeMap::new(),
+            transactions: Inbox::default(),
             to_catalog: VecDeque::new(),
             to_host: VecDeque::new(),
             to_host_bytes: 0,

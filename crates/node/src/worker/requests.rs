@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_replica::ReadResult;
-use ringfort_replica::Replica;
+use ringfort_replica::{Replica, Submitted};
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_request::{
+use ringfort_request::{TxnStep, 
     Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Step,
     Write,
 };
@@ -16,7 +16,8 @@ use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_tok
 
 use super::admission::Full;
 use super::large::Command;
-use super::{Waiter, Worker};
+use super::request_table::Wanted;
+use super::{TxnAccess, Waiter, Worker};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
 use crate::space::growth;
@@ -76,9 +77,12 @@ impl<W> Worker<W> {
             Request::Get(get) => Some(&get.key),
             Request::Write(write) => Some(write.operation.key()),
             Request::Atomic(batch) => batch.operations.first().map(Operation::key),
-            Request::Operations { .. } | Request::List { .. } => None,
+            Request::Operations { .. } | Request::List { .. } | Request::Txn(_) => None,
         };
-        let shard = key.map(|key| self.shard_of(key));
+        let shard = match &request {
+            Request::Txn(txn) => Some(txn.shard),
+            _ => key.map(|key| self.shard_of(key)),
+        };
         match (request, shard) {
             (Request::Get(get), Some(shard))
                 if get.consistency == Consistency::Stale
@@ -88,6 +92,9 @@ impl<W> Worker<W> {
             }
             (request, Some(shard)) if self.place_of(shard) == Place::Here => {
                 self.serve(now, context, shard, request, waiter)
+            }
+            (Request::Txn(txn), _) if matches!(txn.step, TxnStep::Decide(_) | TxnStep::Forget(_)) => {
+                Some(Err(Refusal::not_applied(Code::Unavailable, NO_LEADER)))
             }
             (request, Some(shard)) => {
                 self.forward(now, context, shard, request, waiter());
@@ -133,6 +140,7 @@ impl<W> Worker<W> {
                 self.batch_here(now, context, &identity, &operations, gathering, positions);
                 None
             }
+            Request::Txn(txn) => TxnAccess(self).serve(now, context, *txn, waiter),
             Request::List { list, shards } => {
                 self.list_here(now, context, list, shards, waiter).err().map(Err)
             }
@@ -154,14 +162,14 @@ impl<W> Worker<W> {
         };
         let accepts = !open.replica.leads() && !self.config.guards.has(NodeGuard::OnlyLeadersServe);
         if !open.replica.can_read_now(now) && !accepts {
-            return self.get_later(now, shard, context, key, waiter);
+            return self.get_later(now, shard, context, Wanted::Key(key.clone()), waiter);
         }
         let group = GroupId::of_shard(shard);
         match open.replica.get(self.replicas.engine.as_ref(), now, key) {
             Ok(ReadResult::Found(found)) => {
                 Some(Ok(Response::Read(Got { found, staleness_ms: None })))
             }
-            // The key has expired: its removal goes through the log first, and the read follows it.
+            // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => {
                 let get = [Operation::Get { key: key.clone() }];
                 let (identity, kind) = (&CommandIdentity::None, Kind::Read);
@@ -173,12 +181,13 @@ impl<W> Worker<W> {
         }
     }
 
-    fn get_later(
+    /// Reads when the replica has confirmed that it leads.
+    pub(super) fn get_later(
         &mut self,
         now: Monotonic,
         shard: ShardId,
         context: &Context,
-        key: &Key,
+        wanted: Wanted,
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Option<RequestResult> {
         if self.requests.pending.len() >= self.config.requests_max {
@@ -190,7 +199,7 @@ impl<W> Worker<W> {
                 let ticket =
                     self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
                 open.replica.enqueue_read(now, ticket);
-                self.requests.reads.insert(ticket, (group, key.clone()));
+                self.requests.reads.insert(ticket, (group, wanted));
                 self.replicas.mark_dirty(group);
                 None
             }
@@ -227,7 +236,7 @@ impl<W> Worker<W> {
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Result<(), Refusal> {
         if self.requests.pending.len() + self.large.len() + self.fetches.len()
-            >= self.config.requests_max
+            >= self.config.requests_max && command.is_limited()
         {
             return Err(self.overloaded(command.kind == Kind::Write));
         }
@@ -248,12 +257,12 @@ impl<W> Worker<W> {
         command: &Command<'_>,
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Result<(), Refusal> {
-        let &Command { context, group, identity, atomic, operations, kind } = command;
+        let &Command { context, group, identity, atomic, operations, step, kind } = command;
         if context.deadline <= now {
             let detail = "the request's time passed before it was begun";
             return Err(refused(kind, Code::Timeout, detail));
         }
-        if self.replicas.load().bytes > self.config.unapplied_bytes_max && group != GroupId::CATALOG
+        if self.replicas.load().bytes > self.config.unapplied_bytes_max && command.is_limited()
         {
             return Err(self.overloaded(kind == Kind::Write));
         }
@@ -266,6 +275,8 @@ impl<W> Worker<W> {
             .map_err(|refusal| refused(kind, refusal.code, refusal.detail))?;
         let engine = self.replicas.engine.as_ref();
         let growth = growth_of(operations) + rewritten(&open.replica, engine, operations);
+        // A prepared value is stored twice: in its lock, and when that ends.
+        let growth = if matches!(step, Some(TxnStep::Prepare { .. })) { 2 * growth } else { growth };
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
@@ -304,7 +315,8 @@ impl<W> Worker<W> {
             if !self.config.guards.has(NodeGuard::PendingPutsExpire) {
                 open.replica.forget_pending_deadlines();
             }
-            open.replica.enqueue(engine, now, ticket, identity, atomic, operations)
+            let until = command.until(now);
+open.replica.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
         })?;
         if let Err(error) = enqueued {
             // The waiter is answered like all others that the closed shard gives up.
@@ -335,7 +347,7 @@ pub(super) fn growth_of(operations: &[Operation]) -> u64 {
             Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
             Operation::Expire { .. } => 0,
-            Operation::Get { .. } | Operation::Delete { .. } | Operation::DeleteListed { .. } => {
+            Operation::Get { .. } | Operation::Check { .. } | Operation::Delete { .. } | Operation::DeleteListed { .. } => {
                 return 0;
             }
         };

@@ -63,6 +63,9 @@ impl<W> Worker<W> {
         if self.disk.memory.is_long(open.replica.applied_log_bytes()) {
             self.flushes.checkpoints.want([group]);
         }
+        if open.replica.has_transactions() && open.replica.serves() {
+            self.requests.transactions.unresolved.extend(group.shard());
+        }
         let is_led = group == GroupId::CATALOG || is_led(&open.replica);
         let unmonitored = self.config.guards.has(NodeGuard::QuiescedAreMonitored)
             && !open.replica.leads()

@@ -5,15 +5,16 @@ use ringfort_disk::{DiskCompletion, DiskRequest};
 use ringfort_engine::{Job, JobDone};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
-use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Ticket};
-use ringfort_request::{Got, Operation, RequestResult, Response, Stage, Stages};
+use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Submitted, Ticket};
+use ringfort_request::{Refusal, Got, Operation, RequestResult, Response, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::flush::Record;
 use super::submissions::Writes;
-use super::{Waiter, Worker, WorkerError};
+use super::request_table::Wanted;
+use super::{TxnAccess, Waiter, Worker, WorkerError};
 use crate::clocks;
-use crate::pending::result_of;
+use crate::pending::{Kind, result_of};
 
 impl<W> Worker<W> {
     /// Handles the durability of a submission and of all earlier ones from the same source.
@@ -84,6 +85,7 @@ impl<W> Worker<W> {
             || self.flushes.due
             || self.fetches.due
             || self.listings.due
+            || self.requests.transactions.has_work()
             || self.forwarder.due
             || self.replicas.clocks.has_request()
     }
@@ -151,7 +153,9 @@ impl<W> Worker<W> {
             // Proposals of the node itself to the catalog are not counted: they are not commands of clients.
             self.stats.commands += u64::from(!matches!(waiting.waiter, Waiter::Catalog(_)));
             let stages = waiting.with_disk_read(milestones.stages(waiting.since, now));
-            self.answer_after(stages, waiting.waiter, result_of(answer));
+            let is_read = waiting.kind == Kind::Read;
+            let result = result_of(answer).map_err(|it| Refusal { outcome: it.outcome.filter(|_| !is_read), ..it });
+            self.answer_after(stages, waiting.waiter, result);
         }
         for ticket in std::mem::take(&mut out.reads) {
             self.finish_read(now, ticket);
@@ -288,7 +292,14 @@ impl<W> Worker<W> {
     }
 
     fn finish_read(&mut self, now: Monotonic, ticket: Ticket) {
-        let Some((group, key)) = self.requests.reads.remove(&ticket) else { return };
+        let (group, key) = match self.requests.reads.remove(&ticket) {
+            Some((group, Wanted::Key(key))) => (group, key),
+            Some((group, Wanted::Together(operations))) => {
+                let result = TxnAccess(self).read(now, group, &operations);
+                return self.respond(ticket, result);
+            }
+            None => return,
+        };
         let reading = match self.replicas.get(group) {
             Ok(open) => open.replica.get(self.replicas.engine.as_ref(), now, &key),
             Err(refusal) => return self.respond(ticket, Err(refusal)),
@@ -297,7 +308,7 @@ impl<W> Worker<W> {
             Ok(ReadResult::Found(found)) => {
                 self.respond(ticket, Ok(Response::Read(Got { found, staleness_ms: None })));
             }
-            // The key has expired: its removal goes through the log first, and the read follows it.
+            // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => self.get_through_log(now, group, ticket, key),
             Err(error) => {
                 let refusal = self.close(group, &error);
@@ -308,10 +319,10 @@ impl<W> Worker<W> {
 
     fn get_through_log(&mut self, now: Monotonic, group: GroupId, ticket: Ticket, key: Key) {
         let operation = [Operation::Get { key }];
-        let identity = CommandIdentity::None;
-        let enqueued = self.replicas.update(group, |open, engine| {
-            open.replica.enqueue(engine, now, ticket, &identity, false, &operation)
-        });
+        let Some(until) = self.requests.pending.deadline(ticket) else { return };
+        let (identity, operations) = (&CommandIdentity::None, &operation[..]);
+        let command = Submitted { ticket, identity, atomic: false, operations, step: None, until };
+        let enqueued = self.replicas.update(group, |open, engine| open.replica.submit(engine, now, command));
         match enqueued {
             Ok(Ok(())) => self.replicas.mark_dirty(group),
             Err(refusal) => self.respond(ticket, Err(refusal)),

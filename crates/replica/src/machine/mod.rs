@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
-use ringfort_request::Done;
-use ringfort_types::{Applied, Entry, FeatureLevel, GroupId, Key, ShardTime, Version};
+use ringfort_request::{TxnId, Done};
+use ringfort_types::{Monotonic, ShardId, Term, Applied, Entry, FeatureLevel, GroupId, Key, ShardTime, Version};
 
 use crate::batches;
 use crate::command::{Command, DecodeError, PayloadReader};
 use crate::layout;
+use crate::locks::Locks;
 use crate::meta::Meta;
 use crate::staged::StagedWrites;
 pub use due::ExpiredKeys;
@@ -32,6 +33,7 @@ mod operate;
 mod records;
 mod recovery;
 mod sessions;
+mod transactions;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +67,15 @@ pub enum Reply {
     },
     /// The operations of this entry would read more than an entry may, and nothing changed.
     TooLarge,
+    /// A transaction has locked a key, and nothing changed.
+    Locked {
+        /// For a step of another transaction: the position of the operation.
+        operation: Option<usize>,
+    },
+    /// The shard has too many locks, or too many commands that wait for one.
+    TooManyLocks,
+    /// A decision came too late, or an inquiry found its attempt running or committed. Nothing changed.
+    Undecided,
     /// The identity belongs to another request.
     Mismatch,
     /// The session, or the answer to this write, is no longer remembered.
@@ -168,13 +179,21 @@ pub struct Machine {
     /// No expiry record is before this key. Scans start here, behind the records that were deleted.
     due_floor: Bytes,
     removed: Removed,
+    pub(crate) locks: Locks,
+    /// The attempts that this shard has committed, each with its locks in other shards, until those have ended.
+    pub(crate) commits: BTreeMap<TxnId, Vec<(ShardId, u64)>>,
+    /// No transaction that the next entries prepare had committed at this time. It is not a part of the state.
+    pub(crate) prepared_since: Option<Monotonic>,
+    /// No key was removed at a higher revision. It is not a part of the state.
+    last_removal: Version,
 }
 
-/// The time and the feature level of the entry that is being applied.
+/// The time, the feature level and the term of the entry that is being applied.
 #[derive(Clone, Copy, Debug)]
 struct EntryContext {
     stamp: ShardTime,
     level: FeatureLevel,
+    term: Term,
 }
 
 /// The group's configuration in its store, as of the applied position. `None` if the store contains
@@ -227,7 +246,12 @@ impl Machine {
             next_due: None,
             due_floor: Bytes::from_static(layout::EXPIRY_ALL.0),
             removed: Removed::default(),
+            locks: Locks::default(),
+            commits: BTreeMap::new(),
+            prepared_since: None,
+            last_removal: Version(meta.revision),
         };
+        machine.load_transactions(engine)?;
         while !machine.find_next_due(engine)? {}
         machine.next_forget = machine.first_forget(engine)?;
         Ok(machine)
@@ -249,6 +273,12 @@ impl Machine {
     #[must_use]
     pub fn revision(&self) -> Version {
         Version(self.meta.revision)
+    }
+
+    /// No key was removed at a higher revision than this.
+    pub(crate) fn last_removal(&self) -> Version {
+        // A removal may have been rolled back.
+        self.last_removal.min(self.revision())
     }
 
     /// Number of keys, and bytes of keys and values.
@@ -334,7 +364,7 @@ impl Machine {
         let malformed = |source| MachineError::Entry { index: position.index, source };
         let mut reader = PayloadReader::new(payload.clone(), self.known).map_err(malformed)?;
         self.meta.time = self.meta.time.max(reader.stamp);
-        let at = EntryContext { stamp: self.meta.time, level: reader.level };
+        let at = EntryContext { stamp: self.meta.time, level: reader.level, term: position.term };
         if self.next_forget.is_some_and(|due| due <= at.stamp) {
             // Deleting expired answers scans the store, so the staged changes must be written
             // first.
@@ -389,6 +419,7 @@ impl Machine {
     ) -> Result<Answer, MachineError> {
         match command {
             Command::Operations(operations) => self.execute_identified(engine, at, operations),
+            Command::Release(step) => Ok(Answer { reply: self.release(step), replayed: false }),
             Command::Expire(due) => {
                 for (data_key, version) in due {
                     self.expire(engine, at, &data_key, version)?;

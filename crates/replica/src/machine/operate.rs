@@ -17,6 +17,12 @@ impl Machine {
         at: EntryContext,
         command: Operations,
     ) -> Result<Reply, MachineError> {
+        if let Some(step) = command.step {
+            return self.execute_step(engine, at, *step, command.operations);
+        }
+        if self.first_locked(&command.operations).is_some() {
+            return Ok(Reply::Locked { operation: None });
+        }
         if !command.atomic {
             let Some(operation) = command.operations.into_iter().next() else {
                 return Err(MachineError::Malformed("command without an operation"));
@@ -29,10 +35,17 @@ impl Machine {
                 Err(rejection) => rejection.reply(None),
             });
         }
+        let reply = self.attempt(engine, at, command.operations);
+        self.staged.close_savepoint();
+        reply
+    }
+
+    /// Executes all operations or none. After a success the caller closes the savepoint, or rolls it back.
+    pub(super) fn attempt(&mut self, engine: &dyn StorageEngine, at: EntryContext, operations: Vec<CommandOperation>) -> Result<Reply, MachineError> {
         self.staged.open_savepoint();
         let meta = self.meta;
-        let mut all = Vec::with_capacity(command.operations.len());
-        for (position, operation) in command.operations.into_iter().enumerate() {
+        let mut all = Vec::with_capacity(operations.len());
+        for (position, operation) in operations.into_iter().enumerate() {
             match self.operation(engine, at, operation)? {
                 Ok(done) => all.push(done),
                 Err(rejection) => {
@@ -42,7 +55,6 @@ impl Machine {
                 }
             }
         }
-        self.staged.close_savepoint();
         Ok(Reply::All(all))
     }
 
@@ -104,6 +116,7 @@ impl Machine {
                 };
                 Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
             }
+            Action::Check => Done::Put(current),
             Action::DeleteListed(_) => return Err(MachineError::Malformed("atomic batch")),
         }))
     }
@@ -128,7 +141,7 @@ impl Machine {
     }
 
     /// The current value of a key. Its bytes are read only if `wants_value`.
-    fn before(
+    pub(super) fn before(
         &self,
         engine: &dyn StorageEngine,
         data_key: &Bytes,
@@ -155,6 +168,13 @@ impl Machine {
         before: Option<&OldValue>,
     ) -> Version {
         let version = self.next_version();
+        self.store(data_key, Head { version, due }, value, before);
+        version
+    }
+
+    /// Sets a key to a version that was taken before.
+    pub(super) fn store(&mut self, data_key: Bytes, head: Head, value: Bytes, before: Option<&OldValue>) {
+        let Head { version, due } = head;
         self.remove_old_value(&data_key, before);
         self.meta.keys += 1;
         self.meta.bytes += key_and_value_bytes(&data_key, value.len());
@@ -167,14 +187,14 @@ impl Machine {
             self.staged.put(record, version, Bytes::new());
             self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
         }
-        self.staged.put(data_key, Head { version, due }.encode(), value);
-        version
+        self.staged.put(data_key, head.encode(), value);
     }
 
-    fn delete(&mut self, data_key: &Bytes, before: &OldValue) -> Version {
+    pub(super) fn delete(&mut self, data_key: &Bytes, before: &OldValue) -> Version {
         let version = self.next_version();
         self.remove_old_value(data_key, Some(before));
         self.staged.delete(data_key.clone());
+        self.last_removal = version;
         version
     }
 
@@ -198,7 +218,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Removes a key if it still has this version, or has expired.
+    /// Removes a key if it still has this version or has expired, unless it is locked.
     ///
     /// The leader takes the version from its store. An increment that is only in the log raises it, but keeps the deadline.
     pub(super) fn expire(
@@ -208,6 +228,9 @@ impl Machine {
         data_key: &Bytes,
         version: Version,
     ) -> Result<(), MachineError> {
+        if self.locks.of_key(data_key).is_some() {
+            return Ok(());
+        }
         let is_meant = |head: Head| {
             let has_expired = head.due.is_some_and(|due| due <= at.stamp);
             head.version == version || (has_expired && at.level >= FeatureLevel::OPERATIONS)
@@ -235,7 +258,7 @@ impl Machine {
         }
     }
 
-    fn next_version(&mut self) -> Version {
+    pub(super) fn next_version(&mut self) -> Version {
         self.meta.revision += 1;
         assert!(self.meta.revision <= VERSION_MAX, "the shard has used up its versions");
         Version(self.meta.revision)
@@ -273,11 +296,11 @@ impl Rejection {
 
 /// The value before an operation.
 #[derive(Debug)]
-struct OldValue {
-    head: Head,
-    value_len: usize,
+pub(super) struct OldValue {
+    pub(super) head: Head,
+    pub(super) value_len: usize,
     /// The bytes of the value, if they were requested.
-    value: Bytes,
+    pub(super) value: Bytes,
 }
 
 impl OldValue {

@@ -61,6 +61,7 @@ impl Machine {
         for data_key in self.keys_written(unconfirmed)? {
             self.renew_version(engine, data_key, confirmed)?;
         }
+        self.renew_locks();
         self.configuration = history.configuration;
         self.configuration_stored = false;
         self.write(engine, history.position)
@@ -105,7 +106,7 @@ impl Machine {
                 let Command::Operations(command) = command else { continue };
                 let operations = command.operations.into_iter();
                 let writes = operations
-                    .filter(|it| !matches!(it.action, Action::Get | Action::DeleteListed(_)));
+                    .filter(|it| !matches!(it.action, Action::Get | Action::Check | Action::DeleteListed(_)));
                 keys.extend(writes.map(|write| write.data_key));
             }
         }

@@ -16,35 +16,25 @@
 //!
 //! Commands keep their order: all wait while one does.
 
-use std::mem::size_of;
-
 use ringfort_engine::StorageEngine;
 use ringfort_raft::ProposeError;
 use ringfort_request::{Condition, Operation};
 use ringfort_types::Monotonic;
 
 use super::pending_deadlines::PendingDeadlines;
+use super::submitted::{Submitted, Waiting};
 use super::{CommandMemory, Replica};
-use crate::command::CommandIdentity;
 use crate::interface::Ticket;
 use crate::machine::MachineError;
 
 /// Deferred commands in order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct DeferredCommands {
-    commands: Vec<DeferredCommand>,
+    commands: Vec<Waiting>,
     /// Approximate memory of the commands, and of the values that they will read.
     bytes: usize,
     /// Bytes of the answers that will be remembered.
     remembered: u64,
-}
-
-#[derive(Debug)]
-struct DeferredCommand {
-    ticket: Ticket,
-    identity: CommandIdentity,
-    atomic: bool,
-    operations: Vec<Operation>,
 }
 
 impl DeferredCommands {
@@ -64,28 +54,16 @@ impl DeferredCommands {
         self.remembered
     }
 
-    pub(super) fn push(
-        &mut self,
-        ticket: Ticket,
-        identity: &CommandIdentity,
-        atomic: bool,
-        operations: &[Operation],
-        memory: CommandMemory,
-    ) {
-        self.bytes += operations.iter().map(bytes_of).sum::<usize>() + memory.read;
+    pub(super) fn push(&mut self, command: Submitted<'_>, memory: CommandMemory) {
+        self.bytes += command.bytes() + memory.read;
         self.remembered += memory.remembered;
-        let (identity, operations) = (identity.clone(), operations.to_vec());
-        self.commands.push(DeferredCommand { ticket, identity, atomic, operations });
+        self.commands.push(command.to_waiting());
     }
 
     /// Removes all commands and returns their requests.
     pub(super) fn take_tickets(&mut self) -> impl Iterator<Item = Ticket> + use<> {
-        std::mem::take(self).commands.into_iter().map(|command| command.ticket)
+        std::mem::take(self).commands.into_iter().map(|command| command.submitted().ticket)
     }
-}
-
-fn bytes_of(operation: &Operation) -> usize {
-    size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes()
 }
 
 impl Replica {
@@ -111,7 +89,7 @@ impl Replica {
 
     /// Whether commands wait that no longer have to.
     pub(super) fn can_release_deferred(&self, now: Monotonic) -> bool {
-        !self.deferred.is_empty() && !self.is_new_leader() && !self.has_expired_pending_put(now)
+        (!self.deferred.is_empty() || self.has_unlocked()) && !self.is_new_leader() && !self.has_expired_pending_put(now)
     }
 
     /// Makes commands ignore the deadlines of pending puts. That is a fault, which a simulation has to detect.
@@ -120,7 +98,7 @@ impl Replica {
         self.expiry.deadlines = PendingDeadlines::default();
     }
 
-    /// Queues the deferred commands if they no longer have to wait.
+    /// Queues the commands that wait for locks, and then the deferred ones, if they no longer have to wait.
     pub(super) fn release_deferred(
         &mut self,
         engine: &dyn StorageEngine,
@@ -129,9 +107,9 @@ impl Replica {
         if !self.can_release_deferred(now) {
             return Ok(());
         }
+        self.release_unlocked(engine, now)?;
         for command in std::mem::take(&mut self.deferred).commands {
-            let DeferredCommand { ticket, identity, atomic, operations } = command;
-            self.queue_operations(engine, now, ticket, &identity, atomic, &operations)?;
+            self.queue_unless_locked(engine, now, command.submitted())?;
         }
         Ok(())
     }

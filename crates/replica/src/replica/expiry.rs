@@ -139,7 +139,7 @@ impl Replica {
     }
 
     /// The shard's time at `since`, calculated from the current clock.
-    fn shard_time_at(&self, now: Monotonic, since: Monotonic) -> ShardTime {
+    pub(super) fn shard_time_at(&self, now: Monotonic, since: Monotonic) -> ShardTime {
         // The clock may have been set since then, and does not know earlier times.
         let passed = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
         ShardTime(self.clock.now(now).0.saturating_sub(passed))
@@ -217,7 +217,7 @@ impl Replica {
         }
         let ExpiryRound { at, evict, after } = round;
         let after = after.as_deref();
-        let ExpiredKeys { keys, behind } = match &evict {
+        let ExpiredKeys { mut keys, behind } = match &evict {
             None => self.machine.expired_keys(engine, after, at, keys_max, bytes_max)?,
             Some(last) => {
                 let end = [&*last.record, &[0]].concat();
@@ -226,6 +226,7 @@ impl Replica {
         };
         self.expires_full += u64::from(keys.len() == keys_max);
         self.expiry.round = behind.map(|behind| ExpiryRound { at, evict, after: Some(behind) });
+        keys.retain(|(data_key, _)| self.machine.locks.of_key(data_key).is_none());
         if !keys.is_empty() {
             self.enqueue_expire(&keys);
             self.expiry.queued = true;

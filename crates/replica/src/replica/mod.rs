@@ -18,16 +18,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::{StorageEngine, StoreSize};
-use ringfort_log::{Base, GroupWrite};
+use ringfort_log::Base;
 use ringfort_raft::{
-    Change, ChangeError, Config, Configuration, Effects, Group, InitialState, LeaderHint, Message,
-    Persist, PersistId, Position, Priority, ProposeError, Role,
+    Change, ChangeError, Config, Configuration, Group, InitialState, LeaderHint, Message,
+    PersistId, Position, Priority, ProposeError, Role,
 };
 use ringfort_types::{
-    Applied, Entry, FeatureLevel, GroupId, Index, Key, Levels, Monotonic, ReplicaId, Version,
+    Applied, FeatureLevel, GroupId, Index, Key, Levels, Monotonic, ReplicaId, Version,
 };
 
-use crate::batches;
 use crate::command::PayloadBuilder;
 use crate::interface::{Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 use crate::machine::{Machine, MachineError, Removed};
@@ -38,19 +37,24 @@ use deferred::DeferredCommands;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 use idempotency::PendingIdempotencyKeys;
+pub use locking::HeldLock;
+use locking::Locking;
 use log_size::LogSize;
 pub use milestones::Milestones;
 pub use reads::ProbeOutcome;
 use reads::Reads;
 use snapshots::Snapshots;
+pub use submitted::Submitted;
 
 mod clock;
 mod command_memory;
 mod deferred;
+mod effects;
 mod eviction;
 mod expiry;
 mod fetches;
 mod idempotency;
+mod locking;
 mod log_size;
 mod milestones;
 mod pending_deadlines;
@@ -59,6 +63,7 @@ mod quiesce;
 mod reads;
 mod snapshots;
 mod state;
+mod submitted;
 
 #[derive(Debug)]
 struct Proposal {
@@ -72,6 +77,8 @@ struct Proposal {
     large_puts: Vec<(Key, usize)>,
     /// The keys under which its answers will be remembered.
     keyed: Vec<Bytes>,
+    /// The keys that it locks.
+    prepared: Vec<Key>,
 }
 
 /// A replica of a shard.
@@ -93,6 +100,7 @@ pub struct Replica {
     queue: PayloadBuilder,
     /// Commands that wait until the store shows which of their keys have expired.
     deferred: DeferredCommands,
+    locking: Locking,
     /// Memory that the queued commands need.
     queue_memory: CommandMemory,
     queue_large_puts: Vec<(Key, usize)>,
@@ -172,6 +180,7 @@ impl Replica {
             expires_full: 0,
             queue: PayloadBuilder::new(),
             deferred: DeferredCommands::default(),
+            locking: Locking::default(),
             queue_memory: CommandMemory::default(),
             queue_large_puts: Vec::new(),
             queue_keyed: Vec::new(),
@@ -320,7 +329,7 @@ impl Replica {
             false => (self.queue.commands(), self.queue.len() + self.queue_memory.read),
         };
         let proposed = self.tickets.len() - queued;
-        let bytes = queued_bytes + self.proposed_bytes + self.deferred.bytes();
+        let bytes = queued_bytes + self.proposed_bytes + self.deferred.bytes() + self.locking.bytes();
         Load { queued: queued + self.deferred.len(), proposed, bytes }
     }
 
@@ -404,6 +413,7 @@ impl Replica {
         self.wake_if_isolated(now);
         self.raft.handle_tick(now);
         self.send_probes(now);
+        self.locking.expire(now);
         self.tick_expiry(engine, now)
     }
 
@@ -413,12 +423,18 @@ impl Replica {
         self.note_milestones(now, None);
     }
 
+    /// Returns the latest time seen so far, so that time never goes back.
+    fn advance(&mut self, now: Monotonic) -> Monotonic {
+        self.now = self.now.max(now);
+        self.now
+    }
+
     // --- outputs ---
 
     /// Whether [`Replica::poll`] may have something to do.
     #[must_use]
     pub fn has_queued(&self) -> bool {
-        !self.queue.is_empty() || !self.refused.is_empty() || self.raft.has_effects()
+        !self.queue.is_empty() || !self.refused.is_empty() || !self.locking.answers.is_empty() || self.raft.has_effects()
     }
 
     /// Whether the last poll left committed entries unapplied to keep the turn short. Another poll
@@ -472,111 +488,10 @@ impl Replica {
         self.poll_proposed(engine, out)?;
         self.release_deferred(engine, now)?;
         self.continue_expiry(engine)?;
-        Ok(!self.queue.is_empty())
-    }
-
-    fn poll_proposed(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        out: &mut Output,
-    ) -> Result<(), MachineError> {
-        out.commands += std::mem::take(&mut self.new_commands);
-        if let Some(error) = self.refusing.take_if(|_| self.queue.is_empty()) {
-            // They may follow a refused operation of their batch on the same key.
-            self.refuse_deferred(error);
-        }
-        // A chunk that was read or staged causes further messages, which are sent in the same turn.
-        while self.execute_effects(engine, out)? {}
-        out.refused.append(&mut self.refused);
-        Ok(())
-    }
-
-    /// Executes the effects of the Raft group. Returns whether that may have caused new ones.
-    fn execute_effects(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        out: &mut Output,
-    ) -> Result<bool, MachineError> {
-        self.fetch_for_apply(engine);
-        if std::mem::take(&mut self.has_fetched) {
-            self.retry_chunks(out);
-            self.continue_staging(engine);
-        }
-        let Effects { persist, messages, snapshots, apply, reads, reads_lost, role } =
-            self.raft.poll_effects();
-        let has_snapshots = !snapshots.is_empty();
-        if let Some(persist) = persist {
-            self.persist(persist, out);
-        }
-        out.messages.extend(messages.into_iter().map(|message| (self.group, message)));
-        for effect in snapshots {
-            self.execute_snapshot(engine, effect, out);
-        }
-        let mut apply = &apply[..];
-        while !apply.is_empty() {
-            let applied = self.apply(engine, batches::first(apply), out)?;
-            apply = &apply[applied..];
-        }
-        self.confirm_reads(&reads, out);
-        self.fail_reads(&reads_lost, out);
-        if let Some((role, term)) = role {
-            out.roles.push((self.group, role, term));
-            if role != Role::Leader {
-                self.step_down(out);
-                self.release_snapshots(engine);
-            }
-        }
-        Ok(has_snapshots)
-    }
-
-    /// Returns the latest time seen so far, so that time never goes back.
-    fn advance(&mut self, now: Monotonic) -> Monotonic {
-        self.now = self.now.max(now);
-        self.now
-    }
-
-    fn persist(&mut self, persist: Persist, out: &mut Output) {
-        let Persist { id, hard_state, mut entries } = persist;
-        if self.snapshots.is_recording() {
-            // The record of the installed snapshot removes these entries from the log on disk.
-            entries.clear();
-        }
-        self.log_size.append(&entries, &self.raft);
-        if !self.leads() {
-            // The leader's clients wait for each of these entries.
-            out.commands =
-                out.commands.saturating_add(u32::try_from(entries.len()).unwrap_or(u32::MAX));
-        }
-        out.persists.push((self.group, id));
-        out.writes.push(GroupWrite::Append { group: self.group, hard_state, entries });
-    }
-
-    fn apply(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        entries: &[Entry],
-        out: &mut Output,
-    ) -> Result<usize, MachineError> {
-        let mut applying = std::mem::take(&mut out.apply);
-        let applied = self.machine.apply(engine, entries, &mut applying)?;
-        self.count_removed(self.raft.has_applied_to_current_term());
-        out.applied_bytes += self.log_size.apply(&entries[..applied]);
-        debug_assert!(
-            self.clock.now(self.now) >= self.machine.time(),
-            "stamps come before they are applied"
-        );
-        let mut answers = applying.answers.drain(..);
-        for (position, count) in applying.entries.drain(..) {
-            self.raft.handle_applied(position.index);
-            self.expiry.handle_applied(position.index);
-            let mut answers = answers.by_ref().take(count);
-            self.answer(position, &mut answers, out);
-            // No client waits here for the answers to another leader's entry.
-            answers.for_each(drop);
-        }
-        drop(answers);
-        out.apply = applying;
-        Ok(applied)
+        if !self.locking.answers.is_empty() {
+self.poll_proposed(engine, out)?;
+}
+Ok(!self.queue.is_empty())
     }
 }
 

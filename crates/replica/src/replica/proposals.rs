@@ -7,7 +7,7 @@ use ringfort_types::{Applied, FeatureLevel, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};
 use super::expiry::ExpiryState;
-use super::{Milestones, Proposal, Replica};
+use super::{Milestones, Proposal, Replica, Submitted};
 use crate::command::CommandIdentity;
 use crate::interface::{Output, Ticket};
 use crate::machine::{Answer, MachineError, READ_BYTES_MAX};
@@ -27,25 +27,27 @@ impl Replica {
         atomic: bool,
         operations: &[Operation],
     ) -> Result<(), MachineError> {
-        let now = self.advance(now);
-        self.release_deferred(engine, now)?;
-        if self.has_to_defer(now, operations) {
-            let memory = self.command_memory(engine, identity, operations);
-            self.deferred.push(ticket, identity, atomic, operations, memory);
-            return Ok(());
-        }
-        self.queue_operations(engine, now, ticket, identity, atomic, operations)
+        let (step, until) = (None, Monotonic(u64::MAX));
+        self.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
     }
 
-    pub(super) fn queue_operations(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        ticket: Ticket,
-        identity: &CommandIdentity,
-        atomic: bool,
-        operations: &[Operation],
-    ) -> Result<(), MachineError> {
+    /// As [`Replica::enqueue`], for any command.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn submit(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+        let now = self.advance(now);
+        self.release_deferred(engine, now)?;
+        if self.has_to_defer(now, command.operations) {
+            let memory = self.command_memory(engine, command.identity, command.operations);
+            self.deferred.push(command, memory);
+            return Ok(());
+        }
+        self.queue_unless_locked(engine, now, command)
+    }
+
+    pub(super) fn queue_command(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+        let Submitted { ticket, identity, atomic, operations, step, .. } = command;
         // The node that accepted the request has seen these levels, even if this node's copy of the catalog is older.
         if matches!(identity, CommandIdentity::Session(_)) {
             self.raise_level(FeatureLevel::SESSIONS);
@@ -65,7 +67,14 @@ impl Replica {
         self.queue_large_puts.extend(command_memory::large_puts(operations));
         self.register_keyed(identity, operations);
         self.expiry.deadlines.handle_queued(operations);
-        self.queue.operations(NamespaceId::default(), identity, atomic, operations);
+        match step {
+            None => self.queue.operations(NamespaceId::default(), identity, atomic, operations),
+            Some(step) => {
+                self.raise_level(FeatureLevel::OPERATIONS);
+                self.locking.handle_queued(step, operations);
+                self.queue.step(NamespaceId::default(), step, identity, operations);
+            }
+        }
         self.tickets.push_back(Some(ticket));
         self.propose_if_large(now);
         Ok(())
@@ -82,6 +91,7 @@ impl Replica {
         {
             self.proposed_bytes -= proposed.bytes;
             self.keyed.end(proposed.keyed);
+            self.locking.end_pending(proposed.prepared);
             let tickets = self.tickets.drain(..proposed.commands);
             if proposed.position == position {
                 assert_eq!(tickets.len(), answers.len(), "one answer for each command");
@@ -103,9 +113,14 @@ impl Replica {
         let queued = if self.queue.is_empty() { 0 } else { self.queue.commands() };
         let proposed = self.tickets.len() - queued;
         out.lost.extend(self.tickets.drain(..proposed).flatten());
-        self.keyed.end(self.proposed.drain(..).flat_map(|proposed| proposed.keyed));
+        for proposed in self.proposed.drain(..) {
+            self.keyed.end(proposed.keyed);
+            self.locking.end_pending(proposed.prepared);
+        }
+        let error = ProposeError::NotLeader(self.raft.leader());
+        self.refused.extend(self.locking.give_up().map(|ticket| (ticket, error)));
         self.proposed_bytes = 0;
-        self.refuse_deferred(ProposeError::NotLeader(self.raft.leader()));
+        self.refuse_deferred(error);
     }
 
     /// Removes all pending requests and returns them: the replica stops.
@@ -114,6 +129,8 @@ impl Replica {
         self.proposed.clear();
         let mut lost: Vec<_> = self.tickets.drain(..).flatten().collect();
         lost.extend(self.deferred.take_tickets());
+        lost.extend(self.locking.give_up());
+        lost.extend(self.locking.answers.drain(..).map(|(ticket, _)| ticket));
         lost.extend(self.reads.give_up());
         lost.extend(self.refused.drain(..).map(|(ticket, _)| ticket));
         lost
@@ -133,6 +150,7 @@ impl Replica {
         let CommandMemory { read, remembered } = std::mem::take(&mut self.queue_memory);
         let large_puts = std::mem::take(&mut self.queue_large_puts);
         let keyed = std::mem::take(&mut self.queue_keyed);
+        let prepared = self.locking.take_queued();
         // The clock follows the log, so this is not lower than any time stamp in it.
         let stamp = self.clock.now(now);
         let clients = self.tickets.iter().rev().take(commands).flatten().count();
@@ -157,6 +175,7 @@ impl Replica {
                     remembered,
                     large_puts,
                     keyed,
+                    prepared,
                 };
                 self.proposed.push_back(proposed);
             }
@@ -164,6 +183,7 @@ impl Replica {
             Err(error) => {
                 self.refusing = Some(error);
                 self.keyed.end(keyed);
+                self.locking.end_pending(prepared);
                 self.refuse_queued(commands, error);
             }
         }

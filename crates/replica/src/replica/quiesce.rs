@@ -23,11 +23,11 @@ impl Replica {
     }
 
     /// Whether this replica needs no ticks: its group is quiesced, and it is not a leader with keys
-    /// or remembered answers that expire. A follower needs ticks nevertheless while no heartbeat
+    /// or remembered answers that expire, or with transactions. A follower needs ticks nevertheless while no heartbeat
     /// between nodes covers it.
     #[must_use]
     pub fn needs_no_ticks(&self) -> bool {
-        let due = self.machine.next_due().is_some() || self.machine.next_forget().is_some();
+        let due = self.machine.next_due().is_some() || self.machine.next_forget().is_some() || self.has_transactions() || !self.locking.is_idle();
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
         self.raft.is_quiesced() && rests && !(self.leads() && due)
     }

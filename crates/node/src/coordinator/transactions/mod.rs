@@ -1,0 +1,159 @@
+//! Coordinates the transactions whose home this worker leads, and ends the locks of all (`docs/rfd/0026-transactions.md`).
+//!
+//! ```text
+//!   other shards   prepare ─▶ locked ──────────────────▶ resolve ─▶ applied or dropped
+//!   home           running ─▶ decide ─▶ committed ─▶ forgotten
+//! ```
+//!
+//! - [`run`]: one transaction, from its arrival to its answer.
+//! - [`plan`]: its operations by shard.
+//! - [`resolver`]: what follows a decision, or the loss of a coordinator.
+//!
+//! All state here may be lost at any time. The shards then end the locks from their records.
+
+mod plan;
+mod resolver;
+mod run;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringfort_replica::Ticket;
+use ringfort_request::{Code, Context, Refusal, RequestResult, Stages, TxnId, TxnRequest};
+use ringfort_types::{Monotonic, ShardId};
+
+use super::layout::Layout;
+use crate::guard::NodeGuards;
+use crate::worker::{Arrived, TxnAccess, WorkerConfig};
+use plan::Plan;
+use resolver::{Errand, Resolver};
+use run::Run;
+
+/// Identifies a request to a shard.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Sent {
+    /// For the part of a transaction at this position.
+    Part(Ticket, usize),
+    Errand(Errand),
+}
+
+/// The requests to send.
+type Requests = Vec<(Sent, Context, TxnRequest)>;
+
+/// Counters of a worker's transactions since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TxnStats {
+    /// Attempts that met a lock, and were repeated shard by shard.
+    pub contended: u64,
+    /// Transactions that only read, and had to take locks.
+    pub locking_reads: u64,
+    /// Locks that were dropped after an inquiry, because their coordinator had not ended them.
+    pub orphans: u64,
+}
+
+/// Where attempts begin and end.
+trait Homes {
+    fn begin_attempt(&mut self, home: ShardId) -> Option<TxnId>;
+    fn end_attempt(&mut self, id: TxnId);
+}
+
+impl<W> Homes for TxnAccess<'_, W> {
+    fn begin_attempt(&mut self, home: ShardId) -> Option<TxnId> {
+        TxnAccess::begin_attempt(self, home)
+    }
+
+    fn end_attempt(&mut self, id: TxnId) {
+        TxnAccess::end_attempt(self, id);
+    }
+}
+
+/// What a transaction acts on.
+struct Turn<'a> {
+    now: Monotonic,
+    homes: &'a mut dyn Homes,
+    resolver: &'a mut Resolver,
+    requests: &'a mut Requests,
+    stats: &'a mut TxnStats,
+    guards: NodeGuards,
+    answer_bytes_max: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Transactions {
+    layout: Layout,
+    config: WorkerConfig,
+    /// Limited in number by the worker's requests.
+    running: BTreeMap<Ticket, Run>,
+    bytes: usize,
+    resolver: Resolver,
+    results: VecDeque<(Sent, RequestResult)>,
+    stats: TxnStats,
+}
+
+impl Transactions {
+    pub(super) fn new(layout: Layout, config: &WorkerConfig) -> Self {
+        let (running, results, stats) = Default::default();
+        Self { layout, config: *config, running, bytes: 0, resolver: Resolver::new(config.guards), results, stats }
+    }
+
+    pub(super) fn stats(&self) -> TxnStats {
+        TxnStats { orphans: self.resolver.orphans, ..self.stats }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.results.is_empty()
+    }
+
+    /// Takes the result of a request to a shard. The next poll handles it.
+    pub(super) fn handle_result(&mut self, sent: Sent, result: RequestResult) {
+        self.results.push_back((sent, result));
+    }
+
+    /// Does what is due, and returns the requests to shards.
+    pub(super) fn poll<W>(&mut self, now: Monotonic, worker: &mut TxnAccess<'_, W>) -> Requests {
+        let mut requests = Vec::new();
+        while let Some((sent, result)) = self.results.pop_front() {
+            match sent {
+                Sent::Errand(errand) => self.resolver.handle_result(now, errand, result.is_ok(), &mut requests),
+                Sent::Part(ticket, part) => {
+                    self.advance(now, ticket, worker, &mut requests, |run, turn| run.handle_result(turn, part, result));
+                }
+            }
+        }
+        while let Some(Arrived { ticket, context, txn, is_remembered }) = worker.poll_arrived() {
+            let plan = Plan::new(self.layout, txn.operations, &txn.identity);
+            if self.bytes > 0 && self.bytes + plan.bytes > self.config.unapplied_bytes_max {
+                let detail = "too many transactions are under way on this worker";
+                worker.answer(ticket, Stages::default(), Err(Refusal::not_applied(Code::Overloaded, detail)));
+                continue;
+            }
+            self.bytes += plan.bytes;
+            self.running.insert(ticket, Run::new(now, ticket, context, plan));
+            self.advance(now, ticket, worker, &mut requests, |run, turn| run.begin(turn, is_remembered));
+        }
+        let unresolved = worker.take_unresolved();
+        if !unresolved.is_empty() {
+            let replicas = unresolved.into_iter().filter_map(|shard| Some((shard, worker.replica(shard)?)));
+            self.resolver.survey(now, replicas, &mut requests);
+        }
+        requests
+    }
+
+    /// Gives a transaction an input, and answers it if it has ended.
+    fn advance<W>(
+        &mut self,
+        now: Monotonic,
+        ticket: Ticket,
+        worker: &mut TxnAccess<'_, W>,
+        requests: &mut Requests,
+        input: impl FnOnce(&mut Run, &mut Turn<'_>) -> Option<RequestResult>,
+    ) {
+        let Some(run) = self.running.get_mut(&ticket) else { return };
+        let WorkerConfig { guards, answer_bytes_max, .. } = self.config;
+        let (resolver, stats) = (&mut self.resolver, &mut self.stats);
+        let mut turn = Turn { now, homes: worker, resolver, requests, stats, guards, answer_bytes_max };
+        let Some(answer) = input(run, &mut turn) else { return };
+        worker.answer(ticket, run.stages(now), answer);
+        self.bytes -= run.plan.bytes;
+        self.running.remove(&ticket);
+    }
+}

@@ -1,0 +1,140 @@
+//! Ends locks: after a decision, and from the records of the shards if their coordinator is lost.
+//!
+//! - A home sends its commit to each lock until all have ended. Then it forgets the commit.
+//! - An abort is sent once. A shard with an old lock asks the home, and drops the lock if that neither runs nor has committed it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfort_replica::Replica;
+use ringfort_request::{Context, Identity, Principal, Trace, TxnId, TxnRequest, TxnStep};
+use ringfort_types::{Monotonic, ShardId};
+
+use super::{Requests, Sent};
+use crate::guard::{NodeGuard, NodeGuards};
+
+/// A shard asks about a lock of this age.
+const INQUIRY_AGE: Duration = Duration::from_millis(500);
+/// The pause before an errand is repeated.
+const PAUSE: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The most commits and inquiries under way that a survey adds to.
+const ERRANDS_MAX: usize = 1024;
+/// The name under which errands are sent. No user can have it.
+const PRINCIPAL: &str = "(transactions)";
+
+/// A request of the resolver.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::coordinator) enum Errand {
+    Commit(TxnId),
+    /// About the lock in a shard.
+    Inquiry(TxnId, ShardId),
+    /// Its failure is made up for by a later survey.
+    Other,
+}
+
+/// The requests for one record that have no result yet.
+#[derive(Debug)]
+struct Open {
+    requests: usize,
+    has_failed: bool,
+}
+
+/// A record is named by its attempt and its shard.
+#[derive(Debug)]
+pub(super) struct Resolver {
+    guards: NodeGuards,
+    principal: Principal,
+    open: BTreeMap<(TxnId, ShardId), Open>,
+    /// Records that surveys pass over until a time.
+    resting: BTreeMap<(TxnId, ShardId), Monotonic>,
+    /// By home, the commits that the next survey has it forget.
+    resolved: BTreeMap<ShardId, Vec<TxnId>>,
+    pub(super) orphans: u64,
+}
+
+impl Resolver {
+    pub(super) fn new(guards: NodeGuards) -> Self {
+        let (open, resting, resolved) = Default::default();
+        Self { guards, principal: Principal(Some(PRINCIPAL.into())), open, resting, resolved, orphans: 0 }
+    }
+
+    fn send(&self, now: Monotonic, errand: Errand, shard: ShardId, step: TxnStep, requests: &mut Requests) {
+        let (principal, trace) = (self.principal.clone(), Trace::default());
+        let context = Context { arrived: now, deadline: now + TIMEOUT, principal, trace };
+        let request = TxnRequest { shard, step, identity: Identity::None, operations: Vec::new() };
+        requests.push((Sent::Errand(errand), context, request));
+    }
+
+    /// Drops the locks of an attempt that will never commit.
+    pub(super) fn abort(&self, now: Monotonic, id: TxnId, shards: Vec<ShardId>, requests: &mut Requests) {
+        for shard in shards {
+            self.send(now, Errand::Other, shard, TxnStep::Resolve { id, commit: None }, requests);
+        }
+    }
+
+    /// Applies the locks of an attempt that has committed, unless that is under way.
+    pub(super) fn commit(&mut self, now: Monotonic, id: TxnId, locks: &[(ShardId, u64)], requests: &mut Requests) {
+        if locks.is_empty() || !self.begin((id, id.home), locks.len()) {
+            return;
+        }
+        for (shard, number) in locks {
+            self.send(now, Errand::Commit(id), *shard, TxnStep::Resolve { id, commit: Some(*number) }, requests);
+        }
+    }
+
+    /// Begins the requests for a record, if it has none and does not rest.
+    fn begin(&mut self, record: (TxnId, ShardId), requests: usize) -> bool {
+        let is_free = !self.open.contains_key(&record) && !self.resting.contains_key(&record);
+        if is_free {
+            self.open.insert(record, Open { requests, has_failed: false });
+        }
+        is_free
+    }
+
+    pub(super) fn handle_result(&mut self, now: Monotonic, errand: Errand, is_done: bool, requests: &mut Requests) {
+        let (id, shard) = match errand {
+            Errand::Commit(id) => (id, id.home),
+            Errand::Inquiry(id, shard) => (id, shard),
+            Errand::Other => return,
+        };
+        let Some(open) = self.open.get_mut(&(id, shard)) else { return };
+        (open.requests, open.has_failed) = (open.requests - 1, open.has_failed || !is_done);
+        if open.requests > 0 {
+            return;
+        }
+        let has_failed = open.has_failed;
+        self.open.remove(&(id, shard));
+        self.resting.insert((id, shard), now + PAUSE);
+        match errand {
+            Errand::Commit(_) if !has_failed || !self.guards.has(NodeGuard::CommitsOutlastLocks) => {
+                self.resolved.entry(shard).or_default().push(id);
+            }
+            Errand::Inquiry(..) if !has_failed || !self.guards.has(NodeGuard::LocksAskTheirHome) => {
+                self.orphans += 1;
+                self.abort(now, id, vec![shard], requests);
+            }
+            _ => {}
+        }
+    }
+
+    /// Looks at the records of the shards that this worker leads.
+    pub(super) fn survey<'a>(&mut self, now: Monotonic, replicas: impl Iterator<Item = (ShardId, &'a Replica)>, requests: &mut Requests) {
+        for (home, ids) in std::mem::take(&mut self.resolved) {
+            self.send(now, Errand::Other, home, TxnStep::Forget(ids), requests);
+        }
+        self.resting.retain(|_, until| *until > now);
+        for (shard, replica) in replicas {
+            for (id, locks) in replica.commits() {
+                if self.open.len() < ERRANDS_MAX {
+                    self.commit(now, id, locks, requests);
+                }
+            }
+            for id in replica.locks(now, INQUIRY_AGE).map(|lock| lock.id) {
+                if self.open.len() < ERRANDS_MAX && self.begin((id, shard), 1) {
+                    self.send(now, Errand::Inquiry(id, shard), id.home, TxnStep::Inquire(id), requests);
+                }
+            }
+        }
+    }
+}

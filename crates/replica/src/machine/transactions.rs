@@ -1,0 +1,170 @@
+//! Applies the steps of transactions.
+
+use bytes::{Bytes, BytesMut};
+use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_request::{Decision, Done, TxnId, TxnStep};
+
+use super::operate::OldValue;
+use super::{EntryContext, Machine, MachineError, Reply};
+use crate::command::{Action, CommandOperation};
+use crate::layout::{self, COMMIT, LOCK};
+use crate::locks::{Change, Lock, LockedKey};
+use crate::{retry, txn_command};
+
+impl Machine {
+    /// Reads the locks and the commits from the store.
+    pub(super) fn load_transactions(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
+        let mut load = |key: &[u8], value: &[u8]| {
+            let (id, mut value) = (txn_command::read_id(&mut &key[1..])?, Bytes::copy_from_slice(value));
+            if key[0] == LOCK {
+                self.locks.insert(id, Lock::decode(value)?, None);
+            } else {
+                self.commits.insert(id, txn_command::read_locks(&mut value)?);
+            }
+            Some(())
+        };
+        let mut loaded = Some(());
+        engine.scan(self.group, Range::new(&[LOCK], Some(&[COMMIT + 1])), &mut |key, value| {
+            loaded = loaded.and_then(|()| load(key, value));
+            ScanControl::Continue
+        })?;
+        loaded.ok_or(MachineError::Malformed("record of a transaction"))
+    }
+
+    /// The position of the first operation that a lock forbids. A leader proposes none, so this is a second line of defence.
+    #[inline]
+    pub(super) fn first_locked(&self, operations: &[CommandOperation]) -> Option<usize> {
+        if self.locks.is_empty() {
+            return None;
+        }
+        operations.iter().position(|operation| {
+            let only_reads = matches!(operation.action, Action::Get | Action::Check);
+            let forbids = |key: &Bytes| self.locks.of_key(key).is_some_and(|lock| lock.is_write || !only_reads);
+            match &operation.action {
+                Action::DeleteListed(listed) => listed.data_keys.iter().any(forbids),
+                _ => forbids(&operation.data_key),
+            }
+        })
+    }
+
+    /// Executes a prepare or a decision.
+    pub(super) fn execute_step(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        step: TxnStep,
+        operations: Vec<CommandOperation>,
+    ) -> Result<Reply, MachineError> {
+        let locked = self.first_locked(&operations);
+        match step {
+            TxnStep::Decide(decision) if decision.id.term != at.term => Ok(Reply::Undecided),
+            TxnStep::Decide(Decision { locks: None, others, .. }) => Ok(retry::decode_reply(others).unwrap_or(Reply::Undecided)),
+            _ if locked.is_some() => Ok(Reply::Locked { operation: locked }),
+            TxnStep::Decide(decision) => self.decide(engine, at, decision, operations),
+            // The message was duplicated.
+            TxnStep::Prepare { id, .. } if self.locks.all().contains_key(&id) => Ok(Reply::Locked { operation: Some(0) }),
+            TxnStep::Prepare { id, .. } => self.prepare(engine, at, id, operations),
+            _ => Err(MachineError::Malformed("step of a transaction")),
+        }
+    }
+
+    /// Executes operations, and moves their effects from the staged state into a lock. Their versions stay taken.
+    fn prepare(&mut self, engine: &dyn StorageEngine, at: EntryContext, id: TxnId, operations: Vec<CommandOperation>) -> Result<Reply, MachineError> {
+        let mut keys: Vec<LockedKey> = Vec::with_capacity(operations.len());
+        for CommandOperation { data_key, .. } in &operations {
+            if keys.iter().all(|known| known.data_key != data_key) {
+                let old = self.before(engine, data_key, false)?.map(|old| (old.head, old.value_len));
+                keys.push(LockedKey { data_key: data_key.clone(), old, change: None });
+            }
+        }
+        let (meta, removed) = (self.meta, self.removed);
+        let mut results = match self.attempt(engine, at, operations)? {
+            Reply::All(results) => results,
+            failure => return Ok(failure),
+        };
+        for key in &mut keys {
+            let head = self.before(engine, &key.data_key, false)?.map(|new| new.head);
+            if head != key.old.map(|(head, _)| head) {
+                let new = self.before(engine, &key.data_key, true)?;
+                key.change = Some(new.map_or(Change::Delete, |new| Change::Put(new.head, new.value)));
+            }
+        }
+        self.staged.rollback();
+        let revision = self.meta.revision;
+        (self.meta, self.removed) = (meta, removed);
+        self.meta.revision = revision;
+        let number = self.next_version();
+        self.add_lock(id, Lock { number: number.0, stamp: at.stamp, keys });
+        results.push(Done::Put(number));
+        Ok(Reply::All(results))
+    }
+
+    fn add_lock(&mut self, id: TxnId, lock: Lock) {
+        let record = lock.encode();
+        // The record has the only copy, so that the lock does not keep its whole entry in memory.
+        let lock = Lock::decode(record.clone()).expect("it was just encoded");
+        self.staged.put(layout::txn_key(LOCK, id), record, Bytes::new());
+        self.locks.insert(id, lock, self.prepared_since);
+    }
+
+    fn decide(&mut self, engine: &dyn StorageEngine, at: EntryContext, decision: Decision, operations: Vec<CommandOperation>) -> Result<Reply, MachineError> {
+        let Some(Reply::All(others)) = retry::decode_reply(decision.others) else {
+            return Err(MachineError::Malformed("decision"));
+        };
+        let mut reply = self.attempt(engine, at, operations)?;
+        self.staged.close_savepoint();
+        let Reply::All(results) = &mut reply else { return Ok(reply) };
+        results.extend(others);
+        if let Some(locks) = decision.locks.filter(|locks| !locks.is_empty()) {
+            let mut record = BytesMut::new();
+            txn_command::put_locks(&mut record, &locks);
+            self.staged.put(layout::txn_key(COMMIT, decision.id), record.freeze(), Bytes::new());
+            self.commits.insert(decision.id, locks);
+        }
+        Ok(reply)
+    }
+
+    /// Executes a step without operations.
+    pub(super) fn release(&mut self, step: TxnStep) -> Reply {
+        match step {
+            TxnStep::Resolve { id, commit } => self.resolve(id, commit),
+            TxnStep::Inquire(id) if self.commits.contains_key(&id) => return Reply::Undecided,
+            TxnStep::Forget(ids) => {
+                for id in ids.into_iter().filter(|id| self.commits.remove(id).is_some()) {
+                    self.staged.delete(layout::txn_key(COMMIT, id));
+                }
+            }
+            _ => {}
+        }
+        Reply::All(Vec::new())
+    }
+
+    fn resolve(&mut self, id: TxnId, commit: Option<u64>) {
+        let Some(lock) = self.locks.remove(id) else { return };
+        self.staged.delete(layout::txn_key(LOCK, id));
+        if commit != Some(lock.number) {
+            return;
+        }
+        for LockedKey { data_key, old, change } in lock.keys {
+            let old = old.map(|(head, value_len)| OldValue { head, value_len, value: Bytes::new() });
+            match (change, old) {
+                (Some(Change::Put(head, value)), old) => self.store(data_key, head, value, old.as_ref()),
+                (Some(Change::Delete), Some(old)) => _ = self.delete(&data_key, &old),
+                _ => {}
+            }
+        }
+    }
+
+    /// Gives the puts of all locks new versions, for a new history.
+    pub(super) fn renew_locks(&mut self) {
+        for id in Vec::from_iter(self.locks.all().keys().copied()) {
+            let Some(mut lock) = self.locks.remove(id) else { continue };
+            for key in &mut lock.keys {
+                if let Some(Change::Put(head, _)) = &mut key.change {
+                    head.version = self.next_version();
+                }
+            }
+            self.add_lock(id, lock);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Executes the effects of the Raft group: writes, messages, and committed entries.
+
+use ringfort_engine::StorageEngine;
+use ringfort_log::GroupWrite;
+use ringfort_raft::{Effects, Persist, Role};
+use ringfort_types::Entry;
+
+use super::{Milestones, Replica};
+use crate::batches;
+use crate::interface::Output;
+use crate::machine::{Answer, MachineError};
+
+impl Replica {
+    pub(super) fn poll_proposed(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        out: &mut Output,
+    ) -> Result<(), MachineError> {
+        out.commands += std::mem::take(&mut self.new_commands);
+        if let Some(error) = self.refusing.take_if(|_| self.queue.is_empty()) {
+            // They may follow a refused operation of their batch on the same key.
+            self.refuse_deferred(error);
+        }
+        // A chunk that was read or staged causes further messages, which are sent in the same turn.
+        while self.execute_effects(engine, out)? {}
+        out.refused.append(&mut self.refused);
+        for (ticket, reply) in self.locking.answers.drain(..) {
+            out.answers.push((ticket, Answer { reply, replayed: false }, Milestones::new(self.now)));
+        }
+        Ok(())
+    }
+
+    /// Executes the effects of the Raft group. Returns whether that may have caused new ones.
+    fn execute_effects(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        out: &mut Output,
+    ) -> Result<bool, MachineError> {
+        self.fetch_for_apply(engine);
+        if std::mem::take(&mut self.has_fetched) {
+            self.retry_chunks(out);
+            self.continue_staging(engine);
+        }
+        let Effects { persist, messages, snapshots, apply, reads, reads_lost, role } =
+            self.raft.poll_effects();
+        let has_snapshots = !snapshots.is_empty();
+        if let Some(persist) = persist {
+            self.persist(persist, out);
+        }
+        out.messages.extend(messages.into_iter().map(|message| (self.group, message)));
+        for effect in snapshots {
+            self.execute_snapshot(engine, effect, out);
+        }
+        let mut apply = &apply[..];
+        while !apply.is_empty() {
+            let applied = self.apply(engine, batches::first(apply), out)?;
+            apply = &apply[applied..];
+        }
+        self.confirm_reads(&reads, out);
+        self.fail_reads(&reads_lost, out);
+        if let Some((role, term)) = role {
+            out.roles.push((self.group, role, term));
+            if role != Role::Leader {
+                self.step_down(out);
+                self.release_snapshots(engine);
+            }
+        }
+        Ok(has_snapshots)
+    }
+
+    fn persist(&mut self, persist: Persist, out: &mut Output) {
+        let Persist { id, hard_state, mut entries } = persist;
+        if self.snapshots.is_recording() {
+            // The record of the installed snapshot removes these entries from the log on disk.
+            entries.clear();
+        }
+        self.log_size.append(&entries, &self.raft);
+        if !self.leads() {
+            // The leader's clients wait for each of these entries.
+            out.commands =
+                out.commands.saturating_add(u32::try_from(entries.len()).unwrap_or(u32::MAX));
+        }
+        out.persists.push((self.group, id));
+        out.writes.push(GroupWrite::Append { group: self.group, hard_state, entries });
+    }
+
+    fn apply(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        entries: &[Entry],
+        out: &mut Output,
+    ) -> Result<usize, MachineError> {
+        let mut applying = std::mem::take(&mut out.apply);
+        self.machine.prepared_since = self.prepared_since();
+        let applied = self.machine.apply(engine, entries, &mut applying)?;
+        self.count_removed(self.raft.has_applied_to_current_term());
+        out.applied_bytes += self.log_size.apply(&entries[..applied]);
+        debug_assert!(
+            self.clock.now(self.now) >= self.machine.time(),
+            "stamps come before they are applied"
+        );
+        let mut answers = applying.answers.drain(..);
+        for (position, count) in applying.entries.drain(..) {
+            self.raft.handle_applied(position.index);
+            self.expiry.handle_applied(position.index);
+            let mut answers = answers.by_ref().take(count);
+            self.answer(position, &mut answers, out);
+            // No client waits here for the answers to another leader's entry.
+            answers.for_each(drop);
+        }
+        drop(answers);
+        out.apply = applying;
+        Ok(applied)
+    }
+}

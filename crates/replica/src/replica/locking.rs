@@ -1,0 +1,279 @@
+//! What a leader does about locks: commands wait for them outside the log, in order for each key.
+//!
+//! A lock counts from the moment its prepare is queued until its end is applied. So no entry meets a lock when it is applied.
+//!
+//! The leader also knows which attempts it runs as their home. An attempt runs until its decision is queued or it is given up. An inquiry
+//! is queued only after that, so its entry is behind any decision.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_engine::StorageEngine;
+use ringfort_request::{Decision, Operation, TxnId, TxnStep};
+use ringfort_types::{Key, Monotonic, NamespaceId, ShardId};
+
+use super::Replica;
+use super::submitted::{Submitted, Waiting};
+use crate::interface::Ticket;
+use crate::layout::{self, DATA, DATA_PREFIX_BYTES};
+use crate::machine::{MachineError, Reply};
+use crate::read::{self, ListQuery};
+
+/// Further prepares are refused when a shard has this many locks, or this many bytes in them.
+const LOCKS_MAX: usize = 4096;
+const LOCK_BYTES_MAX: usize = 32 << 20;
+/// The most commands that wait for locks in a shard.
+const WAITING_MAX: usize = 1024;
+
+/// A lock, for operators and for those who end it.
+#[derive(Clone, Debug)]
+pub struct HeldLock {
+    /// The attempt.
+    pub id: TxnId,
+    /// The time since it was prepared.
+    pub age: Duration,
+    /// The locked keys.
+    pub keys: Vec<Bytes>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Locking {
+    /// The keys of prepares that are not applied: the number of their operations, and whether one writes.
+    pending: BTreeMap<Key, (usize, bool)>,
+    /// Those of the queue.
+    queued: Vec<Key>,
+    /// In order of arrival, each with the position of the operation that waits.
+    waiting: Vec<(Waiting, usize)>,
+    waiting_keys: BTreeSet<Key>,
+    waiting_bytes: usize,
+    /// The number of ended locks when the waiting commands were last tried. `None`: they have to be tried.
+    tried_at: Option<u64>,
+    running: BTreeSet<TxnId>,
+    attempts: u64,
+    /// Answers to commands that were not queued.
+    pub(super) answers: Vec<(Ticket, Reply)>,
+}
+
+impl Locking {
+    pub(super) fn bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.waiting.is_empty()
+    }
+
+    pub(super) fn handle_queued(&mut self, step: &TxnStep, operations: &[Operation]) {
+        for operation in operations.iter().filter(|_| matches!(step, TxnStep::Prepare { .. })) {
+            let (count, is_write) = self.pending.entry(operation.key().clone()).or_default();
+            (*count, *is_write) = (*count + 1, *is_write || operation.is_write());
+            self.queued.push(operation.key().clone());
+        }
+    }
+
+    /// The keys of the prepares in the queue, which becomes an entry.
+    pub(super) fn take_queued(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.queued)
+    }
+
+    /// The entry with these keys was applied, refused or lost.
+    pub(super) fn end_pending(&mut self, keys: Vec<Key>) {
+        for key in keys {
+            self.tried_at = self.tried_at.filter(|_| !self.waiting_keys.contains(&key));
+            if let Entry::Occupied(mut entry) = self.pending.entry(key) {
+                entry.get_mut().0 -= 1;
+                if entry.get().0 == 0 {
+                    entry.remove();
+                }
+            }
+        }
+    }
+
+    /// The replica leads no more. Returns the commands that waited.
+    pub(super) fn give_up(&mut self) -> impl Iterator<Item = Ticket> + use<> {
+        self.running.clear();
+        self.take_waiting().into_iter().map(|(command, _)| command.submitted().ticket)
+    }
+
+    fn take_waiting(&mut self) -> Vec<(Waiting, usize)> {
+        (self.waiting_keys, self.waiting_bytes) = (BTreeSet::new(), 0);
+        std::mem::take(&mut self.waiting)
+    }
+
+    fn wait(&mut self, command: Waiting, position: usize) {
+        let submitted = command.submitted();
+        self.waiting_keys.extend(submitted.operations.iter().flat_map(Operation::keys).cloned());
+        self.waiting_bytes += submitted.bytes();
+        self.waiting.push((command, position));
+    }
+
+    fn refuse(&mut self, command: Submitted<'_>, position: usize) {
+        let operation = command.step.map(|_| position);
+        self.answers.push((command.ticket, Reply::Locked { operation }));
+    }
+
+    /// Refuses the commands whose time is over.
+    pub(super) fn expire(&mut self, now: Monotonic) {
+        if self.waiting.iter().all(|(command, _)| command.submitted().until > now) {
+            return;
+        }
+        self.tried_at = None;
+        for (command, position) in self.take_waiting() {
+            match command.submitted().until > now {
+                true => self.wait(command, position),
+                false => self.refuse(command.submitted(), position),
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// Queues a command, makes it wait for a lock, or answers it.
+    #[inline]
+    pub(super) fn queue_unless_locked(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+        if command.step.is_none() && self.locking.is_idle() && self.machine.locks.is_empty() {
+            return self.queue_command(engine, now, command);
+        }
+        let Some(position) = self.first_locked(engine, now, command)? else {
+            return self.queue_unlocked(engine, now, command);
+        };
+        if matches!(command.step, Some(TxnStep::Prepare { waits: false, .. })) {
+            self.locking.refuse(command, position);
+        } else if self.locking.waiting.len() >= WAITING_MAX {
+            self.locking.answers.push((command.ticket, Reply::TooManyLocks));
+        } else {
+            self.locking.wait(command.to_waiting(), position);
+        }
+        Ok(())
+    }
+
+    fn queue_unlocked(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+        let locks = &self.machine.locks;
+        let reply = match command.step {
+            Some(TxnStep::Decide(decision)) if !self.locking.running.remove(&decision.id) => Reply::Undecided,
+            Some(TxnStep::Inquire(id)) if self.locking.running.contains(id) => Reply::Undecided,
+            Some(TxnStep::Prepare { .. }) if locks.all().len() >= LOCKS_MAX || locks.bytes() >= LOCK_BYTES_MAX => Reply::TooManyLocks,
+            _ => return self.queue_command(engine, now, command),
+        };
+        self.locking.answers.push((command.ticket, reply));
+        Ok(())
+    }
+
+    /// The position of the first operation that has to wait for a lock, or for a command that waits.
+    fn first_locked(&self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<Option<usize>, MachineError> {
+        if matches!(command.step, Some(TxnStep::Decide(Decision { locks: None, .. }))) {
+            return Ok(None);
+        }
+        let namespace = NamespaceId::default();
+        for (position, operation) in command.operations.iter().enumerate() {
+            for key in operation.keys() {
+                let pending = self.locking.pending.get(key).map(|(_, is_write)| *is_write);
+                let applied = self.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
+                let is_locked = match pending.max(applied.map(|lock| lock.is_write)) {
+                    _ if self.locking.waiting_keys.contains(key) => true,
+                    None => false,
+                    // A key that is locked cannot be removed when its time is over.
+                    Some(false) if !operation.is_write() => read::due(engine, self.group, namespace, key, self.clock.now(now))?.is_some(),
+                    Some(_) => true,
+                };
+                if is_locked {
+                    return Ok(Some(position));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether commands wait, and a lock may have ended since they were tried.
+    pub(super) fn has_unlocked(&self) -> bool {
+        !self.locking.waiting.is_empty() && self.locking.tried_at != Some(self.machine.locks.ended())
+    }
+
+    /// Queues the commands whose locks have ended.
+    pub(super) fn release_unlocked(&mut self, engine: &dyn StorageEngine, now: Monotonic) -> Result<(), MachineError> {
+        if !self.has_unlocked() {
+            return Ok(());
+        }
+        self.locking.tried_at = Some(self.machine.locks.ended());
+        for (command, _) in self.locking.take_waiting() {
+            match self.first_locked(engine, now, command.submitted())? {
+                Some(position) => self.locking.wait(command, position),
+                None => self.queue_unlocked(engine, now, command.submitted())?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins an attempt that this shard decides. `None`: this replica does not lead it.
+    pub fn begin_attempt(&mut self) -> Option<TxnId> {
+        let home = self.group.shard().filter(|_| self.serves())?;
+        self.locking.attempts += 1;
+        // After a recovery from a lost majority, a term can occur again.
+        let number = xxhash_rust::xxh3::xxh3_64(&self.seed.to_le_bytes()).wrapping_add(self.locking.attempts);
+        let id = TxnId { home, term: self.raft.leader().term, number };
+        self.locking.running.insert(id);
+        Some(id)
+    }
+
+    /// Gives an attempt up, unless its decision is queued already.
+    pub fn end_attempt(&mut self, id: TxnId) {
+        self.locking.running.remove(&id);
+    }
+
+    /// Whether the shard has locks, or commits whose locks may not have ended.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        !self.machine.locks.is_empty() || !self.machine.commits.is_empty()
+    }
+
+    /// The attempts that this shard has committed, each with its locks in other shards.
+    pub fn commits(&self) -> impl Iterator<Item = (TxnId, &[(ShardId, u64)])> {
+        self.machine.commits.iter().map(|(id, locks)| (*id, &locks[..]))
+    }
+
+    /// The locks that have at least this age.
+    pub fn locks(&self, now: Monotonic, age_min: Duration) -> impl Iterator<Item = HeldLock> {
+        let now = self.clock.now(now);
+        self.machine.locks.all().iter().filter_map(move |(id, lock)| {
+            let age = Some(Duration::from_millis(now.millis_since(lock.stamp))).filter(|age| *age >= age_min)?;
+            let keys = lock.keys.iter().map(|key| Bytes::copy_from_slice(&key.data_key[DATA_PREFIX_BYTES..]));
+            Some(HeldLock { id: *id, age, keys: keys.collect() })
+        })
+    }
+
+    /// Whether a linearizable listing that was requested at `asked` has to wait for a lock. One that was taken later does not matter.
+    #[must_use]
+    pub fn is_range_locked(&self, now: Monotonic, asked: Monotonic, query: &ListQuery) -> bool {
+        let ((start, end), then) = (read::bounds(query), self.shard_time_at(now, asked));
+        let mut locks = self.machine.locks.within(&start, &end);
+        locks.any(|lock| lock.is_overdue(then) || (lock.is_write && lock.since < Some(asked)))
+    }
+
+    /// The largest possible age of what a stale read shows of a key, or of all keys. A locked key may be outdated since its prepare.
+    #[must_use]
+    pub fn staleness_of(&self, now: Monotonic, key: Option<&Key>) -> Option<Duration> {
+        let bound = self.staleness(now)?;
+        if self.machine.locks.is_empty() {
+            return Some(bound);
+        }
+        let (start, end) = match key.map(|key| layout::data_key(NamespaceId::default(), key.as_bytes())) {
+            Some(key) => (key.clone(), layout::after(&key)),
+            None => (Bytes::from_static(&[DATA]), Bytes::from_static(&[DATA + 1])),
+        };
+        let locks = self.machine.locks.within(&start, &end);
+        let mut in_doubt = locks.filter(|lock| lock.is_in_doubt(self.clock.now(now)));
+        in_doubt.try_fold(bound, |bound, lock| Some(bound.max(now.since(lock.since?))))
+    }
+
+    /// A time at which no transaction had committed whose prepare is applied next.
+    pub(super) fn prepared_since(&self) -> Option<Monotonic> {
+        // A leader applies its own prepare before it votes.
+        if self.raft.has_applied_to_current_term() {
+            return Some(self.now);
+        }
+        let age = u64::try_from(self.staleness(self.now)?.as_nanos()).ok()?;
+        self.now.0.checked_sub(age).map(Monotonic)
+    }
+}

@@ -1,0 +1,58 @@
+//! A command on its way into the queue.
+
+use std::mem::size_of;
+
+use ringfort_request::{Operation, TxnStep};
+use ringfort_types::Monotonic;
+
+use crate::command::CommandIdentity;
+use crate::interface::Ticket;
+
+/// A command for [`Replica::submit`](super::Replica::submit).
+#[derive(Clone, Copy, Debug)]
+pub struct Submitted<'a> {
+    /// Identifies its answer.
+    pub ticket: Ticket,
+    /// Recognises a retry.
+    pub identity: &'a CommandIdentity,
+    /// The operations take effect together or not at all.
+    pub atomic: bool,
+    /// The operations.
+    pub operations: &'a [Operation],
+    /// It is this step of a transaction.
+    pub step: Option<&'a TxnStep>,
+    /// It waits for locks until this time.
+    pub until: Monotonic,
+}
+
+/// A command that waits.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    ticket: Ticket,
+    identity: CommandIdentity,
+    atomic: bool,
+    operations: Vec<Operation>,
+    step: Option<TxnStep>,
+    until: Monotonic,
+}
+
+impl Submitted<'_> {
+    pub(super) fn to_waiting(self) -> Waiting {
+        let Self { ticket, identity, atomic, operations, step, until } = self;
+        let (identity, operations, step) = (identity.clone(), operations.to_vec(), step.cloned());
+        Waiting { ticket, identity, atomic, operations, step, until }
+    }
+
+    /// Its approximate memory.
+    pub(super) fn bytes(self) -> usize {
+        let of = |operation: &Operation| size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes();
+        self.operations.iter().map(of).sum()
+    }
+}
+
+impl Waiting {
+    pub(super) fn submitted(&self) -> Submitted<'_> {
+        let Self { ticket, identity, atomic, operations, step, until } = self;
+        Submitted { ticket: *ticket, identity, atomic: *atomic, operations, step: step.as_ref(), until: *until }
+    }
+}

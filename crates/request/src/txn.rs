@@ -1,0 +1,93 @@
+//! The steps of a transaction, as nodes and shards exchange them (`docs/rfd/0026-transactions.md`).
+//!
+//! A client's transaction is a [`Batch`](crate::Batch) whose checks come first.
+
+use std::fmt;
+
+use bytes::Bytes;
+use ringfort_types::{ShardId, Term};
+
+use crate::{Identity, Operation};
+
+/// The most different keys of a transaction.
+pub const TXN_KEYS_MAX: usize = 100;
+
+/// Identifies one attempt of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TxnId {
+    /// The shard that decides it: the highest one of its keys.
+    pub home: ShardId,
+    /// The term of the home's leader that coordinates it.
+    pub term: Term,
+    /// Unique within that term.
+    pub number: u64,
+}
+
+impl fmt::Display for TxnId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{:x}", self.home, self.term.0, self.number)
+    }
+}
+
+/// A request to the leader of one shard.
+#[derive(Clone, Debug)]
+pub struct TxnRequest {
+    /// The shard.
+    pub shard: ShardId,
+    /// What it does.
+    pub step: TxnStep,
+    /// That of the client's request, for [`TxnStep::Run`] and [`TxnStep::Decide`].
+    pub identity: Identity,
+    /// Those on the shard's keys; for [`TxnStep::Run`] all.
+    pub operations: Vec<Operation>,
+}
+
+/// A step. Its answer is that of an atomic batch, and may have further numbers at its end, each as a [`Done::Put`](crate::Done::Put).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnStep {
+    /// Has the home coordinate a transaction.
+    Run,
+    /// Executes gets and checks at one moment, without the log. Adds the shard's revision, and that of its latest removal.
+    Read,
+    /// Executes operations without showing their effects, and locks their keys. Adds the number of the lock.
+    Prepare {
+        /// The attempt.
+        id: TxnId,
+        /// It waits for other locks. Otherwise they refuse it.
+        waits: bool,
+    },
+    /// Executes the home's operations, and so commits. It never goes to another node.
+    Decide(Decision),
+    /// Ends the lock of an attempt.
+    Resolve {
+        /// The attempt.
+        id: TxnId,
+        /// The number of the lock that takes effect. Any other is dropped.
+        commit: Option<u64>,
+    },
+    /// Succeeds if the home will never commit this attempt, or has forgotten it.
+    Inquire(TxnId),
+    /// Removes the records of commits whose locks have all ended. It never goes to another node.
+    Forget(Vec<TxnId>),
+}
+
+impl TxnStep {
+    /// Whether it only helps locks to end. Such a step is not refused under overload, because the load may wait for it.
+    #[must_use]
+    pub fn is_release(&self) -> bool {
+        matches!(self, Self::Resolve { .. } | Self::Inquire(_) | Self::Forget(_))
+    }
+}
+
+/// What the home needs from the other shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    /// The attempt.
+    pub id: TxnId,
+    /// A hash of all operations, by which a retry is recognised.
+    pub fingerprint: u128,
+    /// The number of the lock in each other shard. `None`: nothing is executed.
+    pub locks: Option<Vec<(ShardId, u64)>>,
+    /// Their results or their failure, encoded for the answer that is remembered. Empty: only a remembered answer is wanted.
+    pub others: Bytes,
+}

@@ -3,30 +3,55 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::{Event, Operation, Outcome, Rule, Violation};
+use crate::{Event, Outcome, Rule, Violation};
 
 /// Merges the attempts of each identified write. Attempts with different results are violations.
 pub(crate) fn merge(history: &[Event]) -> (Vec<Cow<'_, Event>>, Vec<Violation>) {
-    let mut attempts: BTreeMap<(&str, u64), Vec<&Event>> = BTreeMap::new();
+    let mut attempts: BTreeMap<_, Vec<&Event>> = BTreeMap::new();
+    let mut transactions: BTreeMap<u64, Vec<&Event>> = BTreeMap::new();
     let mut merged = Vec::with_capacity(history.len());
     let mut violations = Vec::new();
     for event in history {
         match event.write {
             None => merged.push(Cow::Borrowed(event)),
-            Some(_) if event.operation == Operation::Get => {
+            Some(_) if !event.is_write() && event.transaction().is_none() => {
                 violations.push(Violation::new(
                     Rule::WellFormed,
                     "a read has the number of a write",
                     &[event],
                 ));
             }
-            Some(write) => attempts.entry((&event.key, write)).or_default().push(event),
+            Some(write) => {
+                // A transaction can have several events on one key.
+                let position = event.batch.filter(|at| at.atomic).map(|at| at.position);
+                attempts.entry((&event.key, write, position)).or_default().push(event);
+                if let Some(batch) = event.transaction() {
+                    transactions.entry(batch).or_default().push(event);
+                }
+            }
         }
     }
+    let wholes: BTreeMap<_, _> =
+        transactions.iter().map(|(batch, events)| (*batch, whole(events))).collect();
     for attempts in attempts.into_values() {
-        merged.push(one(&attempts, &mut violations));
+        let mut event = one(&attempts, &mut violations);
+        if let Some(batch) = event.transaction() {
+            let (event, (invoked_us, refused)) = (event.to_mut(), wholes[&batch]);
+            event.invoked_us = invoked_us;
+            if refused && event.outcome == Outcome::Unknown {
+                event.outcome = Outcome::NotApplied;
+            }
+        }
+        merged.push(event);
     }
     (merged, violations)
+}
+
+/// When a transaction was first sent, and whether it was refused. Only some of its events show each of these.
+fn whole(events: &[&Event]) -> (u64, bool) {
+    let sent = events.iter().filter(|event| event.outcome != Outcome::NotApplied);
+    let refused = events.iter().any(|event| matches!(event.outcome, Outcome::Refused { .. }));
+    (sent.map(|event| event.invoked_us).min().unwrap_or(events[0].invoked_us), refused)
 }
 
 fn one<'a>(attempts: &[&'a Event], violations: &mut Vec<Violation>) -> Cow<'a, Event> {

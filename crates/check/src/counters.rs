@@ -6,7 +6,7 @@
 //! - A counter that ever had a TTL may begin again. Once it was seen absent, it contains no earlier increment.
 //! - A bound or a condition fails only at a number that justifies it.
 //!
-//! Not included: the time at which a counter expires, and atomic batches.
+//! Not included: the time at which a counter expires, and checks that it exists.
 
 use std::collections::BTreeMap;
 
@@ -72,6 +72,14 @@ fn sighting(event: &Event) -> Result<Option<Sighting<'_>>, Violation> {
             return Err(malformed("a counter is put or deleted"));
         }
         (_, Outcome::NotApplied | Outcome::Unknown) => return Ok(None),
+        (Operation::Check { .. }, Outcome::Held | Outcome::Refused { .. }) => {
+            let Some(version) = event.version_read() else { return Ok(None) };
+            if event.condition().holds(version) != (event.outcome == Outcome::Held) {
+                let message = "the response contradicts the condition and the current version";
+                return Err(Violation::new(Rule::ConditionsHold, message, &[event]));
+            }
+            (version, None, false)
+        }
         (Operation::Get | Operation::Expire { .. }, Outcome::Absent) => (0, None, false),
         (Operation::Get | Operation::Increment { .. }, Outcome::Found { value, version }) => {
             let number = value.parse().map_err(|_| malformed("a counter has no number"))?;
@@ -87,7 +95,7 @@ fn sighting(event: &Event) -> Result<Option<Sighting<'_>>, Violation> {
         ) => (*current_version, None, false),
         _ => return Err(malformed("the result does not belong to the operation")),
     };
-    let from_us = event.invoked_us.saturating_sub(event.staleness_us.unwrap_or(0));
+    let from_us = event.earliest_us();
     Ok(Some(Sighting { event, version, number, is_write, from_us }))
 }
 

@@ -8,13 +8,19 @@ use crate::{Condition, Event, Operation, Options, Outcome, Report, Rule, Violati
 /// Removes a feature from an event. Returns `None` if the event itself is left out.
 type Without = fn(&Event) -> Option<Event>;
 
-/// Searches a common order for the operations of all keys. Returns whether there is one. Otherwise the report contains the result.
-pub(crate) fn decide(keys: &[&[Fact<'_>]], options: &Options, report: &mut Report) -> bool {
+/// Searches a common order for the operations of all keys. Returns whether there is one. Otherwise the report contains the result, as a
+/// violation of `rule` if one is given.
+pub(crate) fn decide(
+    keys: &[&[Fact<'_>]],
+    rule: Option<Rule>,
+    options: &Options,
+    report: &mut Report,
+) -> bool {
     let problem = Problem::new(keys, options);
     match search(&problem, options.steps_max, &mut report.steps) {
         Found::Order => return true,
         Found::Nothing(unplaced) => {
-            let rule = broken(keys, options, &mut report.steps);
+            let rule = rule.unwrap_or_else(|| broken(keys, options, &mut report.steps));
             report.violations.push(violation(rule, &problem, &unplaced));
         }
         Found::Undecided => {
@@ -27,9 +33,6 @@ pub(crate) fn decide(keys: &[&[Fact<'_>]], options: &Options, report: &mut Repor
 
 /// Finds the violated rule: the one without which there would be an order.
 fn broken(keys: &[&[Fact<'_>]], options: &Options, steps: &mut u64) -> Rule {
-    if keys.len() > 1 {
-        return Rule::AllOrNothing;
-    }
     let timeless = Options { expiry_late_us: u64::MAX, ..*options };
     let suspects: [(Rule, Without, &Options); 3] = [
         (Rule::StaleWithinBound, without_stale_reads, options),
@@ -65,7 +68,9 @@ fn without_times(event: &Event) -> Option<Event> {
 
 fn without_conditions(event: &Event) -> Option<Event> {
     let mut event = event.clone();
-    if let Operation::Put { condition, .. } | Operation::Delete { condition } = &mut event.operation
+    if let Operation::Put { condition, .. }
+    | Operation::Delete { condition }
+    | Operation::Check { condition } = &mut event.operation
     {
         *condition = Condition::Always;
     }
@@ -124,14 +129,17 @@ impl Report {
         for fact in facts {
             match fact.event.outcome {
                 Outcome::Written { .. } => self.acknowledged += 1,
-                Outcome::Unknown => {
+                Outcome::Unknown if fact.event.is_write() => {
                     self.unknown += 1;
                     self.unknown_seen += usize::from(fact.known_us.is_some());
                 }
-                Outcome::Absent | Outcome::Found { .. } | Outcome::Refused { .. } => {
+                Outcome::Absent
+                | Outcome::Found { .. }
+                | Outcome::Held
+                | Outcome::Refused { .. } => {
                     self.reads += 1;
                 }
-                Outcome::NotApplied => {}
+                Outcome::NotApplied | Outcome::Unknown => {}
             }
         }
     }

@@ -66,6 +66,11 @@ pub enum Operation {
     },
     /// Reads the key.
     Get,
+    /// Tests a condition of a transaction. It writes nothing, and precedes the other operations.
+    Check {
+        /// The condition.
+        condition: Condition,
+    },
     /// Adds 1 to a counter. Its result is [`Outcome::Found`], with the new number.
     Increment {
         /// The highest result that is allowed.
@@ -96,7 +101,7 @@ impl Operation {
     }
 }
 
-/// The condition of a write.
+/// The condition of a write or a check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
@@ -146,7 +151,9 @@ pub enum Outcome {
         /// Its version.
         version: u64,
     },
-    /// The condition of a write did not hold.
+    /// The condition of a check held, and its transaction took effect.
+    Held,
+    /// The condition of a write or a check did not hold.
     Refused {
         /// The current version of the key. 0: the key does not exist.
         current_version: u64,
@@ -161,14 +168,41 @@ impl Event {
     /// Whether the operation is a write.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        !matches!(self.operation, Operation::Get)
+        !matches!(self.operation, Operation::Get | Operation::Check { .. })
     }
 
-    /// The condition of the write.
+    pub(crate) fn is_check(&self) -> bool {
+        matches!(self.operation, Operation::Check { .. })
+    }
+
+    /// The number of its batch, if that is atomic.
+    pub(crate) fn transaction(&self) -> Option<u64> {
+        self.batch.filter(|at| at.atomic).map(|at| at.batch)
+    }
+
+    /// The earliest moment at which it can have taken effect.
+    pub(crate) fn earliest_us(&self) -> u64 {
+        self.invoked_us.saturating_sub(self.staleness_us.unwrap_or(0))
+    }
+
+    /// The version that the operation met if it took effect, as far as the result or the condition tells. 0: the key was absent.
+    pub(crate) fn version_read(&self) -> Option<u64> {
+        match (&self.outcome, self.condition()) {
+            (Outcome::Found { version, .. }, _) if !self.is_write() => Some(*version),
+            (Outcome::Refused { current_version }, _) => Some(*current_version),
+            (Outcome::Absent, _) | (_, Condition::Absent) => Some(0),
+            (_, Condition::Version(version)) => Some(version),
+            _ => None,
+        }
+    }
+
+    /// The condition of the write or the check.
     #[must_use]
     pub fn condition(&self) -> Condition {
         match self.operation {
-            Operation::Put { condition, .. } | Operation::Delete { condition } => condition,
+            Operation::Put { condition, .. }
+            | Operation::Delete { condition }
+            | Operation::Check { condition } => condition,
             _ => Condition::Always,
         }
     }
@@ -188,6 +222,7 @@ impl Event {
         match self.outcome {
             Outcome::Written { version } | Outcome::Found { version, .. } => Some(version),
             Outcome::Refused { current_version } if current_version > 0 => Some(current_version),
+            Outcome::Held => self.version_read().filter(|version| *version > 0),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::{Event, Operation, Outcome, Rule, Violation};
+use crate::{Anomaly, Condition, Event, Operation, Outcome, Rule, Violation};
 
 /// The largest valid version.
 const VERSION_MAX: u64 = (1 << 53) - 1;
@@ -34,19 +34,34 @@ pub(crate) fn facts<'a>(events: &[&'a Event]) -> Result<Vec<Fact<'a>>, Vec<Viola
     if !violations.is_empty() {
         return Err(violations);
     }
+    Ok(relevant(events).map(|event| fact(event, &found)).collect())
+}
+
+/// Determines the facts of a counter. Its values repeat, so only responses prove its writes.
+pub(crate) fn of_counter<'a>(events: &[&'a Event]) -> Vec<Fact<'a>> {
+    let facts = relevant(events).map(|event| {
+        let wrote = event.is_write() && !matches!(event.outcome, Outcome::Refused { .. });
+        Fact { version: event.named_version().filter(|_| wrote), ..fact(event, &BTreeMap::new()) }
+    });
+    facts.collect()
+}
+
+/// The events that say something about the key.
+fn relevant<'a>(events: &[&'a Event]) -> impl Iterator<Item = &'a Event> {
     let first = first_positions(events);
-    let counts = |event: &Event| match event.outcome {
+    events.iter().copied().filter(move |event| match event.outcome {
         Outcome::NotApplied => false,
-        Outcome::Unknown => event.is_write(),
+        Outcome::Unknown | Outcome::Held => {
+            event.is_write() || event.condition() != Condition::Always
+        }
         // The version in the refusal of an atomic batch includes the effects of the batch's earlier operations on the key, which did not
-        // take effect. Therefore only the refusal of the first operation on the key is a fact.
+        // take effect. Therefore only the refusal of a check or of the first operation on the key is a fact.
         Outcome::Refused { .. } => {
-            event.batch.is_none_or(|at| !at.atomic || first[&at.batch] == at.position)
+            event.is_check()
+                || event.batch.is_none_or(|at| !at.atomic || first[&at.batch] == at.position)
         }
         Outcome::Written { .. } | Outcome::Absent | Outcome::Found { .. } => true,
-    };
-    let events = events.iter().filter(|event| counts(event));
-    Ok(events.map(|event| fact(event, &found)).collect())
+    })
 }
 
 fn fact<'a>(event: &'a Event, found: &BTreeMap<&str, Found<'_>>) -> Fact<'a> {
@@ -66,13 +81,17 @@ fn malformed(event: &Event) -> Option<Violation> {
     let version = match event.outcome {
         Outcome::Written { version } | Outcome::Found { version, .. } => version,
         Outcome::Refused { current_version } => current_version.max(1),
+        Outcome::Held => event.named_version().unwrap_or(1),
         Outcome::Absent | Outcome::NotApplied | Outcome::Unknown => 1,
     };
     let fits = match (&event.operation, &event.outcome) {
         (_, Outcome::NotApplied | Outcome::Unknown)
         | (Operation::Get, Outcome::Found { .. } | Outcome::Absent)
+        | (Operation::Check { .. }, Outcome::Held | Outcome::Refused { .. })
         | (Operation::Put { .. }, Outcome::Written { .. } | Outcome::Refused { .. }) => true,
-        (Operation::Delete { .. }, outcome) => !matches!(outcome, Outcome::Found { .. }),
+        (Operation::Delete { .. }, outcome) => {
+            !matches!(outcome, Outcome::Found { .. } | Outcome::Held)
+        }
         _ => false,
     };
     let stale_fits = event.staleness_us.is_none() || event.operation == Operation::Get;
@@ -137,7 +156,8 @@ fn found<'a>(
         };
         if matches!(put.outcome, Outcome::NotApplied | Outcome::Refused { .. }) {
             let message = "a read returned the value of a put that did not take effect";
-            violations.push(Violation::new(Rule::NoInventedValue, message, &[put, read]));
+            let violation = Violation::new(Rule::NoInventedValue, message, &[put, read]);
+            violations.push(Violation { anomaly: Some(Anomaly::G1a), ..violation });
             continue;
         }
         let known_us = read.returned_us;
@@ -184,10 +204,10 @@ fn given_twice(events: &[&Event], found: &BTreeMap<&str, Found<'_>>) -> Vec<Viol
     violations
 }
 
-/// For each batch, the position of its first operation on the key.
+/// For each batch, the position of its first operation on the key, without checks.
 fn first_positions(events: &[&Event]) -> HashMap<u64, u32> {
     let mut first = HashMap::new();
-    for member in events.iter().filter_map(|event| event.batch) {
+    for member in events.iter().filter(|event| !event.is_check()).filter_map(|event| event.batch) {
         let position: &mut u32 = first.entry(member.batch).or_insert(member.position);
         *position = member.position.min(*position);
     }

@@ -1,9 +1,9 @@
-//! Finds keys that atomic batches join. They need a common order.
+//! Finds malformed batches, and the keys that atomic batches join.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
-use crate::{Event, Outcome, Rule, Violation};
+use crate::{Event, Operation, Outcome, Rule, Violation};
 
 /// The sets of at least two keys that atomic batches join.
 pub(crate) fn keys<'a>(history: &'a [Cow<'_, Event>]) -> Vec<Vec<&'a str>> {
@@ -22,7 +22,10 @@ pub(crate) fn keys<'a>(history: &'a [Cow<'_, Event>]) -> Vec<Vec<&'a str>> {
     }
     for batch in batches.values() {
         for key in batch {
-            let (to, from) = (set_of[batch[0]], set_of[key]);
+            // Moving the smaller set keeps the time about linear.
+            let mut pair = [set_of[batch[0]], set_of[key]];
+            pair.sort_by_key(|set| sets[set].len());
+            let [from, to] = pair;
             if to != from {
                 let moved = sets.remove(from).unwrap_or_default();
                 set_of.extend(moved.iter().map(|key| (*key, to)));
@@ -68,7 +71,20 @@ fn contradiction(members: &[&Event]) -> Option<&'static str> {
     {
         return Some("an atomic batch has several request times or a stale read");
     }
-    let whole = members.iter().all(|event| answered_as(event) == answered_as(first));
+    let positions = |check| {
+        let chosen = members.iter().filter(move |event| event.is_check() == check);
+        chosen.filter_map(|event| event.batch).map(|at| at.position)
+    };
+    if positions(false).min().is_some_and(|first| positions(true).any(|check| check > first)) {
+        return Some("a check follows another operation");
+    }
+    // The gets of a batch with an unknown outcome were not served.
+    let unknown = members.iter().any(|event| event.outcome == Outcome::Unknown);
+    let answer = |event: &Event| match (&event.operation, &event.outcome) {
+        (Operation::Get, Outcome::NotApplied) if unknown => Answer::Unknown,
+        _ => answered_as(event),
+    };
+    let whole = members.iter().all(|event| answer(event) == answer(first));
     (!whole).then_some("only some operations of an atomic batch took effect")
 }
 
@@ -82,7 +98,9 @@ enum Answer {
 
 fn answered_as(event: &Event) -> Answer {
     match event.outcome {
-        Outcome::Written { .. } | Outcome::Found { .. } | Outcome::Absent => Answer::Happened,
+        Outcome::Written { .. } | Outcome::Found { .. } | Outcome::Absent | Outcome::Held => {
+            Answer::Happened
+        }
         Outcome::Refused { .. } | Outcome::NotApplied => Answer::DidNotHappen,
         Outcome::Unknown => Answer::Unknown,
     }

@@ -71,6 +71,8 @@ pub(crate) struct Part<'a> {
 pub(crate) enum Effect {
     /// Reads the key at this version. 0: absent.
     See(u64),
+    /// Finds that the key exists, at any version.
+    SeeAny,
     /// Writes this version, if it is known.
     Put(Option<u64>, Life),
     Delete(Option<u64>),
@@ -85,7 +87,7 @@ pub(crate) struct Life {
 
 impl Part<'_> {
     pub(crate) fn is_write(&self) -> bool {
-        !matches!(self.effect, Effect::See(_))
+        !matches!(self.effect, Effect::See(_) | Effect::SeeAny)
     }
 
     pub(crate) fn is_put(&self) -> bool {
@@ -95,7 +97,7 @@ impl Part<'_> {
     fn expires_us(&self) -> u64 {
         match self.effect {
             Effect::Put(_, life) => life.expires_us,
-            Effect::See(_) | Effect::Delete(_) => NEVER,
+            Effect::See(_) | Effect::SeeAny | Effect::Delete(_) => NEVER,
         }
     }
 
@@ -166,10 +168,13 @@ impl<'a> Problem<'a> {
 
     /// Adds operations that take effect at one moment.
     fn push(&mut self, members: &[(Fact<'a>, usize)], options: &Options) {
-        let parts: Vec<_> = members.iter().map(|(fact, key)| part(*fact, *key, options)).collect();
-        let event = members[0].0.event;
-        let from_us = event.invoked_us.saturating_sub(event.staleness_us.unwrap_or(0));
-        match members.iter().filter_map(|(fact, _)| fact.known_us).min() {
+        let mut parts: Vec<_> =
+            members.iter().map(|(fact, key)| part(*fact, *key, options)).collect();
+        let from_us = members[0].0.event.earliest_us();
+        let known_us = members.iter().filter_map(|(fact, _)| fact.known_us).min();
+        // Without their checks, pending calls can be grouped. This only allows more orders.
+        parts.retain(|part| known_us.is_some() || part.is_write());
+        match known_us {
             Some(to_us) => self.calls.push(Call {
                 parts,
                 from_us,
@@ -178,6 +183,7 @@ impl<'a> Problem<'a> {
                 after: None,
                 after_pending: false,
             }),
+            None if parts.is_empty() => {}
             None => self.pending.push(PendingCall {
                 expires_us: parts.iter().map(Part::expires_us).min().unwrap_or(NEVER),
                 parts,
@@ -337,6 +343,7 @@ fn part<'a>(fact: Fact<'a>, key: usize, options: &Options) -> Part<'a> {
         (_, Outcome::Absent) => Effect::See(0),
         (_, Outcome::Found { version, .. }) => Effect::See(*version),
         (_, Outcome::Refused { current_version }) => Effect::See(*current_version),
+        (Operation::Check { .. }, _) => event.version_read().map_or(Effect::SeeAny, Effect::See),
         (Operation::Put { ttl_ms, .. }, _) => {
             let ttl_us = ttl_ms.map_or(NEVER, |ttl_ms| ttl_ms.saturating_mul(1000));
             let late_us = ttl_us.saturating_add(options.expiry_late_us);

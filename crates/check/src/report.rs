@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Event;
+use crate::{Anomaly, Event};
 
 /// The rules that a history can violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,7 +24,9 @@ pub enum Rule {
     ConditionsHold,
     /// Stale reads are not older than they claim. Without them, the operations would have an order.
     StaleWithinBound,
-    /// Atomic batches take effect as a whole. Each key has an order by itself, but the keys together do not.
+    /// The dependencies between transactions have no cycle.
+    StrictlySerializable,
+    /// Transactions take effect as a whole. Each key has an order by itself and no cycle was found, but the keys together have no order.
     AllOrNothing,
     /// A counter has each acknowledged increment once, and each one of unknown outcome at most once.
     CountIsExact,
@@ -35,6 +37,8 @@ pub enum Rule {
 pub struct Violation {
     /// The violated rule.
     pub rule: Rule,
+    /// The name of the anomaly, for cycles and for reads of writes that did not take effect.
+    pub anomaly: Option<Anomaly>,
     /// The key, or one of several.
     pub key: String,
     /// An explanation.
@@ -47,6 +51,7 @@ impl Violation {
     pub(crate) fn new(rule: Rule, message: impl Into<String>, events: &[&Event]) -> Self {
         Self {
             rule,
+            anomaly: None,
             key: events.first().map(|event| event.key.clone()).unwrap_or_default(),
             message: message.into(),
             events: events.iter().map(|event| (*event).clone()).collect(),
@@ -56,7 +61,8 @@ impl Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: key {}: {}", self.rule, self.key, self.message)?;
+        let anomaly = self.anomaly.map(|anomaly| format!(" ({anomaly})")).unwrap_or_default();
+        write!(f, "{:?}{anomaly}: key {}: {}", self.rule, self.key, self.message)?;
         for event in &self.events {
             let line = serde_json::to_string(event).map_err(|_| fmt::Error)?;
             write!(f, "\n    {}", shortened(&line))?;

@@ -39,6 +39,7 @@ impl KeyState {
                     into.push(self);
                 }
             }
+            Effect::SeeAny => into.extend((self.version > 0).then_some(self)),
             Effect::Put(..) | Effect::Delete(_) if !part.event.condition().holds(self.version) => {}
             Effect::Put(..) | Effect::Delete(_)
                 if part.needs_presence()

@@ -74,7 +74,7 @@ impl Problem<'_> {
                     window.0 = window.0.max(self.calls[*writer].from_us);
                 }
                 if version > 0
-                    && let Some((_, next)) = writers.range(version + 1..).next()
+                    && let Some((_, next)) = writers.range(version.saturating_add(1)..).next()
                 {
                     window.1 = window.1.min(self.calls[*next].to_us);
                 }

@@ -48,14 +48,14 @@ fn an_atomic_batch_is_seen_whole() {
         "{writes} 12..13 k get batch=3/0 => found b v2\n 12..13 j get batch=3/1 => found b v2"
     ));
     breaks(
-        Rule::AllOrNothing,
+        Rule::StrictlySerializable,
         &format!(
             "{writes} 12..13 k get batch=3/0 => found b v2\n 12..13 j get batch=3/1 => found a v1"
         ),
     );
     // This also holds before the response of the batch.
     breaks(
-        Rule::AllOrNothing,
+        Rule::StrictlySerializable,
         &format!("{writes} 12..13 k get => found b v2\n 14..15 j get => found a v1"),
     );
     // If one operation is refused, the whole batch has no effect.

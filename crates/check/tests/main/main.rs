@@ -1,6 +1,7 @@
 //! Tests of the checker with written, small random and large histories.
 #![allow(clippy::unwrap_used)] // a test may; its helpers are part of it
 
+mod anomalies;
 mod batches;
 mod brute;
 mod command;
@@ -11,3 +12,4 @@ mod model;
 mod rules;
 mod script;
 mod small;
+mod stores;

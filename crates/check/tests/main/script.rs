@@ -43,6 +43,7 @@ fn parse(line: &str) -> Event {
             None if what == "expire" => Operation::Expire { ttl_ms },
             Some(value) => Operation::Put { value, condition, ttl_ms },
             None if what == "delete" => Operation::Delete { condition },
+            None if what == "check" => Operation::Check { condition },
             None => Operation::Get,
         },
         invoked_us: invoked.parse().unwrap(),
@@ -59,6 +60,7 @@ fn outcome(answer: &str) -> Outcome {
     match words[..] {
         ["unknown"] => Outcome::Unknown,
         ["not_applied"] => Outcome::NotApplied,
+        ["held"] => Outcome::Held,
         ["absent"] => Outcome::Absent,
         ["refused", version] => Outcome::Refused { current_version: version.parse().unwrap() },
         ["found", value, version] => Outcome::Found {

@@ -14,7 +14,7 @@ use crate::model::{BUGS, Bug};
 
 const LATE_US: u64 = 600;
 
-fn number(name: &str, default: u64) -> u64 {
+pub(crate) fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
@@ -105,7 +105,7 @@ fn bad_histories_get_the_verdict_of_all_orders() {
         }
     }
     println!("{linearizable} linearizable, {not} not, {malformed} malformed; {rules:?}");
-    assert!(seeds < 8000 || linearizable > seeds / 5 && not > seeds / 15 && rules.len() == 8);
+    assert!(seeds < 8000 || linearizable > seeds / 5 && not > seeds / 15 && rules.len() == 9);
 }
 
 fn tamper(history: &mut Vec<Event>, random: &mut Random) {
@@ -163,6 +163,6 @@ fn tamper_with_answer(event: &mut Event, other: &Event, random: &mut Random) {
                 event.outcome = Outcome::Found { value: value.to_owned(), version };
             }
         }
-        Outcome::NotApplied | Outcome::Unknown => {}
+        Outcome::Held | Outcome::NotApplied | Outcome::Unknown => {}
     }
 }

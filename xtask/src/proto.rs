@@ -53,6 +53,8 @@ fn generate_peer(root: &Path) -> anyhow::Result<Files> {
         ".ringfort.peer.v1.Request.what.list",
         ".ringfort.peer.v1.Response.what.refusal",
         ".ringfort.peer.v1.BatchResult.result.refusal",
+        ".ringfort.peer.v1.Request.what.txn",
+        ".ringfort.peer.v1.Check.condition",
         ".ringfort.peer.v1.StreamOpen.list",
         ".ringfort.peer.v1.Put.condition",
         ".ringfort.peer.v1.Delete.condition",

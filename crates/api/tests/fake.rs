@@ -180,7 +180,9 @@ impl Fake {
                 Done::Deleted(all.remove(&key).map(|_| self.next_version()))
             }
             // Real nodes test what these do.
-            Operation::DeleteListed { .. } => unreachable!("only nodes make it"),
+            Operation::Check { .. } | Operation::DeleteListed { .. } => {
+                unreachable!("only nodes make it")
+            }
             Operation::PutKeepingTtl { .. } | Operation::Expire { .. } => {
                 Done::Put(self.next_version())
             }

@@ -127,6 +127,7 @@ impl OperationRequest {
                 Self { op: "expire", ttl: Some("none".into()), ..base }
             }
             Operation::Expire { .. } => Self { op: "expire", ..base },
+            Operation::Check { .. } => return Err("only a transaction has checks".into()),
             Operation::DeleteListed { .. } => return Err("a batch cannot delete a range".into()),
         })
     }
@@ -210,9 +211,10 @@ impl generated::OperationResult {
         let version = self.version.map(Version);
         let needed = || version.ok_or("a result has no version");
         Ok(Ok(match operation {
-            Operation::Put { .. } | Operation::PutKeepingTtl { .. } | Operation::Expire { .. } => {
-                Done::Put(needed()?)
-            }
+            Operation::Put { .. }
+            | Operation::PutKeepingTtl { .. }
+            | Operation::Expire { .. }
+            | Operation::Check { .. } => Done::Put(needed()?),
             Operation::Increment { .. } => {
                 Done::Incremented { value: counter(self.value.as_deref())?, version: needed()? }
             }

@@ -115,6 +115,7 @@ fn operation_of(operation: &Operation) -> Result<generated::Operation, String> {
         Operation::PutKeepingTtl { .. }
         | Operation::Increment { .. }
         | Operation::Expire { .. }
+        | Operation::Check { .. }
         | Operation::DeleteListed { .. } => {
             return Err("this operation exists only in JSON".into());
         }

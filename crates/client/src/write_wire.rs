@@ -29,7 +29,7 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
         Operation::Expire { .. } => {
             (Method::POST, target("/v1/expire/") + "?ttl=" + ttl.as_deref().unwrap_or("none"))
         }
-        Operation::Get { .. } | Operation::DeleteListed { .. } => {
+        Operation::Get { .. } | Operation::Check { .. } | Operation::DeleteListed { .. } => {
             return Err(Error::invalid("it is not a write of one key", true));
         }
     })

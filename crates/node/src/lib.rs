@@ -165,9 +165,9 @@ pub use catch_up::{CatchUp, Reputation};
 pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
-pub use coordinator::{TxnStats, 
-    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats, Wait,
-    WaitId, WaitResult, Waited, Waiter,
+pub use coordinator::{
+    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats,
+    TxnStats, Wait, WaitId, WaitResult, Waited, Waiter,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};

@@ -172,8 +172,14 @@ const LOCKED: &str = "a transaction has kept the key locked until the request's 
 pub(crate) fn failure_of(refusal: &Refusal) -> Option<Reply> {
     use Unsuitable::{Absent, NotANumber, OutOfBounds, Overflow};
     let (current, operation) = (refusal.current_version?, refusal.failed_op);
-    let why = [Absent, NotANumber, Overflow, OutOfBounds].into_iter().find(|why| refusal_of(*why).detail == refusal.detail);
-    Some(why.map_or(Reply::PreconditionFailed { current, operation }, |why| Reply::Unsuitable { why, current, operation }))
+    let why = [Absent, NotANumber, Overflow, OutOfBounds]
+        .into_iter()
+        .find(|why| refusal_of(*why).detail == refusal.detail);
+    Some(why.map_or(Reply::PreconditionFailed { current, operation }, |why| Reply::Unsuitable {
+        why,
+        current,
+        operation,
+    }))
 }
 
 /// The result of an applied command.
@@ -199,9 +205,16 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
             "the values that the batch reads are too much for one answer",
         ),
         Reply::Locked { operation: None } => Refusal::not_applied(Code::Timeout, LOCKED),
-        Reply::Locked { operation } => Refusal { failed_op: operation, ..Refusal::not_applied(Code::Conflict, LOCKED) },
-        Reply::TooManyLocks => Refusal::not_applied(Code::Overloaded, "the shard has too many locks, or too many requests that wait for one"),
-        Reply::Undecided => Refusal::not_applied(Code::Conflict, "the transaction is not known to be aborted"),
+        Reply::Locked { operation } => {
+            Refusal { failed_op: operation, ..Refusal::not_applied(Code::Conflict, LOCKED) }
+        }
+        Reply::TooManyLocks => Refusal::not_applied(
+            Code::Overloaded,
+            "the shard has too many locks, or too many requests that wait for one",
+        ),
+        Reply::Undecided => {
+            Refusal::not_applied(Code::Conflict, "the transaction is not known to be aborted")
+        }
         Reply::Mismatch => Refusal::not_applied(
             Code::IdempotencyMismatch,
             "this Idempotency-Key was used for another request on the same key, or this sequence number for another request",

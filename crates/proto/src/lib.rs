@@ -38,8 +38,8 @@ mod request_id;
 mod response;
 mod stages;
 mod stream;
-mod weight;
 mod txn;
+mod weight;
 
 pub use error::{DecodeError, Reason};
 pub use frame::{

@@ -66,7 +66,9 @@ impl TryFrom<peer::Operation> for Operation {
                     condition: condition_of_wire(condition)?,
                 }
             }
-            What::Check(check) => Self::Check { key, condition: condition_of_wire(check.condition)? },
+            What::Check(check) => {
+                Self::Check { key, condition: condition_of_wire(check.condition)? }
+            }
             What::DeleteListed(wire) => Self::DeleteListed { key, listed: listed(wire)?.into() },
             What::Expire(peer::Expire { ttl_ms, condition }) => Self::Expire {
                 key,

@@ -46,6 +46,7 @@ impl TryFrom<peer::Refusal> for Refusal {
             current_version: wire.current_version.map(Version),
             failed_op: wire.failed_op.map(|position| position as usize),
             replayed: wire.replayed,
+            at_fault: None,
         })
     }
 }

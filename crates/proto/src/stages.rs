@@ -11,6 +11,7 @@ impl From<Stages> for peer::Stages {
     fn from(stages: Stages) -> Self {
         Self {
             read_disk_us: stages.micros(Stage::ReadDisk),
+            prepare_us: stages.micros(Stage::Prepare),
             queue_us: stages.micros(Stage::Queue),
             log_sync_us: stages.micros(Stage::LogSync),
             replicate_us: stages.micros(Stage::Replicate),
@@ -29,6 +30,7 @@ impl From<peer::Stages> for Stages {
         let mut stages = Self::default();
         for (stage, micros) in [
             (Stage::ReadDisk, wire.read_disk_us),
+            (Stage::Prepare, wire.prepare_us),
             (Stage::Queue, wire.queue_us),
             (Stage::LogSync, wire.log_sync_us),
             (Stage::Replicate, wire.replicate_us),

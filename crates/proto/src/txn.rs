@@ -21,8 +21,18 @@ pub(crate) fn to_wire(TxnRequest { shard, step, identity, operations }: TxnReque
         TxnStep::Decide(_) | TxnStep::Forget(_) => (Step::Unspecified, None, None),
     };
     let (home, term, number) = id.map_or((0, 0, 0), |id| (id.home.0, id.term.0, id.number));
-    let (operations, identity) = (operations.into_iter().map(Into::into).collect(), identity_to_wire(identity));
-    peer::Txn { step: step.into(), shard: shard.0, operations, identity, home, term, number, commit }
+    let (operations, identity) =
+        (operations.into_iter().map(Into::into).collect(), identity_to_wire(identity));
+    peer::Txn {
+        step: step.into(),
+        shard: shard.0,
+        operations,
+        identity,
+        home,
+        term,
+        number,
+        commit,
+    }
 }
 
 pub(crate) fn of_wire(wire: peer::Txn) -> Result<TxnRequest, DecodeError> {
@@ -43,5 +53,10 @@ pub(crate) fn of_wire(wire: peer::Txn) -> Result<TxnRequest, DecodeError> {
     if step == TxnStep::Read && operations.iter().any(Operation::is_write) {
         return Err(DecodeError::invalid("txn.operations", "has a write in a read"));
     }
-    Ok(TxnRequest { shard: ShardId(wire.shard), step, identity: identity_of_wire(wire.identity)?, operations })
+    Ok(TxnRequest {
+        shard: ShardId(wire.shard),
+        step,
+        identity: identity_of_wire(wire.identity)?,
+        operations,
+    })
 }

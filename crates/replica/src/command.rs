@@ -261,7 +261,13 @@ impl PayloadBuilder {
     ///
     /// # Panics
     /// The step is not one for the log.
-    pub fn step(&mut self, namespace: NamespaceId, step: &TxnStep, identity: &CommandIdentity, operations: &[Operation]) {
+    pub fn step(
+        &mut self,
+        namespace: NamespaceId,
+        step: &TxnStep,
+        identity: &CommandIdentity,
+        operations: &[Operation],
+    ) {
         let out = self.begin_command();
         out.put_u8(4);
         txn_command::put(out, step);
@@ -319,7 +325,13 @@ pub fn fingerprint(operations: &[Operation]) -> u128 {
     hasher.digest128()
 }
 
-fn put_operations(out: &mut BytesMut, namespace: NamespaceId, identity: &CommandIdentity, atomic: bool, operations: &[Operation]) {
+fn put_operations(
+    out: &mut BytesMut,
+    namespace: NamespaceId,
+    identity: &CommandIdentity,
+    atomic: bool,
+    operations: &[Operation],
+) {
     out.put_u8(u8::from(atomic));
     put_identity(out, identity);
     put_varint(out, operations.len() as u64);

@@ -71,7 +71,7 @@ pub use machine::{
 };
 pub use read::{ListPage, ListQuery, ReadResult};
 pub use replica::{
-    ClockMark, CommandMemory, Evictable, EvictionPlace, LargestPuts, Milestones, ProbeOutcome,
-    HeldLock, Replica, Submitted,
+    ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts, Milestones,
+    ProbeOutcome, Replica, Submitted,
 };
 pub use retry::encode_reply;

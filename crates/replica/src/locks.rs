@@ -67,7 +67,8 @@ impl Lock {
     /// `None` if the bytes are malformed.
     pub(crate) fn decode(mut rest: Bytes) -> Option<Self> {
         let rest = &mut rest;
-        let (number, stamp, mut keys) = (read_varint(rest)?, ShardTime(read_varint(rest)?), Vec::new());
+        let (number, stamp, mut keys) =
+            (read_varint(rest)?, ShardTime(read_varint(rest)?), Vec::new());
         while !rest.is_empty() {
             let (data_key, head) = (read_bytes(rest)?, read_bytes(rest)?);
             let len = usize::try_from(read_varint(rest)?).ok()?;
@@ -85,7 +86,9 @@ impl Lock {
 
     /// The size of its keys and values.
     fn bytes(&self) -> usize {
-        let value = |key: &LockedKey| if let Some(Change::Put(_, value)) = &key.change { value.len() } else { 0 };
+        let value = |key: &LockedKey| {
+            if let Some(Change::Put(_, value)) = &key.change { value.len() } else { 0 }
+        };
         self.keys.iter().map(|key| key.data_key.len() + value(key)).sum()
     }
 }
@@ -146,7 +149,11 @@ impl Locks {
     }
 
     /// The locks on the keys of a range.
-    pub(crate) fn within<'a>(&'a self, start: &[u8], end: &'a [u8]) -> impl Iterator<Item = KeyLock> + use<'a> {
+    pub(crate) fn within<'a>(
+        &'a self,
+        start: &[u8],
+        end: &'a [u8],
+    ) -> impl Iterator<Item = KeyLock> + use<'a> {
         let from = self.by_key.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         from.take_while(move |(key, _)| key[..] < *end).map(|(_, lock)| *lock)
     }

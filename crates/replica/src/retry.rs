@@ -58,7 +58,9 @@ fn put_reply(mut out: BytesMut, reply: &Reply) -> Option<Bytes> {
             out.put_slice(next_after.as_ref().map_or(&[], Key::as_bytes));
         }
         Reply::TooLarge
-| Reply::Locked { .. } | Reply::TooManyLocks | Reply::Undecided
+        | Reply::Locked { .. }
+        | Reply::TooManyLocks
+        | Reply::Undecided
         | Reply::Mismatch
         | Reply::SessionExpired
         | Reply::SessionFull

@@ -55,9 +55,14 @@ pub(crate) fn read(rest: &mut Bytes) -> Option<TxnStep> {
             let (locks, others) = (locks.0.then_some(locks.1), read_bytes(rest)?);
             TxnStep::Decide(Decision { id, fingerprint, locks, others })
         }
-        3 => TxnStep::Resolve { id: read_id(rest)?, commit: Some(read_varint(rest)?).filter(|number| *number > 0) },
+        3 => TxnStep::Resolve {
+            id: read_id(rest)?,
+            commit: Some(read_varint(rest)?).filter(|number| *number > 0),
+        },
         4 => TxnStep::Inquire(read_id(rest)?),
-        5 => TxnStep::Forget((0..read_count(rest, ID_BYTES)?).map(|_| read_id(rest)).collect::<Option<_>>()?),
+        5 => TxnStep::Forget(
+            (0..read_count(rest, ID_BYTES)?).map(|_| read_id(rest)).collect::<Option<_>>()?,
+        ),
         _ => return None,
     })
 }
@@ -83,5 +88,7 @@ pub(crate) fn put_locks(out: &mut BytesMut, locks: &[(ShardId, u64)]) {
 
 pub(crate) fn read_locks(rest: &mut Bytes) -> Option<Vec<(ShardId, u64)>> {
     let count = read_count(rest, 2)?;
-    (0..count).map(|_| Some((ShardId(read_varint(rest)?.try_into().ok()?), read_varint(rest)?))).collect()
+    (0..count)
+        .map(|_| Some((ShardId(read_varint(rest)?.try_into().ok()?), read_varint(rest)?)))
+        .collect()
 }

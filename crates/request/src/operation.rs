@@ -91,7 +91,7 @@ impl Operation {
             | Self::Increment { key, .. }
             | Self::Expire { key, .. }
             | Self::Check { key, .. }
-| Self::DeleteListed { key, .. } => key,
+            | Self::DeleteListed { key, .. } => key,
         }
     }
 
@@ -114,7 +114,7 @@ impl Operation {
             | Self::PutKeepingTtl { condition, .. }
             | Self::Increment { condition, .. }
             | Self::Check { condition, .. }
-| Self::Expire { condition, .. } => condition,
+            | Self::Expire { condition, .. } => condition,
         }
     }
 
@@ -127,7 +127,7 @@ impl Operation {
             | Self::PutKeepingTtl { condition, .. }
             | Self::Increment { condition, .. }
             | Self::Check { condition, .. }
-| Self::Expire { condition, .. } => Some(condition),
+            | Self::Expire { condition, .. } => Some(condition),
         }
     }
 

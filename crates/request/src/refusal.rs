@@ -78,7 +78,11 @@ impl Refusal {
     /// The name under which clients get `failed_op`.
     #[must_use]
     pub fn position_name(&self) -> &'static str {
-        if self.at_fault.as_ref().is_some_and(|it| it.is_check) { "failed_check" } else { "failed_op" }
+        if self.at_fault.as_ref().is_some_and(|it| it.is_check) {
+            "failed_check"
+        } else {
+            "failed_op"
+        }
     }
 
     /// Whether a shard remembers this refusal under the identity of the write. It then holds for all attempts.

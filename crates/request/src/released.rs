@@ -93,7 +93,15 @@ impl From<ReleasedRefusal> for Refusal {
     fn from(refusal: ReleasedRefusal) -> Self {
         let ReleasedRefusal { code, detail, outcome, current_version, failed_op, replayed } =
             refusal;
-        Self { code: code.into(), detail, outcome, current_version, failed_op, replayed }
+        Self {
+            code: code.into(),
+            detail,
+            outcome,
+            current_version,
+            failed_op,
+            replayed,
+            at_fault: None,
+        }
     }
 }
 

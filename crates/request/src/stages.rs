@@ -13,6 +13,8 @@ pub enum Stage {
     Forward,
     /// The engine reads from the disk what the request needs.
     ReadDisk,
+    /// A transaction locks or reads the keys of its shards, and may wait for other transactions.
+    Prepare,
     /// From acceptance to proposal. Includes the wait for earlier large writes, and proposal batching.
     Queue,
     /// From proposal until the leader's own log has the entry durably. It runs beside [`Stage::Replicate`].
@@ -29,10 +31,11 @@ pub enum Stage {
 
 impl Stage {
     /// Every stage, in the order of their numbers.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::FindLeader,
         Self::Forward,
         Self::ReadDisk,
+        Self::Prepare,
         Self::Queue,
         Self::LogSync,
         Self::Replicate,
@@ -48,6 +51,7 @@ impl Stage {
             Self::FindLeader => "find_leader",
             Self::Forward => "forward",
             Self::ReadDisk => "read_disk",
+            Self::Prepare => "prepare",
             Self::Queue => "queue",
             Self::LogSync => "log_sync",
             Self::Replicate => "replicate",
@@ -100,7 +104,14 @@ impl Stages {
     #[must_use]
     pub fn served_micros(&self) -> u64 {
         let of = |stage| u64::from(self.micros(stage));
-        let once = [Stage::ReadDisk, Stage::Queue, Stage::Apply, Stage::Confirm, Stage::Scan];
+        let once = [
+            Stage::ReadDisk,
+            Stage::Prepare,
+            Stage::Queue,
+            Stage::Apply,
+            Stage::Confirm,
+            Stage::Scan,
+        ];
         once.map(of).iter().sum::<u64>() + of(Stage::Replicate).max(of(Stage::LogSync))
     }
 

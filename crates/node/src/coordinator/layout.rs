@@ -36,7 +36,8 @@ impl KeyRequest {
         match self {
             Self::Get(_) | Self::List(_) => None,
             Self::Write(Write { identity, .. })
-            | Self::Batch(Batch { identity, .. }) | Self::Txn(Batch { identity, .. })
+            | Self::Batch(Batch { identity, .. })
+            | Self::Txn(Batch { identity, .. })
             | Self::DeleteRange(DeleteRange { identity, .. }) => Some(identity),
         }
     }
@@ -98,7 +99,9 @@ impl Layout {
         let key = match request {
             KeyRequest::Get(get) => &get.key,
             KeyRequest::Write(write) => write.operation.key(),
-            KeyRequest::Txn(txn) => return self.home_of(&txn.operations).map(|home| self.worker_of(home)),
+            KeyRequest::Txn(txn) => {
+                return self.home_of(&txn.operations).map(|home| self.worker_of(home));
+            }
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
             KeyRequest::Batch(_) | KeyRequest::List(_) | KeyRequest::DeleteRange(_) => return None,
         };

@@ -34,7 +34,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ringfort_proto::StreamId;
-use ringfort_request::{Batch, TxnRequest, TxnStep, Code, Context, Refusal, Request, RequestResult, Response, StreamEvent};
+use ringfort_request::{
+    Batch, Code, Context, Refusal, Request, RequestResult, Response, StreamEvent, TxnRequest,
+    TxnStep,
+};
 use ringfort_types::{ClusterId, Monotonic};
 
 pub use eviction::Shortage;
@@ -46,8 +49,8 @@ use parts::{Split, SplitRequests};
 use range_deletes::{RangeDeletes, Step};
 use streams::{Leaders, PageRead, Streams};
 pub use streams::{StreamInput, StreamStats};
-use transactions::{Sent, Transactions};
 pub use transactions::TxnStats;
+use transactions::{Sent, Transactions};
 use waits::Waits;
 pub use waits::{Wait, WaitId, WaitResult, Waited};
 
@@ -243,7 +246,8 @@ impl<W: Waiter> Coordinator<W> {
         self.is_due
             || !self.effects.is_empty()
             || self.streams.has_work()
-            || self.range_deletes.has_requests() || self.transactions.has_work()
+            || self.range_deletes.has_requests()
+            || self.transactions.has_work()
     }
 
     /// When a turn is needed although no input arrives.
@@ -309,7 +313,12 @@ impl<W: Waiter> Coordinator<W> {
             }
             KeyRequest::Txn(Batch { operations, identity, .. }) => {
                 let shard = self.layout.home_of(&operations).unwrap_or_default();
-                Request::Txn(Box::new(TxnRequest { shard, step: TxnStep::Run, identity, operations }))
+                Request::Txn(Box::new(TxnRequest {
+                    shard,
+                    step: TxnStep::Run,
+                    identity,
+                    operations,
+                }))
             }
             KeyRequest::Batch(batch) if batch.atomic => Request::Atomic(batch),
             KeyRequest::Batch(batch) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::mem::size_of;
 
-use ringfort_request::{TxnStep, Consistency, Operation, Principal, Request, Trace};
+use ringfort_request::{Consistency, Operation, Principal, Request, Trace, TxnStep};
 use ringfort_retry::{Eligible, RetrySafety};
 use ringfort_types::{Monotonic, ShardId};
 
@@ -63,7 +63,9 @@ impl Forwardable for Request {
         let consistency = match self {
             Self::Get(get) => get.consistency,
             Self::List { list, .. } => list.consistency,
-            Self::Write(_) | Self::Atomic(_) | Self::Operations { .. } | Self::Txn(_) => Consistency::Linearizable,
+            Self::Write(_) | Self::Atomic(_) | Self::Operations { .. } | Self::Txn(_) => {
+                Consistency::Linearizable
+            }
         };
         match consistency {
             Consistency::Linearizable => Eligible::Leader,

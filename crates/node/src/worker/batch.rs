@@ -36,7 +36,10 @@ impl<'a> AnswerLimit<'a> {
 }
 
 /// Refuses atomic operations that would read too much.
-pub(super) fn check_answer_size<W>(worker: &Worker<W>, operations: &[Operation]) -> Result<(), Refusal> {
+pub(super) fn check_answer_size<W>(
+    worker: &Worker<W>,
+    operations: &[Operation],
+) -> Result<(), Refusal> {
     let mut limit = worker.answer_limit();
     for (position, operation) in operations.iter().enumerate() {
         limit.take(worker, operation).map_err(|refusal| Refusal {
@@ -106,6 +109,7 @@ impl<W> Worker<W> {
             atomic: true,
             operations: &batch.operations,
             kind: Kind::Write,
+            step: None,
         };
         self.enqueue(now, &command, waiter)
     }
@@ -196,7 +200,8 @@ impl<W> Worker<W> {
     ) -> Option<RequestResult> {
         let group = GroupId::of_shard(self.shard_of(operation.key()));
         let operations = std::slice::from_ref(operation);
-        let command = Command { context, group, identity, atomic: false, operations, kind };
+        let command =
+            Command { context, group, identity, atomic: false, operations, kind, step: None };
         self.enqueue(now, &command, waiter).err().map(Err)
     }
 

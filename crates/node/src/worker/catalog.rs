@@ -116,6 +116,7 @@ impl<W> Worker<W> {
             atomic: true,
             operations,
             kind: Kind::Write,
+            step: None,
         };
         if let Err(refusal) = self.enqueue_now(now, now, &command, || Waiter::Catalog(id)) {
             self.requests.to_catalog.push_back((id, Err(refusal)));

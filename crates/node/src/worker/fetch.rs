@@ -14,7 +14,9 @@ use std::slice::from_ref;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{Fetcher, fetch_key};
-use ringfort_request::{TxnStep, Code, Consistency, Context, Operation, Refusal, Request, Stage, Stages};
+use ringfort_request::{
+    Code, Consistency, Context, Operation, Refusal, Request, Stage, Stages, TxnStep,
+};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::requests::{Place, refused};

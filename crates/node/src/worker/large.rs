@@ -24,8 +24,8 @@ use std::time::Duration;
 use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
-use ringfort_request::{TxnStep, 
-    Batch, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, Write,
+use ringfort_request::{
+    Batch, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, TxnStep, Write,
 };
 use ringfort_types::{GroupId, Key, Monotonic};
 
@@ -260,7 +260,8 @@ impl<W> Worker<W> {
     }
 
     fn redirect(&mut self, now: Monotonic, waiting: Waiting<W>, is_alone: bool) {
-        let Waiting { context, group, identity, atomic, operations, step, kind, waiter, .. } = waiting;
+        let Waiting { context, group, identity, atomic, operations, step, kind, waiter, .. } =
+            waiting;
         let shard = group.shard().unwrap_or_default();
         // An operation of a batch is remembered under its position in the batch, which it would lose when forwarded by itself.
         let is_whole = match &identity {
@@ -304,8 +305,9 @@ impl<W> Worker<W> {
     }
 
     fn enqueue_waiting(&mut self, now: Monotonic, waiting: Waiting<W>) {
-        let Waiting { context, group, identity, atomic, operations, step, kind, waiter, since, .. } =
-            waiting;
+        let Waiting {
+            context, group, identity, atomic, operations, step, kind, waiter, since, ..
+        } = waiting;
         let command = Command {
             context: &context,
             group,

@@ -326,7 +326,8 @@ impl<W> Worker<W> {
         let mut ready = Ok(());
         let stale = listing.list().consistency == Consistency::Stale;
         let is_locked = |replica: &Replica| {
-            let (list, waits) = (listing.list(), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
+            let (list, waits) =
+                (listing.list(), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
             let all = Fetch { after: list.after.as_ref(), keys: 0, records: 0, key_bytes: 0 };
             waits && replica.is_range_locked(now, listing.asked(), &query_of(list, all))
         };

@@ -2,9 +2,9 @@
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
-use ringfort_request::{TxnStep, 
+use ringfort_request::{
     Code, Consistency, Context, Done, Got, Operation, OperationResult, Refusal, Request,
-    RequestResult, Response, Stages,
+    RequestResult, Response, Stages, TxnStep,
 };
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
@@ -233,7 +233,11 @@ impl<W> Worker<W> {
             }
             Request::Txn(txn) => {
                 let home = txn.operations.iter().map(|each| self.shard_of(each.key())).max();
-                let fits = if txn.step == TxnStep::Run { home == Some(shard) } else { txn.operations.iter().all(there) };
+                let fits = if txn.step == TxnStep::Run {
+                    home == Some(shard)
+                } else {
+                    txn.operations.iter().all(there)
+                };
                 fits && txn.shard == shard
             }
             // A listing names shards, not keys.

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_replica::ReadResult;
-use ringfort_replica::{Replica, Submitted};
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_request::{TxnStep, 
+use ringfort_replica::{Replica, Submitted};
+use ringfort_request::{
     Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Step,
-    Write,
+    TxnStep, Write,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
@@ -93,7 +93,9 @@ impl<W> Worker<W> {
             (request, Some(shard)) if self.place_of(shard) == Place::Here => {
                 self.serve(now, context, shard, request, waiter)
             }
-            (Request::Txn(txn), _) if matches!(txn.step, TxnStep::Decide(_) | TxnStep::Forget(_)) => {
+            (Request::Txn(txn), _)
+                if matches!(txn.step, TxnStep::Decide(_) | TxnStep::Forget(_)) =>
+            {
                 Some(Err(Refusal::not_applied(Code::Unavailable, NO_LEADER)))
             }
             (request, Some(shard)) => {
@@ -173,8 +175,15 @@ impl<W> Worker<W> {
             Ok(ReadResult::Due) => {
                 let get = [Operation::Get { key: key.clone() }];
                 let (identity, kind) = (&CommandIdentity::None, Kind::Read);
-                let command =
-                    Command { context, group, identity, atomic: false, operations: &get, kind };
+                let command = Command {
+                    context,
+                    group,
+                    identity,
+                    atomic: false,
+                    operations: &get,
+                    kind,
+                    step: None,
+                };
                 self.enqueue(now, &command, waiter).err().map(Err)
             }
             Err(error) => Some(Err(self.close(group, &error))),
@@ -221,7 +230,8 @@ impl<W> Worker<W> {
             &CommandIdentity::of(&write.identity, context.principal.as_str(), POSITION_SINGLE);
         let (group, kind) = (GroupId::of_shard(shard), Kind::Write);
         let operations = std::slice::from_ref(&write.operation);
-        let command = Command { context, group, identity, atomic: false, operations, kind };
+        let command =
+            Command { context, group, identity, atomic: false, operations, kind, step: None };
         self.enqueue(now, &command, waiter)
     }
 
@@ -236,7 +246,8 @@ impl<W> Worker<W> {
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Result<(), Refusal> {
         if self.requests.pending.len() + self.large.len() + self.fetches.len()
-            >= self.config.requests_max && command.is_limited()
+            >= self.config.requests_max
+            && command.is_limited()
         {
             return Err(self.overloaded(command.kind == Kind::Write));
         }
@@ -262,8 +273,7 @@ impl<W> Worker<W> {
             let detail = "the request's time passed before it was begun";
             return Err(refused(kind, Code::Timeout, detail));
         }
-        if self.replicas.load().bytes > self.config.unapplied_bytes_max && command.is_limited()
-        {
+        if self.replicas.load().bytes > self.config.unapplied_bytes_max && command.is_limited() {
             return Err(self.overloaded(kind == Kind::Write));
         }
         if self.disk.headroom() == Headroom::Exhausted {
@@ -276,7 +286,8 @@ impl<W> Worker<W> {
         let engine = self.replicas.engine.as_ref();
         let growth = growth_of(operations) + rewritten(&open.replica, engine, operations);
         // A prepared value is stored twice: in its lock, and when that ends.
-        let growth = if matches!(step, Some(TxnStep::Prepare { .. })) { 2 * growth } else { growth };
+        let growth =
+            if matches!(step, Some(TxnStep::Prepare { .. })) { 2 * growth } else { growth };
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
@@ -316,7 +327,11 @@ impl<W> Worker<W> {
                 open.replica.forget_pending_deadlines();
             }
             let until = command.until(now);
-open.replica.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
+            open.replica.submit(
+                engine,
+                now,
+                Submitted { ticket, identity, atomic, operations, step, until },
+            )
         })?;
         if let Err(error) = enqueued {
             // The waiter is answered like all others that the closed shard gives up.
@@ -347,7 +362,10 @@ pub(super) fn growth_of(operations: &[Operation]) -> u64 {
             Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
             Operation::Expire { .. } => 0,
-            Operation::Get { .. } | Operation::Check { .. } | Operation::Delete { .. } | Operation::DeleteListed { .. } => {
+            Operation::Get { .. }
+            | Operation::Check { .. }
+            | Operation::Delete { .. }
+            | Operation::DeleteListed { .. } => {
                 return 0;
             }
         };

@@ -4,7 +4,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{Answer, Replica, Ticket};
-use ringfort_request::{Context, Operation, Refusal, RequestResult, Stages, TxnId, TxnRequest, TxnStep};
+use ringfort_request::{
+    Context, Operation, Refusal, RequestResult, Stages, TxnId, TxnRequest, TxnStep,
+};
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
 use super::batch::check_answer_size;
@@ -42,7 +44,13 @@ pub(crate) struct TxnAccess<'a, W>(pub(crate) &'a mut Worker<W>);
 
 impl<W> TxnAccess<'_, W> {
     /// Serves a request. This node leads its shard.
-    pub(super) fn serve(&mut self, now: Monotonic, context: &Context, txn: TxnRequest, waiter: impl FnOnce() -> Waiter<W>) -> Option<RequestResult> {
+    pub(super) fn serve(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        txn: TxnRequest,
+        waiter: impl FnOnce() -> Waiter<W>,
+    ) -> Option<RequestResult> {
         let group = GroupId::of_shard(txn.shard);
         let identity = &CommandIdentity::of(&txn.identity, context.principal.as_str(), 0);
         if txn.step == TxnStep::Run {
@@ -53,25 +61,48 @@ impl<W> TxnAccess<'_, W> {
         }
         if txn.step != TxnStep::Read {
             let (operations, step) = (&txn.operations[..], Some(&txn.step));
-            let command = Command { context, group, identity, atomic: true, operations, step, kind: Kind::Write };
+            let command = Command {
+                context,
+                group,
+                identity,
+                atomic: true,
+                operations,
+                step,
+                kind: Kind::Write,
+            };
             return self.0.enqueue(now, &command, waiter).err().map(Err);
         }
         match self.replica(txn.shard).is_some_and(|replica| replica.can_read_now(now)) {
             true => Some(self.read(now, group, &txn.operations)),
-            false => self.0.get_later(now, txn.shard, context, Wanted::Together(txn.operations), waiter),
+            false => {
+                self.0.get_later(now, txn.shard, context, Wanted::Together(txn.operations), waiter)
+            }
         }
     }
 
-    fn accept(&mut self, now: Monotonic, context: &Context, identity: &CommandIdentity, txn: TxnRequest, waiter: impl FnOnce() -> Waiter<W>) -> Result<(), Refusal> {
+    fn accept(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        identity: &CommandIdentity,
+        txn: TxnRequest,
+        waiter: impl FnOnce() -> Waiter<W>,
+    ) -> Result<(), Refusal> {
         let worker = &mut *self.0;
         if worker.requests.pending.len() >= worker.config.requests_max {
             return Err(worker.overloaded(true));
         }
         let first = txn.operations.iter().find(|each| worker.shard_of(each.key()) == txn.shard);
-        let is_remembered = worker.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {
-            open.replica.remembers(worker.replicas.engine.as_ref(), identity, std::slice::from_ref(first))
-        });
-        let kind = if txn.operations.iter().any(Operation::is_write) { Kind::Write } else { Kind::Read };
+        let is_remembered =
+            worker.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {
+                open.replica.remembers(
+                    worker.replicas.engine.as_ref(),
+                    identity,
+                    std::slice::from_ref(first),
+                )
+            });
+        let kind =
+            if txn.operations.iter().any(Operation::is_write) { Kind::Write } else { Kind::Read };
         let ticket = worker.requests.pending.insert(now, context.deadline, kind, waiter());
         let arrived = Arrived { ticket, context: context.clone(), txn, is_remembered };
         worker.requests.transactions.arrived.push_back(arrived);
@@ -79,7 +110,12 @@ impl<W> TxnAccess<'_, W> {
     }
 
     /// Executes gets and checks. The replica's state is current.
-    pub(super) fn read(&mut self, now: Monotonic, group: GroupId, operations: &[Operation]) -> RequestResult {
+    pub(super) fn read(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        operations: &[Operation],
+    ) -> RequestResult {
         let replica = &self.0.replicas.get(group)?.replica;
         match replica.read_together(self.0.replicas.engine.as_ref(), now, operations) {
             Ok(reply) => result_of(Answer { reply, replayed: false }),

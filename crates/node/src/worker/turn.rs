@@ -6,12 +6,12 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Submitted, Ticket};
-use ringfort_request::{Refusal, Got, Operation, RequestResult, Response, Stage, Stages};
+use ringfort_request::{Got, Operation, Refusal, RequestResult, Response, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::flush::Record;
-use super::submissions::Writes;
 use super::request_table::Wanted;
+use super::submissions::Writes;
 use super::{TxnAccess, Waiter, Worker, WorkerError};
 use crate::clocks;
 use crate::pending::{Kind, result_of};
@@ -154,7 +154,8 @@ impl<W> Worker<W> {
             self.stats.commands += u64::from(!matches!(waiting.waiter, Waiter::Catalog(_)));
             let stages = waiting.with_disk_read(milestones.stages(waiting.since, now));
             let is_read = waiting.kind == Kind::Read;
-            let result = result_of(answer).map_err(|it| Refusal { outcome: it.outcome.filter(|_| !is_read), ..it });
+            let result = result_of(answer)
+                .map_err(|it| Refusal { outcome: it.outcome.filter(|_| !is_read), ..it });
             self.answer_after(stages, waiting.waiter, result);
         }
         for ticket in std::mem::take(&mut out.reads) {
@@ -322,7 +323,8 @@ impl<W> Worker<W> {
         let Some(until) = self.requests.pending.deadline(ticket) else { return };
         let (identity, operations) = (&CommandIdentity::None, &operation[..]);
         let command = Submitted { ticket, identity, atomic: false, operations, step: None, until };
-        let enqueued = self.replicas.update(group, |open, engine| open.replica.submit(engine, now, command));
+        let enqueued =
+            self.replicas.update(group, |open, engine| open.replica.submit(engine, now, command));
         match enqueued {
             Ok(Ok(())) => self.replicas.mark_dirty(group),
             Err(refusal) => self.respond(ticket, Err(refusal)),

@@ -350,7 +350,7 @@ pub struct Request {
     /// The W3C trace context (`traceparent`). Empty: none.
     #[prost(bytes = "bytes", tag = "7")]
     pub trace: ::prost::bytes::Bytes,
-    #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14")]
+    #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14, 15")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -369,6 +369,85 @@ pub mod request {
         /// The operations of a batch that concern the shard.
         #[prost(message, tag = "14")]
         Part(super::Operations),
+        /// Needs feature level 5.
+        #[prost(message, tag = "15")]
+        Txn(::prost::alloc::boxed::Box<super::Txn>),
+    }
+}
+/// A transaction, or one of its steps in the shard of the request.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Txn {
+    #[prost(enumeration = "txn::Step", tag = "1")]
+    pub step: i32,
+    #[prost(uint32, tag = "2")]
+    pub shard: u32,
+    #[prost(message, repeated, tag = "3")]
+    pub operations: ::prost::alloc::vec::Vec<Operation>,
+    #[prost(message, optional, tag = "4")]
+    pub identity: ::core::option::Option<Identity>,
+    /// The attempt.
+    #[prost(uint32, tag = "5")]
+    pub home: u32,
+    #[prost(uint64, tag = "6")]
+    pub term: u64,
+    #[prost(fixed64, tag = "7")]
+    pub number: u64,
+    /// The number of the lock that takes effect. Absent: none.
+    #[prost(uint64, optional, tag = "8")]
+    pub commit: ::core::option::Option<u64>,
+}
+/// Nested message and enum types in `Txn`.
+pub mod txn {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Step {
+        Unspecified = 0,
+        Run = 1,
+        Read = 2,
+        Prepare = 3,
+        PrepareWaiting = 4,
+        Resolve = 5,
+        Inquire = 6,
+    }
+    impl Step {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STEP_UNSPECIFIED",
+                Self::Run => "STEP_RUN",
+                Self::Read => "STEP_READ",
+                Self::Prepare => "STEP_PREPARE",
+                Self::PrepareWaiting => "STEP_PREPARE_WAITING",
+                Self::Resolve => "STEP_RESOLVE",
+                Self::Inquire => "STEP_INQUIRE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STEP_UNSPECIFIED" => Some(Self::Unspecified),
+                "STEP_RUN" => Some(Self::Run),
+                "STEP_READ" => Some(Self::Read),
+                "STEP_PREPARE" => Some(Self::Prepare),
+                "STEP_PREPARE_WAITING" => Some(Self::PrepareWaiting),
+                "STEP_RESOLVE" => Some(Self::Resolve),
+                "STEP_INQUIRE" => Some(Self::Inquire),
+                _ => None,
+            }
+        }
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -390,7 +469,7 @@ pub struct Write {
 pub struct Operation {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub what: ::core::option::Option<operation::What>,
 }
 /// Nested message and enum types in `Operation`.
@@ -413,6 +492,9 @@ pub mod operation {
         /// `key` only stands for the shard.
         #[prost(message, tag = "8")]
         DeleteListed(super::DeleteListed),
+        /// Only in a transaction.
+        #[prost(message, tag = "9")]
+        Check(super::Check),
     }
 }
 /// The keys that one shard deletes for the delete of a range.
@@ -461,6 +543,11 @@ pub struct Expire {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Read {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Check {
+    #[prost(message, optional, boxed, tag = "1")]
+    pub condition: ::core::option::Option<::prost::alloc::boxed::Box<Condition>>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Put {
     #[prost(bytes = "bytes", tag = "1")]
@@ -658,6 +745,8 @@ pub struct Stages {
     /// The request ended before the sender's own log had its entry.
     #[prost(bool, tag = "9")]
     pub sync_unfinished: bool,
+    #[prost(uint32, tag = "10")]
+    pub prepare_us: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Found {

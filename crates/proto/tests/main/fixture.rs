@@ -140,6 +140,7 @@ fn results() -> Vec<ForwardResult> {
         current_version: Some(Version(0)),
         failed_op: Some(1),
         replayed: true,
+        at_fault: None,
     };
     let done = |done| Ok(OperationResult { done, replayed: true });
     let all = vec![

@@ -268,6 +268,7 @@ fn refusal() -> BoxedStrategy<Refusal> {
             current_version,
             failed_op,
             replayed,
+            at_fault: None,
         })
         .boxed()
 }

@@ -4,7 +4,10 @@ use bytes::{Buf, Bytes};
 use ringfort_request::{Condition, Step, TxnStep};
 use ringfort_types::{FeatureLevel, SessionId, ShardTime, Version};
 
-use super::{Action, Command, CommandIdentity, CommandOperation, FORMAT, HEADER_BYTES, Listed, Operations, SessionWrite};
+use super::{
+    Action, Command, CommandIdentity, CommandOperation, FORMAT, HEADER_BYTES, Listed, Operations,
+    SessionWrite,
+};
 use crate::layout::DATA_PREFIX_BYTES;
 use crate::txn_command;
 

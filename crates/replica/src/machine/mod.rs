@@ -13,8 +13,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
-use ringfort_request::{TxnId, Done};
-use ringfort_types::{Monotonic, ShardId, Term, Applied, Entry, FeatureLevel, GroupId, Key, ShardTime, Version};
+use ringfort_request::{Done, TxnId};
+use ringfort_types::{
+    Applied, Entry, FeatureLevel, GroupId, Key, Monotonic, ShardId, ShardTime, Term, Version,
+};
 
 use crate::batches;
 use crate::command::{Command, DecodeError, PayloadReader};

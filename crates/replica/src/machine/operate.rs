@@ -41,7 +41,12 @@ impl Machine {
     }
 
     /// Executes all operations or none. After a success the caller closes the savepoint, or rolls it back.
-    pub(super) fn attempt(&mut self, engine: &dyn StorageEngine, at: EntryContext, operations: Vec<CommandOperation>) -> Result<Reply, MachineError> {
+    pub(super) fn attempt(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        operations: Vec<CommandOperation>,
+    ) -> Result<Reply, MachineError> {
         self.staged.open_savepoint();
         let meta = self.meta;
         let mut all = Vec::with_capacity(operations.len());
@@ -173,7 +178,13 @@ impl Machine {
     }
 
     /// Sets a key to a version that was taken before.
-    pub(super) fn store(&mut self, data_key: Bytes, head: Head, value: Bytes, before: Option<&OldValue>) {
+    pub(super) fn store(
+        &mut self,
+        data_key: Bytes,
+        head: Head,
+        value: Bytes,
+        before: Option<&OldValue>,
+    ) {
         let Head { version, due } = head;
         self.remove_old_value(&data_key, before);
         self.meta.keys += 1;

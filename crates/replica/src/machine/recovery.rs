@@ -105,8 +105,9 @@ impl Machine {
             while let Some(command) = reader.command().map_err(malformed)? {
                 let Command::Operations(command) = command else { continue };
                 let operations = command.operations.into_iter();
-                let writes = operations
-                    .filter(|it| !matches!(it.action, Action::Get | Action::Check | Action::DeleteListed(_)));
+                let writes = operations.filter(|it| {
+                    !matches!(it.action, Action::Get | Action::Check | Action::DeleteListed(_))
+                });
                 keys.extend(writes.map(|write| write.data_key));
             }
         }

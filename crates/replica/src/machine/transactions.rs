@@ -13,9 +13,13 @@ use crate::{retry, txn_command};
 
 impl Machine {
     /// Reads the locks and the commits from the store.
-    pub(super) fn load_transactions(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
+    pub(super) fn load_transactions(
+        &mut self,
+        engine: &dyn StorageEngine,
+    ) -> Result<(), MachineError> {
         let mut load = |key: &[u8], value: &[u8]| {
-            let (id, mut value) = (txn_command::read_id(&mut &key[1..])?, Bytes::copy_from_slice(value));
+            let (id, mut value) =
+                (txn_command::read_id(&mut &key[1..])?, Bytes::copy_from_slice(value));
             if key[0] == LOCK {
                 self.locks.insert(id, Lock::decode(value)?, None);
             } else {
@@ -39,7 +43,9 @@ impl Machine {
         }
         operations.iter().position(|operation| {
             let only_reads = matches!(operation.action, Action::Get | Action::Check);
-            let forbids = |key: &Bytes| self.locks.of_key(key).is_some_and(|lock| lock.is_write || !only_reads);
+            let forbids = |key: &Bytes| {
+                self.locks.of_key(key).is_some_and(|lock| lock.is_write || !only_reads)
+            };
             match &operation.action {
                 Action::DeleteListed(listed) => listed.data_keys.iter().any(forbids),
                 _ => forbids(&operation.data_key),
@@ -58,22 +64,33 @@ impl Machine {
         let locked = self.first_locked(&operations);
         match step {
             TxnStep::Decide(decision) if decision.id.term != at.term => Ok(Reply::Undecided),
-            TxnStep::Decide(Decision { locks: None, others, .. }) => Ok(retry::decode_reply(others).unwrap_or(Reply::Undecided)),
+            TxnStep::Decide(Decision { locks: None, others, .. }) => {
+                Ok(retry::decode_reply(others).unwrap_or(Reply::Undecided))
+            }
             _ if locked.is_some() => Ok(Reply::Locked { operation: locked }),
             TxnStep::Decide(decision) => self.decide(engine, at, decision, operations),
             // The message was duplicated.
-            TxnStep::Prepare { id, .. } if self.locks.all().contains_key(&id) => Ok(Reply::Locked { operation: Some(0) }),
+            TxnStep::Prepare { id, .. } if self.locks.all().contains_key(&id) => {
+                Ok(Reply::Locked { operation: Some(0) })
+            }
             TxnStep::Prepare { id, .. } => self.prepare(engine, at, id, operations),
             _ => Err(MachineError::Malformed("step of a transaction")),
         }
     }
 
     /// Executes operations, and moves their effects from the staged state into a lock. Their versions stay taken.
-    fn prepare(&mut self, engine: &dyn StorageEngine, at: EntryContext, id: TxnId, operations: Vec<CommandOperation>) -> Result<Reply, MachineError> {
+    fn prepare(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        id: TxnId,
+        operations: Vec<CommandOperation>,
+    ) -> Result<Reply, MachineError> {
         let mut keys: Vec<LockedKey> = Vec::with_capacity(operations.len());
         for CommandOperation { data_key, .. } in &operations {
             if keys.iter().all(|known| known.data_key != data_key) {
-                let old = self.before(engine, data_key, false)?.map(|old| (old.head, old.value_len));
+                let old =
+                    self.before(engine, data_key, false)?.map(|old| (old.head, old.value_len));
                 keys.push(LockedKey { data_key: data_key.clone(), old, change: None });
             }
         }
@@ -86,7 +103,8 @@ impl Machine {
             let head = self.before(engine, &key.data_key, false)?.map(|new| new.head);
             if head != key.old.map(|(head, _)| head) {
                 let new = self.before(engine, &key.data_key, true)?;
-                key.change = Some(new.map_or(Change::Delete, |new| Change::Put(new.head, new.value)));
+                key.change =
+                    Some(new.map_or(Change::Delete, |new| Change::Put(new.head, new.value)));
             }
         }
         self.staged.rollback();
@@ -107,7 +125,13 @@ impl Machine {
         self.locks.insert(id, lock, self.prepared_since);
     }
 
-    fn decide(&mut self, engine: &dyn StorageEngine, at: EntryContext, decision: Decision, operations: Vec<CommandOperation>) -> Result<Reply, MachineError> {
+    fn decide(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        decision: Decision,
+        operations: Vec<CommandOperation>,
+    ) -> Result<Reply, MachineError> {
         let Some(Reply::All(others)) = retry::decode_reply(decision.others) else {
             return Err(MachineError::Malformed("decision"));
         };
@@ -146,9 +170,12 @@ impl Machine {
             return;
         }
         for LockedKey { data_key, old, change } in lock.keys {
-            let old = old.map(|(head, value_len)| OldValue { head, value_len, value: Bytes::new() });
+            let old =
+                old.map(|(head, value_len)| OldValue { head, value_len, value: Bytes::new() });
             match (change, old) {
-                (Some(Change::Put(head, value)), old) => self.store(data_key, head, value, old.as_ref()),
+                (Some(Change::Put(head, value)), old) => {
+                    self.store(data_key, head, value, old.as_ref())
+                }
                 (Some(Change::Delete), Some(old)) => _ = self.delete(&data_key, &old),
                 _ => {}
             }

@@ -89,7 +89,9 @@ impl Replica {
 
     /// Whether commands wait that no longer have to.
     pub(super) fn can_release_deferred(&self, now: Monotonic) -> bool {
-        (!self.deferred.is_empty() || self.has_unlocked()) && !self.is_new_leader() && !self.has_expired_pending_put(now)
+        (!self.deferred.is_empty() || self.has_unlocked())
+            && !self.is_new_leader()
+            && !self.has_expired_pending_put(now)
     }
 
     /// Makes commands ignore the deadlines of pending puts. That is a fault, which a simulation has to detect.

@@ -25,7 +25,11 @@ impl Replica {
         while self.execute_effects(engine, out)? {}
         out.refused.append(&mut self.refused);
         for (ticket, reply) in self.locking.answers.drain(..) {
-            out.answers.push((ticket, Answer { reply, replayed: false }, Milestones::new(self.now)));
+            out.answers.push((
+                ticket,
+                Answer { reply, replayed: false },
+                Milestones::new(self.now),
+            ));
         }
         Ok(())
     }

@@ -132,7 +132,12 @@ impl Locking {
 impl Replica {
     /// Queues a command, makes it wait for a lock, or answers it.
     #[inline]
-    pub(super) fn queue_unless_locked(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+    pub(super) fn queue_unless_locked(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        command: Submitted<'_>,
+    ) -> Result<(), MachineError> {
         if command.step.is_none() && self.locking.is_idle() && self.machine.locks.is_empty() {
             return self.queue_command(engine, now, command);
         }
@@ -149,12 +154,23 @@ impl Replica {
         Ok(())
     }
 
-    fn queue_unlocked(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+    fn queue_unlocked(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        command: Submitted<'_>,
+    ) -> Result<(), MachineError> {
         let locks = &self.machine.locks;
         let reply = match command.step {
-            Some(TxnStep::Decide(decision)) if !self.locking.running.remove(&decision.id) => Reply::Undecided,
+            Some(TxnStep::Decide(decision)) if !self.locking.running.remove(&decision.id) => {
+                Reply::Undecided
+            }
             Some(TxnStep::Inquire(id)) if self.locking.running.contains(id) => Reply::Undecided,
-            Some(TxnStep::Prepare { .. }) if locks.all().len() >= LOCKS_MAX || locks.bytes() >= LOCK_BYTES_MAX => Reply::TooManyLocks,
+            Some(TxnStep::Prepare { .. })
+                if locks.all().len() >= LOCKS_MAX || locks.bytes() >= LOCK_BYTES_MAX =>
+            {
+                Reply::TooManyLocks
+            }
             _ => return self.queue_command(engine, now, command),
         };
         self.locking.answers.push((command.ticket, reply));
@@ -162,7 +178,12 @@ impl Replica {
     }
 
     /// The position of the first operation that has to wait for a lock, or for a command that waits.
-    fn first_locked(&self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<Option<usize>, MachineError> {
+    fn first_locked(
+        &self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        command: Submitted<'_>,
+    ) -> Result<Option<usize>, MachineError> {
         if matches!(command.step, Some(TxnStep::Decide(Decision { locks: None, .. }))) {
             return Ok(None);
         }
@@ -170,12 +191,16 @@ impl Replica {
         for (position, operation) in command.operations.iter().enumerate() {
             for key in operation.keys() {
                 let pending = self.locking.pending.get(key).map(|(_, is_write)| *is_write);
-                let applied = self.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
+                let applied =
+                    self.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
                 let is_locked = match pending.max(applied.map(|lock| lock.is_write)) {
                     _ if self.locking.waiting_keys.contains(key) => true,
                     None => false,
                     // A key that is locked cannot be removed when its time is over.
-                    Some(false) if !operation.is_write() => read::due(engine, self.group, namespace, key, self.clock.now(now))?.is_some(),
+                    Some(false) if !operation.is_write() => {
+                        read::due(engine, self.group, namespace, key, self.clock.now(now))?
+                            .is_some()
+                    }
                     Some(_) => true,
                 };
                 if is_locked {
@@ -188,11 +213,16 @@ impl Replica {
 
     /// Whether commands wait, and a lock may have ended since they were tried.
     pub(super) fn has_unlocked(&self) -> bool {
-        !self.locking.waiting.is_empty() && self.locking.tried_at != Some(self.machine.locks.ended())
+        !self.locking.waiting.is_empty()
+            && self.locking.tried_at != Some(self.machine.locks.ended())
     }
 
     /// Queues the commands whose locks have ended.
-    pub(super) fn release_unlocked(&mut self, engine: &dyn StorageEngine, now: Monotonic) -> Result<(), MachineError> {
+    pub(super) fn release_unlocked(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+    ) -> Result<(), MachineError> {
         if !self.has_unlocked() {
             return Ok(());
         }
@@ -211,7 +241,8 @@ impl Replica {
         let home = self.group.shard().filter(|_| self.serves())?;
         self.locking.attempts += 1;
         // After a recovery from a lost majority, a term can occur again.
-        let number = xxhash_rust::xxh3::xxh3_64(&self.seed.to_le_bytes()).wrapping_add(self.locking.attempts);
+        let number = xxhash_rust::xxh3::xxh3_64(&self.seed.to_le_bytes())
+            .wrapping_add(self.locking.attempts);
         let id = TxnId { home, term: self.raft.leader().term, number };
         self.locking.running.insert(id);
         Some(id)
@@ -237,8 +268,12 @@ impl Replica {
     pub fn locks(&self, now: Monotonic, age_min: Duration) -> impl Iterator<Item = HeldLock> {
         let now = self.clock.now(now);
         self.machine.locks.all().iter().filter_map(move |(id, lock)| {
-            let age = Some(Duration::from_millis(now.millis_since(lock.stamp))).filter(|age| *age >= age_min)?;
-            let keys = lock.keys.iter().map(|key| Bytes::copy_from_slice(&key.data_key[DATA_PREFIX_BYTES..]));
+            let age = Some(Duration::from_millis(now.millis_since(lock.stamp)))
+                .filter(|age| *age >= age_min)?;
+            let keys = lock
+                .keys
+                .iter()
+                .map(|key| Bytes::copy_from_slice(&key.data_key[DATA_PREFIX_BYTES..]));
             Some(HeldLock { id: *id, age, keys: keys.collect() })
         })
     }
@@ -258,10 +293,11 @@ impl Replica {
         if self.machine.locks.is_empty() {
             return Some(bound);
         }
-        let (start, end) = match key.map(|key| layout::data_key(NamespaceId::default(), key.as_bytes())) {
-            Some(key) => (key.clone(), layout::after(&key)),
-            None => (Bytes::from_static(&[DATA]), Bytes::from_static(&[DATA + 1])),
-        };
+        let (start, end) =
+            match key.map(|key| layout::data_key(NamespaceId::default(), key.as_bytes())) {
+                Some(key) => (key.clone(), layout::after(&key)),
+                None => (Bytes::from_static(&[DATA]), Bytes::from_static(&[DATA + 1])),
+            };
         let locks = self.machine.locks.within(&start, &end);
         let mut in_doubt = locks.filter(|lock| lock.is_in_doubt(self.clock.now(now)));
         in_doubt.try_fold(bound, |bound, lock| Some(bound.max(now.since(lock.since?))))

@@ -329,7 +329,8 @@ impl Replica {
             false => (self.queue.commands(), self.queue.len() + self.queue_memory.read),
         };
         let proposed = self.tickets.len() - queued;
-        let bytes = queued_bytes + self.proposed_bytes + self.deferred.bytes() + self.locking.bytes();
+        let bytes =
+            queued_bytes + self.proposed_bytes + self.deferred.bytes() + self.locking.bytes();
         Load { queued: queued + self.deferred.len(), proposed, bytes }
     }
 
@@ -434,7 +435,10 @@ impl Replica {
     /// Whether [`Replica::poll`] may have something to do.
     #[must_use]
     pub fn has_queued(&self) -> bool {
-        !self.queue.is_empty() || !self.refused.is_empty() || !self.locking.answers.is_empty() || self.raft.has_effects()
+        !self.queue.is_empty()
+            || !self.refused.is_empty()
+            || !self.locking.answers.is_empty()
+            || self.raft.has_effects()
     }
 
     /// Whether the last poll left committed entries unapplied to keep the turn short. Another poll
@@ -489,9 +493,9 @@ impl Replica {
         self.release_deferred(engine, now)?;
         self.continue_expiry(engine)?;
         if !self.locking.answers.is_empty() {
-self.poll_proposed(engine, out)?;
-}
-Ok(!self.queue.is_empty())
+            self.poll_proposed(engine, out)?;
+        }
+        Ok(!self.queue.is_empty())
     }
 }
 

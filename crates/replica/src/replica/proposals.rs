@@ -35,7 +35,12 @@ impl Replica {
     ///
     /// # Errors
     /// The engine failed. The replica must stop.
-    pub fn submit(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+    pub fn submit(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        command: Submitted<'_>,
+    ) -> Result<(), MachineError> {
         let now = self.advance(now);
         self.release_deferred(engine, now)?;
         if self.has_to_defer(now, command.operations) {
@@ -46,7 +51,12 @@ impl Replica {
         self.queue_unless_locked(engine, now, command)
     }
 
-    pub(super) fn queue_command(&mut self, engine: &dyn StorageEngine, now: Monotonic, command: Submitted<'_>) -> Result<(), MachineError> {
+    pub(super) fn queue_command(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        command: Submitted<'_>,
+    ) -> Result<(), MachineError> {
         let Submitted { ticket, identity, atomic, operations, step, .. } = command;
         // The node that accepted the request has seen these levels, even if this node's copy of the catalog is older.
         if matches!(identity, CommandIdentity::Session(_)) {

@@ -27,7 +27,10 @@ impl Replica {
     /// between nodes covers it.
     #[must_use]
     pub fn needs_no_ticks(&self) -> bool {
-        let due = self.machine.next_due().is_some() || self.machine.next_forget().is_some() || self.has_transactions() || !self.locking.is_idle();
+        let due = self.machine.next_due().is_some()
+            || self.machine.next_forget().is_some()
+            || self.has_transactions()
+            || !self.locking.is_idle();
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
         self.raft.is_quiesced() && rests && !(self.leads() && due)
     }

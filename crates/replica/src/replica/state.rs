@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Done, Operation, Found};
-use ringfort_types::{Version, Applied, Key, Monotonic, NamespaceId};
+use ringfort_request::{Done, Found, Operation};
+use ringfort_types::{Applied, Key, Monotonic, NamespaceId, Version};
 
 use super::Replica;
 use crate::layout::{self, Head};
@@ -42,26 +42,41 @@ impl Replica {
     ///
     /// # Errors
     /// The engine failed. The replica must stop.
-    pub fn read_together(&self, engine: &dyn StorageEngine, now: Monotonic, operations: &[Operation]) -> Result<Reply, MachineError> {
+    pub fn read_together(
+        &self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        operations: &[Operation],
+    ) -> Result<Reply, MachineError> {
         let (mut results, mut removal) = (Vec::new(), self.machine.last_removal());
         let Times { applied, now: shard_now, locks } = self.times(now);
         for (position, each) in operations.iter().enumerate() {
             let (key, operation) = (each.key(), Some(position));
             let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
             let stored = engine.head(self.group, &data_key)?;
-            let head = stored.map(|stored| Head::of_stored(stored).ok_or(MachineError::Malformed("value")));
+            let head = stored
+                .map(|stored| Head::of_stored(stored).ok_or(MachineError::Malformed("value")));
             let (head, mut current) = (head.transpose()?.map(|(head, _)| head), Version::ABSENT);
             match head {
-                _ if locks.of_key(&data_key).is_some_and(|lock| lock.is_in_doubt(shard_now)) => return Ok(Reply::Locked { operation }),
+                _ if locks.of_key(&data_key).is_some_and(|lock| lock.is_in_doubt(shard_now)) => {
+                    return Ok(Reply::Locked { operation });
+                }
                 // It may have been written since an earlier read.
-                Some(Head { version, due: Some(due) }) if due <= applied => removal = removal.max(version),
-                Some(Head { due: Some(due), .. }) if due <= shard_now => return Ok(Reply::Locked { operation }),
+                Some(Head { version, due: Some(due) }) if due <= applied => {
+                    removal = removal.max(version)
+                }
+                Some(Head { due: Some(due), .. }) if due <= shard_now => {
+                    return Ok(Reply::Locked { operation });
+                }
                 Some(head) => current = head.version,
                 None => {}
             }
-            let (is_get, wanted) = (matches!(each, Operation::Get { .. }), each.condition().value());
-            let found = if is_get || wanted.is_some() { self.get_applied(engine, now, key)? } else { None };
-            let has_value = wanted.is_none_or(|wanted| found.as_ref().is_some_and(|it| it.value == wanted));
+            let (is_get, wanted) =
+                (matches!(each, Operation::Get { .. }), each.condition().value());
+            let found =
+                if is_get || wanted.is_some() { self.get_applied(engine, now, key)? } else { None };
+            let has_value =
+                wanted.is_none_or(|wanted| found.as_ref().is_some_and(|it| it.value == wanted));
             if !has_value || !each.condition().holds(current) {
                 return Ok(Reply::PreconditionFailed { current, operation });
             }

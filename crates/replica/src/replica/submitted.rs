@@ -45,7 +45,9 @@ impl Submitted<'_> {
 
     /// Its approximate memory.
     pub(super) fn bytes(self) -> usize {
-        let of = |operation: &Operation| size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes();
+        let of = |operation: &Operation| {
+            size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes()
+        };
         self.operations.iter().map(of).sum()
     }
 }
@@ -53,6 +55,13 @@ impl Submitted<'_> {
 impl Waiting {
     pub(super) fn submitted(&self) -> Submitted<'_> {
         let Self { ticket, identity, atomic, operations, step, until } = self;
-        Submitted { ticket: *ticket, identity, atomic: *atomic, operations, step: step.as_ref(), until: *until }
+        Submitted {
+            ticket: *ticket,
+            identity,
+            atomic: *atomic,
+            operations,
+            step: step.as_ref(),
+            until: *until,
+        }
     }
 }

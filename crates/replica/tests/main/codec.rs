@@ -106,6 +106,7 @@ proptest! {
                     Operation::PutKeepingTtl { value, .. } => Action::PutKeepingTtl(value),
                     Operation::Increment { step, .. } => Action::Increment { ttl_ms, step },
                     Operation::Expire { .. } => Action::SetTtl(ttl_ms),
+                    Operation::Check { .. } => Action::Check,
                     Operation::DeleteListed { .. } => unreachable!("it has a fixture"),
                 });
             }

@@ -11,7 +11,7 @@ use ringfort_request::{Stage, Stages};
 
 /// The labels, each with the stages whose times it adds up.
 const LABELS: [(&str, &[Stage]); 6] = [
-    ("queue", &[Stage::Queue]),
+    ("queue", &[Stage::Prepare, Stage::Queue]),
     ("replicate", &[Stage::Replicate, Stage::Apply]),
     ("confirm", &[Stage::Confirm, Stage::Scan]),
     ("forward", &[Stage::FindLeader, Stage::Forward]),

@@ -58,6 +58,50 @@ pub(super) fn choose(
     Call { operations, batch, stale, keyed, list: None, node: None, until_answered: false }
 }
 
+/// Chooses a transaction on the keys that single requests and listings use too.
+pub(super) fn choose_txn(
+    random: &mut Random,
+    known: &BTreeMap<String, u64>,
+    mix: &Mix,
+    era: u64,
+    number: u64,
+) -> Call {
+    let (only_reads, keyed) = (random.one_in(3), random.one_in(4));
+    let mut by_key = BTreeMap::new();
+    for position in 0..2 + random.below(3) {
+        let (key, operation) = choose_one(random, known, mix, era, number, position);
+        by_key.insert(key, if only_reads { Operation::Get } else { operation });
+    }
+    let mut operations = Vec::new();
+    for _ in 0..random.below(3) {
+        let key = format!("s{era}.{}", random.below(mix.keys));
+        let condition =
+            known.get(&key).map_or(Condition::Absent, |version| Condition::Version(*version));
+        operations.push((key, Operation::Check { condition }));
+    }
+    operations.extend(by_key);
+    // As for atomic batches: with conditions, two attempts could differ.
+    let is_plain = |(_, operation): &(String, Operation)| {
+        matches!(operation, Operation::Put { .. } | Operation::Delete { .. })
+            && condition(operation) == Condition::Always
+    };
+    let keyed = keyed && operations.iter().all(is_plain);
+    Call {
+        operations,
+        batch: Some(true),
+        stale: false,
+        keyed,
+        list: None,
+        node: None,
+        until_answered: false,
+    }
+}
+
+/// Whether a call is sent as a transaction. The keys of atomic batches have hash tags.
+fn is_txn(call: &Call) -> bool {
+    call.batch == Some(true) && call.operations.iter().any(|(key, _)| !key.starts_with('{'))
+}
+
 /// A listing as a call.
 pub(super) fn list(listing: Listing, until_answered: bool) -> Call {
     Call {
@@ -202,6 +246,7 @@ pub(super) fn request_body(call: &Call, identity: Identity) -> KeyRequest {
     let mut operations: Vec<_> =
         call.operations.iter().map(|(key, operation)| operation_of(key, operation)).collect();
     match call.batch {
+        Some(atomic) if is_txn(call) => KeyRequest::Txn(Batch { operations, atomic, identity }),
         Some(atomic) => KeyRequest::Batch(Batch { operations, atomic, identity }),
         None => match operations.pop() {
             Some(request::Operation::Get { key }) => {
@@ -236,6 +281,9 @@ fn operation_of(key: &str, operation: &Operation) -> request::Operation {
     let key = Key::new(key.as_bytes().to_vec()).expect("keys of calls are short");
     match operation {
         Operation::Get => request::Operation::Get { key },
+        Operation::Check { condition } => {
+            request::Operation::Check { key, condition: condition_of(*condition) }
+        }
         Operation::Increment { .. } | Operation::Expire { .. } | Operation::Rewrite { .. } => {
             counters::request_of(key, operation)
         }
@@ -271,6 +319,11 @@ pub(super) fn outcomes(call: &Call, reply: &Reply) -> Result<Vec<Outcome>, Viola
             operations().zip(results).map(|(operation, result)| one(operation, result)).collect()
         }
         Ok(_) => Err(no_answer(format!("{call:?} got {reply:?}"))),
+        // A key stayed locked, or the feature level has not risen.
+        Err(refusal) if is_txn(call) && refusal.code == Code::Conflict => {
+            let refusal = Err(Refusal { code: Code::Timeout, ..refusal.clone() });
+            operations().map(|operation| one(operation, &refusal)).collect()
+        }
         Err(refusal) => {
             let of = |(position, operation): (usize, &Operation)| match refusal.failed_op {
                 Some(failed) if failed != position => Ok(Outcome::NotApplied),
@@ -297,9 +350,10 @@ fn one(
     operation: &Operation,
     result: &Result<OperationResult, Refusal>,
 ) -> Result<Outcome, Violation> {
-    let read = *operation == Operation::Get;
+    let read = matches!(operation, Operation::Get | Operation::Check { .. });
     Ok(match result {
         Ok(OperationResult { done, .. }) => match done {
+            Done::Put(_) if matches!(operation, Operation::Check { .. }) => Outcome::Held,
             Done::Put(version) if !read => Outcome::Written { version: version.0 },
             Done::Deleted(Some(version)) if !read => Outcome::Written { version: version.0 },
             Done::Incremented { value, version } if !read => {

@@ -274,6 +274,13 @@ impl Run {
             }
             Some(match self.options.counters && random.one_in(3) {
                 true => counters::choose(random, self.now / self.mix.keys_for),
+                false if self.options.counters && random.one_in(3) => calls::choose_txn(
+                    random,
+                    known,
+                    &self.mix,
+                    self.now / self.mix.keys_for,
+                    number,
+                ),
                 false if self.options.counters && random.one_in(100) => {
                     let listing = Listing::choose(random, self.now / self.mix.keys_for, None);
                     calls::list(Listing { reverse: true, ..listing }, false)
@@ -458,7 +465,8 @@ impl Run {
         staleness_ms: Option<u64>,
     ) -> Result<(), Violation> {
         let Some(pending) = self.clients.list[client].pending.take() else { return Ok(()) };
-        let read = |operation: &Operation| matches!(operation, Operation::Get);
+        let read =
+            |operation: &Operation| matches!(operation, Operation::Get | Operation::Check { .. });
         let listed = pending.call.list.is_some() && outcomes.is_some();
         let outcomes = outcomes.unwrap_or_else(|| {
             let unknown = |(_, operation): &(String, Operation)| match read(operation) {
@@ -565,6 +573,9 @@ impl Run {
                 Outcome::Absent => drop(known.remove(key)),
                 _ => {}
             }
+            let is_check = matches!(operation, Operation::Check { .. });
+            let outcome =
+                outcomes.iter().find(|it| is_check && **it == Outcome::Unknown).unwrap_or(outcome);
             let mut operation = operation.clone();
             if let Operation::Put { ttl_ms: Some(ttl), .. } = &mut operation {
                 let least = if self.sizes.evicts { 0 } else { *ttl - slack(*ttl) };

@@ -115,6 +115,12 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("eviction sees one worker", Mutant::WithoutNode(NodeGuard::EvictionSpansWorkers)),
         ("a stream skips a lost item", Mutant::WithoutNode(NodeGuard::StreamsHaveNoGaps)),
         ("a stream ignores its credit", Mutant::WithoutNode(NodeGuard::StreamsNeedCredit)),
+        ("a listing ignores locks", Mutant::WithoutNode(NodeGuard::ListingsWaitForLocks)),
+        ("a snapshot reads once", Mutant::WithoutNode(NodeGuard::SnapshotsReadTwice)),
+        ("an old lock times out", Mutant::WithoutNode(NodeGuard::LocksAskTheirHome)),
+        ("a commit is forgotten early", Mutant::WithoutNode(NodeGuard::CommitsOutlastLocks)),
+        ("shared locks end early", Mutant::WithoutNode(NodeGuard::SharedLocksLast)),
+        ("a doubt aborts", Mutant::WithoutNode(NodeGuard::DoubtIsNoAbort)),
     ]
 }
 

@@ -92,7 +92,15 @@ pub(super) struct Transactions {
 impl Transactions {
     pub(super) fn new(layout: Layout, config: &WorkerConfig) -> Self {
         let (running, results, stats) = Default::default();
-        Self { layout, config: *config, running, bytes: 0, resolver: Resolver::new(config.guards), results, stats }
+        Self {
+            layout,
+            config: *config,
+            running,
+            bytes: 0,
+            resolver: Resolver::new(config.guards),
+            results,
+            stats,
+        }
     }
 
     pub(super) fn stats(&self) -> TxnStats {
@@ -113,9 +121,13 @@ impl Transactions {
         let mut requests = Vec::new();
         while let Some((sent, result)) = self.results.pop_front() {
             match sent {
-                Sent::Errand(errand) => self.resolver.handle_result(now, errand, result.is_ok(), &mut requests),
+                Sent::Errand(errand) => {
+                    self.resolver.handle_result(now, errand, result.is_ok(), &mut requests)
+                }
                 Sent::Part(ticket, part) => {
-                    self.advance(now, ticket, worker, &mut requests, |run, turn| run.handle_result(turn, part, result));
+                    self.advance(now, ticket, worker, &mut requests, |run, turn| {
+                        run.handle_result(turn, part, result)
+                    });
                 }
             }
         }
@@ -123,16 +135,23 @@ impl Transactions {
             let plan = Plan::new(self.layout, txn.operations, &txn.identity);
             if self.bytes > 0 && self.bytes + plan.bytes > self.config.unapplied_bytes_max {
                 let detail = "too many transactions are under way on this worker";
-                worker.answer(ticket, Stages::default(), Err(Refusal::not_applied(Code::Overloaded, detail)));
+                worker.answer(
+                    ticket,
+                    Stages::default(),
+                    Err(Refusal::not_applied(Code::Overloaded, detail)),
+                );
                 continue;
             }
             self.bytes += plan.bytes;
             self.running.insert(ticket, Run::new(now, ticket, context, plan));
-            self.advance(now, ticket, worker, &mut requests, |run, turn| run.begin(turn, is_remembered));
+            self.advance(now, ticket, worker, &mut requests, |run, turn| {
+                run.begin(turn, is_remembered)
+            });
         }
         let unresolved = worker.take_unresolved();
         if !unresolved.is_empty() {
-            let replicas = unresolved.into_iter().filter_map(|shard| Some((shard, worker.replica(shard)?)));
+            let replicas =
+                unresolved.into_iter().filter_map(|shard| Some((shard, worker.replica(shard)?)));
             self.resolver.survey(now, replicas, &mut requests);
         }
         requests
@@ -150,7 +169,8 @@ impl Transactions {
         let Some(run) = self.running.get_mut(&ticket) else { return };
         let WorkerConfig { guards, answer_bytes_max, .. } = self.config;
         let (resolver, stats) = (&mut self.resolver, &mut self.stats);
-        let mut turn = Turn { now, homes: worker, resolver, requests, stats, guards, answer_bytes_max };
+        let mut turn =
+            Turn { now, homes: worker, resolver, requests, stats, guards, answer_bytes_max };
         let Some(answer) = input(run, &mut turn) else { return };
         worker.answer(ticket, run.stages(now), answer);
         self.bytes -= run.plan.bytes;

@@ -41,13 +41,20 @@ impl Plan {
         let bytes = operations.iter().map(|it| it.key().as_bytes().len() + it.value_bytes()).sum();
         let mut by_shard: BTreeMap<ShardId, Vec<(usize, Operation)>> = BTreeMap::new();
         for (position, operation) in operations.into_iter().enumerate() {
-            by_shard.entry(layout.shard_of(operation.key())).or_default().push((position, operation));
+            by_shard
+                .entry(layout.shard_of(operation.key()))
+                .or_default()
+                .push((position, operation));
         }
         let (mut parts, mut positions) = (Vec::new(), Vec::new());
         for (shard, own) in by_shard.pop_last().into_iter().chain(by_shard) {
             let offset = positions.len();
             positions.extend(own.iter().map(|(position, _)| *position));
-            parts.push(Part { shard, operations: own.into_iter().map(|(_, it)| it).collect(), offset });
+            parts.push(Part {
+                shard,
+                operations: own.into_iter().map(|(_, it)| it).collect(),
+                offset,
+            });
         }
         Self { parts, positions, is_write, identity, fingerprint, bytes }
     }
@@ -55,7 +62,10 @@ impl Plan {
     /// Puts results from the order of the parts into that of the request.
     pub(super) fn answer(&self, results: BatchResults) -> RequestResult {
         if results.len() != self.positions.len() {
-            return Err(Refusal::unknown(Code::Internal, "a transaction has another number of results"));
+            return Err(Refusal::unknown(
+                Code::Internal,
+                "a transaction has another number of results",
+            ));
         }
         let mut placed: Vec<_> = self.positions.iter().zip(results).collect();
         placed.sort_unstable_by_key(|(position, _)| **position);
@@ -64,6 +74,9 @@ impl Plan {
 
     /// The same for the position in a refusal.
     pub(super) fn refusal(&self, refusal: Refusal) -> Refusal {
-        Refusal { failed_op: refusal.failed_op.and_then(|at| self.positions.get(at).copied()), ..refusal }
+        Refusal {
+            failed_op: refusal.failed_op.and_then(|at| self.positions.get(at).copied()),
+            ..refusal
+        }
     }
 }

@@ -56,10 +56,24 @@ pub(super) struct Resolver {
 impl Resolver {
     pub(super) fn new(guards: NodeGuards) -> Self {
         let (open, resting, resolved) = Default::default();
-        Self { guards, principal: Principal(Some(PRINCIPAL.into())), open, resting, resolved, orphans: 0 }
+        Self {
+            guards,
+            principal: Principal(Some(PRINCIPAL.into())),
+            open,
+            resting,
+            resolved,
+            orphans: 0,
+        }
     }
 
-    fn send(&self, now: Monotonic, errand: Errand, shard: ShardId, step: TxnStep, requests: &mut Requests) {
+    fn send(
+        &self,
+        now: Monotonic,
+        errand: Errand,
+        shard: ShardId,
+        step: TxnStep,
+        requests: &mut Requests,
+    ) {
         let (principal, trace) = (self.principal.clone(), Trace::default());
         let context = Context { arrived: now, deadline: now + TIMEOUT, principal, trace };
         let request = TxnRequest { shard, step, identity: Identity::None, operations: Vec::new() };
@@ -67,19 +81,37 @@ impl Resolver {
     }
 
     /// Drops the locks of an attempt that will never commit.
-    pub(super) fn abort(&self, now: Monotonic, id: TxnId, shards: Vec<ShardId>, requests: &mut Requests) {
+    pub(super) fn abort(
+        &self,
+        now: Monotonic,
+        id: TxnId,
+        shards: Vec<ShardId>,
+        requests: &mut Requests,
+    ) {
         for shard in shards {
             self.send(now, Errand::Other, shard, TxnStep::Resolve { id, commit: None }, requests);
         }
     }
 
     /// Applies the locks of an attempt that has committed, unless that is under way.
-    pub(super) fn commit(&mut self, now: Monotonic, id: TxnId, locks: &[(ShardId, u64)], requests: &mut Requests) {
+    pub(super) fn commit(
+        &mut self,
+        now: Monotonic,
+        id: TxnId,
+        locks: &[(ShardId, u64)],
+        requests: &mut Requests,
+    ) {
         if locks.is_empty() || !self.begin((id, id.home), locks.len()) {
             return;
         }
         for (shard, number) in locks {
-            self.send(now, Errand::Commit(id), *shard, TxnStep::Resolve { id, commit: Some(*number) }, requests);
+            self.send(
+                now,
+                Errand::Commit(id),
+                *shard,
+                TxnStep::Resolve { id, commit: Some(*number) },
+                requests,
+            );
         }
     }
 
@@ -92,7 +124,13 @@ impl Resolver {
         is_free
     }
 
-    pub(super) fn handle_result(&mut self, now: Monotonic, errand: Errand, is_done: bool, requests: &mut Requests) {
+    pub(super) fn handle_result(
+        &mut self,
+        now: Monotonic,
+        errand: Errand,
+        is_done: bool,
+        requests: &mut Requests,
+    ) {
         let (id, shard) = match errand {
             Errand::Commit(id) => (id, id.home),
             Errand::Inquiry(id, shard) => (id, shard),
@@ -107,10 +145,14 @@ impl Resolver {
         self.open.remove(&(id, shard));
         self.resting.insert((id, shard), now + PAUSE);
         match errand {
-            Errand::Commit(_) if !has_failed || !self.guards.has(NodeGuard::CommitsOutlastLocks) => {
+            Errand::Commit(_)
+                if !has_failed || !self.guards.has(NodeGuard::CommitsOutlastLocks) =>
+            {
                 self.resolved.entry(shard).or_default().push(id);
             }
-            Errand::Inquiry(..) if !has_failed || !self.guards.has(NodeGuard::LocksAskTheirHome) => {
+            Errand::Inquiry(..)
+                if !has_failed || !self.guards.has(NodeGuard::LocksAskTheirHome) =>
+            {
                 self.orphans += 1;
                 self.abort(now, id, vec![shard], requests);
             }
@@ -119,7 +161,12 @@ impl Resolver {
     }
 
     /// Looks at the records of the shards that this worker leads.
-    pub(super) fn survey<'a>(&mut self, now: Monotonic, replicas: impl Iterator<Item = (ShardId, &'a Replica)>, requests: &mut Requests) {
+    pub(super) fn survey<'a>(
+        &mut self,
+        now: Monotonic,
+        replicas: impl Iterator<Item = (ShardId, &'a Replica)>,
+        requests: &mut Requests,
+    ) {
         for (home, ids) in std::mem::take(&mut self.resolved) {
             self.send(now, Errand::Other, home, TxnStep::Forget(ids), requests);
         }
@@ -132,7 +179,13 @@ impl Resolver {
             }
             for id in replica.locks(now, INQUIRY_AGE).map(|lock| lock.id) {
                 if self.open.len() < ERRANDS_MAX && self.begin((id, shard), 1) {
-                    self.send(now, Errand::Inquiry(id, shard), id.home, TxnStep::Inquire(id), requests);
+                    self.send(
+                        now,
+                        Errand::Inquiry(id, shard),
+                        id.home,
+                        TxnStep::Inquire(id),
+                        requests,
+                    );
                 }
             }
         }

@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_replica::{Reply, Ticket, encode_reply};
 use ringfort_request::{
-    Code, Condition, Context, Decision, Done, Identity, Operation, OperationResult, Refusal, RequestResult, Response,
-    Stage, Stages, TxnId, TxnRequest, TxnStep,
+    Code, Condition, Context, Decision, Done, Identity, Operation, OperationResult, Refusal,
+    RequestResult, Response, Stage, Stages, TxnId, TxnRequest, TxnStep,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{Monotonic, Outcome, ShardId, Version};
@@ -73,35 +73,64 @@ impl Run {
         let left = context.deadline.since(now);
         context.deadline = now + left.saturating_sub(ANSWER_TIME.min(left / 8));
         let (phase, votes) = (Phase::Read, Vec::new());
-        Self { ticket, context, plan, phase, votes, open: 0, waits: false, failures: 0, misses: 0, began: now, decided: None }
+        Self {
+            ticket,
+            context,
+            plan,
+            phase,
+            votes,
+            open: 0,
+            waits: false,
+            failures: 0,
+            misses: 0,
+            began: now,
+            decided: None,
+        }
     }
 
     /// Its time before the decision, and since.
     pub(super) fn stages(&self, now: Monotonic) -> Stages {
-        let Some(decided) = self.decided else { return Stages::default().with(Stage::Prepare, now.since(self.began)) };
-        Stages::default().with(Stage::Prepare, decided.since(self.began)).with(Stage::Replicate, now.since(decided))
+        let Some(decided) = self.decided else {
+            return Stages::default().with(Stage::Prepare, now.since(self.began));
+        };
+        Stages::default()
+            .with(Stage::Prepare, decided.since(self.began))
+            .with(Stage::Replicate, now.since(decided))
     }
 
     /// Sends the first requests. Like the other inputs, it returns the answer if the transaction has ended.
-    pub(super) fn begin(&mut self, turn: &mut Turn<'_>, is_remembered: bool) -> Option<RequestResult> {
+    pub(super) fn begin(
+        &mut self,
+        turn: &mut Turn<'_>,
+        is_remembered: bool,
+    ) -> Option<RequestResult> {
         if !self.plan.is_write {
             return self.read(turn);
         }
         if !is_remembered {
             return self.prepare(turn);
         }
-        let Some(id) = turn.homes.begin_attempt(self.plan.parts[0].shard) else { return self.lost_home() };
+        let Some(id) = turn.homes.begin_attempt(self.plan.parts[0].shard) else {
+            return self.lost_home();
+        };
         self.decide(turn, id, None, Bytes::new(), Vec::new())
     }
 
-    pub(super) fn handle_result(&mut self, turn: &mut Turn<'_>, part: usize, result: RequestResult) -> Option<RequestResult> {
+    pub(super) fn handle_result(
+        &mut self,
+        turn: &mut Turn<'_>,
+        part: usize,
+        result: RequestResult,
+    ) -> Option<RequestResult> {
         self.open -= 1;
         if let Phase::Decide(id, locks, others) = &mut self.phase {
             let (id, locks, others) = (*id, std::mem::take(locks), std::mem::take(others));
             return self.handle_decided(turn, id, &locks, others, result);
         }
         let vote = self.vote_of(part, result);
-        if let (Phase::Prepare(id), true) = (&self.phase, self.waits && vote.is_ok() && part + 1 < self.votes.len()) {
+        if let (Phase::Prepare(id), true) =
+            (&self.phase, self.waits && vote.is_ok() && part + 1 < self.votes.len())
+        {
             self.send_prepare(turn, *id, part + 1);
         }
         self.votes[part] = Some(vote);
@@ -117,23 +146,40 @@ impl Run {
 
     fn vote_of(&self, part: usize, result: RequestResult) -> Result<Vote, Refusal> {
         let part = &self.plan.parts[part];
-        let placed = |refusal: Refusal| Refusal { failed_op: refusal.failed_op.map(|at| part.offset + at), ..refusal };
+        let placed = |refusal: Refusal| Refusal {
+            failed_op: refusal.failed_op.map(|at| part.offset + at),
+            ..refusal
+        };
         let results = result.and_then(Response::into_batch).map_err(placed)?.into_iter();
-        let mut results = results.map(|result| Ok(result?.done)).collect::<Result<Vec<_>, Refusal>>()?;
+        let mut results =
+            results.map(|result| Ok(result?.done)).collect::<Result<Vec<_>, Refusal>>()?;
         let numbers = results.split_off(part.operations.len().min(results.len()));
         let numbers: Vec<_> = numbers.iter().map(|done| version_of(done).0).collect();
         if numbers.len() != if matches!(self.phase, Phase::Prepare(_)) { 1 } else { 2 } {
-            return Err(Refusal::new(Code::Internal, "a shard has answered with another number of results"));
+            return Err(Refusal::new(
+                Code::Internal,
+                "a shard has answered with another number of results",
+            ));
         }
         Ok(Vote { results, numbers })
     }
 
-    fn send(&mut self, turn: &mut Turn<'_>, part: usize, step: TxnStep, operations: Vec<Operation>) {
+    fn send(
+        &mut self,
+        turn: &mut Turn<'_>,
+        part: usize,
+        step: TxnStep,
+        operations: Vec<Operation>,
+    ) {
         let mut context = self.context.clone();
         if matches!(step, TxnStep::Prepare { waits: false, .. }) && self.failures < FAILURES_MAX {
             context.deadline = context.deadline.min(turn.now + PATIENCE * (1 + self.failures));
         }
-        let identity = if matches!(step, TxnStep::Decide(_)) { self.plan.identity.clone() } else { Identity::None };
+        let identity = if matches!(step, TxnStep::Decide(_)) {
+            self.plan.identity.clone()
+        } else {
+            Identity::None
+        };
         let request = TxnRequest { shard: self.plan.parts[part].shard, step, identity, operations };
         turn.requests.push((Sent::Part(self.ticket, part), context, request));
         self.open += 1;
@@ -152,9 +198,13 @@ impl Run {
         }
         let votes: Vec<_> = votes.into_iter().flatten().flatten().collect();
         let values = votes.iter().flat_map(|vote| &vote.results);
-        let bytes = values.map(|done| if let Done::Got(Some(found)) = done { found.value.len() } else { 0 });
+        let bytes = values
+            .map(|done| if let Done::Got(Some(found)) = done { found.value.len() } else { 0 });
         if bytes.sum::<usize>() > turn.answer_bytes_max {
-            return Err(Refusal::new(Code::TooLarge, "the values that the transaction reads exceed limits.max_request_bytes"));
+            return Err(Refusal::new(
+                Code::TooLarge,
+                "the values that the transaction reads exceed limits.max_request_bytes",
+            ));
         }
         Ok(votes)
     }
@@ -179,16 +229,23 @@ impl Run {
     }
 
     /// Handles a pass. Keys that two passes show unchanged had those values together, between the passes.
-    fn handle_read(&mut self, turn: &mut Turn<'_>, first: Option<Vec<Vote>>) -> Option<RequestResult> {
-        let is_enough = self.plan.parts.len() == 1 || !turn.guards.has(NodeGuard::SnapshotsReadTwice);
+    fn handle_read(
+        &mut self,
+        turn: &mut Turn<'_>,
+        first: Option<Vec<Vote>>,
+    ) -> Option<RequestResult> {
+        let is_enough =
+            self.plan.parts.len() == 1 || !turn.guards.has(NodeGuard::SnapshotsReadTwice);
         let unchanged = match (self.take_votes(turn), first) {
             (Ok(votes), None) if is_enough => Some(votes),
             (Ok(votes), None) => {
                 for (part, vote) in votes.iter().enumerate() {
-                    let check = |(operation, done): (&Operation, _)| {
-                        Operation::Check { key: operation.key().clone(), condition: Condition::version(version_of(done)) }
+                    let check = |(operation, done): (&Operation, _)| Operation::Check {
+                        key: operation.key().clone(),
+                        condition: Condition::version(version_of(done)),
                     };
-                    let checks = self.plan.parts[part].operations.iter().zip(&vote.results).map(check);
+                    let checks =
+                        self.plan.parts[part].operations.iter().zip(&vote.results).map(check);
                     self.send(turn, part, TxnStep::Read, checks.collect());
                 }
                 self.phase = Phase::ReadAgain(votes);
@@ -197,7 +254,8 @@ impl Run {
             (Ok(second), Some(first)) => {
                 // An absent key may have come and gone, unless its shard has removed nothing since the first pass.
                 let holds = |(first, second): (&Vote, &Vote)| {
-                    second.numbers[1] <= first.numbers[0] || first.results.iter().all(|done| version_of(done) != Version::ABSENT)
+                    second.numbers[1] <= first.numbers[0]
+                        || first.results.iter().all(|done| version_of(done) != Version::ABSENT)
                 };
                 first.iter().zip(&second).all(holds).then_some(first)
             }
@@ -206,7 +264,10 @@ impl Run {
             (Err(refusal), _) => return Some(self.refuse(refusal)),
         };
         if let Some(votes) = unchanged {
-            return Some(self.plan.answer(votes.into_iter().flat_map(|vote| vote.results).map(fresh).collect()));
+            return Some(
+                self.plan
+                    .answer(votes.into_iter().flat_map(|vote| vote.results).map(fresh).collect()),
+            );
         }
         self.misses += 1;
         if self.misses < MISSES_MAX {
@@ -220,7 +281,9 @@ impl Run {
     // --- with locks ---
 
     fn prepare(&mut self, turn: &mut Turn<'_>) -> Option<RequestResult> {
-        let Some(id) = turn.homes.begin_attempt(self.plan.parts[0].shard) else { return self.lost_home() };
+        let Some(id) = turn.homes.begin_attempt(self.plan.parts[0].shard) else {
+            return self.lost_home();
+        };
         let parts = self.plan.parts.len();
         (self.phase, self.votes) = (Phase::Prepare(id), vec![None; parts]);
         for part in (1..parts).take(if self.waits { 1 } else { parts }) {
@@ -235,16 +298,22 @@ impl Run {
     }
 
     fn handle_prepared(&mut self, turn: &mut Turn<'_>, id: TxnId) -> Option<RequestResult> {
-        let may_hold = |vote: &Result<Vote, Refusal>| vote.as_ref().map_or_else(|it| it.outcome != Some(Outcome::NotApplied), |_| true);
+        let may_hold = |vote: &Result<Vote, Refusal>| {
+            vote.as_ref().map_or_else(|it| it.outcome != Some(Outcome::NotApplied), |_| true)
+        };
         let parts = self.plan.parts.iter().zip(&self.votes);
-        let holders: Vec<_> = parts.filter(|(_, vote)| vote.as_ref().is_some_and(may_hold)).map(|(part, _)| part.shard).collect();
+        let holders: Vec<_> = parts
+            .filter(|(_, vote)| vote.as_ref().is_some_and(may_hold))
+            .map(|(part, _)| part.shard)
+            .collect();
         let refusal = match self.take_votes(turn) {
             Ok(votes) => return self.commit(turn, id, &holders, votes),
             Err(refusal) => refusal,
         };
         turn.resolver.abort(turn.now, id, holders, turn.requests);
         // A retry must get the same failure, and this one may be due to its own first attempt.
-        if let Some(failure) = failure_of(&refusal).filter(|_| self.plan.identity != Identity::None) {
+        if let Some(failure) = failure_of(&refusal).filter(|_| self.plan.identity != Identity::None)
+        {
             return self.decide(turn, id, None, encode_reply(&failure), Vec::new());
         }
         turn.homes.end_attempt(id);
@@ -253,34 +322,71 @@ impl Run {
                 turn.stats.contended += 1;
                 self.waits = true;
             }
-            Code::Unavailable | Code::Timeout if self.failures < FAILURES_MAX && turn.now < self.context.deadline => self.failures += 1,
+            Code::Unavailable | Code::Timeout
+                if self.failures < FAILURES_MAX && turn.now < self.context.deadline =>
+            {
+                self.failures += 1
+            }
             _ => return Some(self.refuse(refusal)),
         }
         self.prepare(turn)
     }
 
     /// Has the home decide after all other shards have locked.
-    fn commit(&mut self, turn: &mut Turn<'_>, id: TxnId, holders: &[ShardId], votes: Vec<Vote>) -> Option<RequestResult> {
+    fn commit(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: TxnId,
+        holders: &[ShardId],
+        votes: Vec<Vote>,
+    ) -> Option<RequestResult> {
         if !turn.guards.has(NodeGuard::SharedLocksLast) {
-            let readers = self.plan.parts[1..].iter().filter(|part| !part.operations.iter().any(Operation::is_write));
-            turn.resolver.abort(turn.now, id, readers.map(|part| part.shard).collect(), turn.requests);
+            let readers = self.plan.parts[1..]
+                .iter()
+                .filter(|part| !part.operations.iter().any(Operation::is_write));
+            turn.resolver.abort(
+                turn.now,
+                id,
+                readers.map(|part| part.shard).collect(),
+                turn.requests,
+            );
         }
-        let locks = holders.iter().zip(&votes).map(|(shard, vote)| (*shard, vote.numbers[0])).collect();
+        let locks =
+            holders.iter().zip(&votes).map(|(shard, vote)| (*shard, vote.numbers[0])).collect();
         let results = votes.into_iter().flat_map(|vote| vote.results).collect();
         // Only an answer that is remembered has to go through the home's log.
-        let (logged, kept) = if self.plan.identity == Identity::None { (Vec::new(), results) } else { (results, Vec::new()) };
+        let (logged, kept) = if self.plan.identity == Identity::None {
+            (Vec::new(), results)
+        } else {
+            (results, Vec::new())
+        };
         self.decide(turn, id, Some(locks), encode_reply(&Reply::All(logged)), kept)
     }
 
-    fn decide(&mut self, turn: &mut Turn<'_>, id: TxnId, locks: Option<Vec<(ShardId, u64)>>, others: Bytes, kept: Vec<Done>) -> Option<RequestResult> {
-        (self.phase, self.decided) = (Phase::Decide(id, locks.clone().unwrap_or_default(), kept), Some(turn.now));
+    fn decide(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: TxnId,
+        locks: Option<Vec<(ShardId, u64)>>,
+        others: Bytes,
+        kept: Vec<Done>,
+    ) -> Option<RequestResult> {
+        (self.phase, self.decided) =
+            (Phase::Decide(id, locks.clone().unwrap_or_default(), kept), Some(turn.now));
         let decision = Decision { id, fingerprint: self.plan.fingerprint, locks, others };
         self.send(turn, 0, TxnStep::Decide(decision), self.plan.parts[0].operations.clone());
         None
     }
 
     /// If it is not known here whether the attempt has committed, the records of the shards decide.
-    fn handle_decided(&mut self, turn: &mut Turn<'_>, id: TxnId, locks: &[(ShardId, u64)], others: Vec<Done>, result: RequestResult) -> Option<RequestResult> {
+    fn handle_decided(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: TxnId,
+        locks: &[(ShardId, u64)],
+        others: Vec<Done>,
+        result: RequestResult,
+    ) -> Option<RequestResult> {
         turn.homes.end_attempt(id);
         let result = result.and_then(Response::into_batch);
         let has_committed = match &result {
@@ -291,7 +397,12 @@ impl Run {
         };
         match has_committed {
             Some(true) => turn.resolver.commit(turn.now, id, locks, turn.requests),
-            Some(false) => turn.resolver.abort(turn.now, id, locks.iter().map(|(shard, _)| *shard).collect(), turn.requests),
+            Some(false) => turn.resolver.abort(
+                turn.now,
+                id,
+                locks.iter().map(|(shard, _)| *shard).collect(),
+                turn.requests,
+            ),
             None => {}
         }
         match result {

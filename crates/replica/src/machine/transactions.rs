@@ -174,7 +174,7 @@ impl Machine {
                 old.map(|(head, value_len)| OldValue { head, value_len, value: Bytes::new() });
             match (change, old) {
                 (Some(Change::Put(head, value)), old) => {
-                    self.store(data_key, head, value, old.as_ref())
+                    self.store(data_key, head, value, old.as_ref());
                 }
                 (Some(Change::Delete), Some(old)) => _ = self.delete(&data_key, &old),
                 _ => {}

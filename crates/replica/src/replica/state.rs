@@ -63,7 +63,7 @@ impl Replica {
                 }
                 // It may have been written since an earlier read.
                 Some(Head { version, due: Some(due) }) if due <= applied => {
-                    removal = removal.max(version)
+                    removal = removal.max(version);
                 }
                 Some(Head { due: Some(due), .. }) if due <= shard_now => {
                     return Ok(Reply::Locked { operation });

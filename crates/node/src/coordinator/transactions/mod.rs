@@ -122,7 +122,7 @@ impl Transactions {
         while let Some((sent, result)) = self.results.pop_front() {
             match sent {
                 Sent::Errand(errand) => {
-                    self.resolver.handle_result(now, errand, result.is_ok(), &mut requests)
+                    self.resolver.handle_result(now, errand, result.is_ok(), &mut requests);
                 }
                 Sent::Part(ticket, part) => {
                     self.advance(now, ticket, worker, &mut requests, |run, turn| {

@@ -325,7 +325,7 @@ impl Run {
             Code::Unavailable | Code::Timeout
                 if self.failures < FAILURES_MAX && turn.now < self.context.deadline =>
             {
-                self.failures += 1
+                self.failures += 1;
             }
             _ => return Some(self.refuse(refusal)),
         }

@@ -11,6 +11,7 @@
 //!
 //! With an engine on disk, a shard is asked only for records that were *read ahead*. The page waits for them, and the worker does not. The
 //! engine reads fewer records than it is asked for if they are large or deleted. A large value is read ahead when it is the next item.
+//! The disk reads values also if only keys are listed, so a part of their size counts towards the page.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -27,6 +28,10 @@ use crate::page_shape::{PageShape, Ranked};
 const FETCH_UNITS: usize = 4;
 /// Bytes of a value that cost as much as one record.
 const UNIT_BYTES: usize = 1024;
+/// A larger value is worth a fetch of its own. Smaller ones are in the blocks that were read for their keys.
+const LARGE_VALUE_BYTES: usize = 64 << 10;
+/// So many bytes of a value that is read and left out count as one byte of the page.
+const UNLISTED_BYTES: usize = 16;
 /// The most records that are read ahead in a shard at once.
 const AHEAD_RECORDS_MAX: usize = 1024;
 /// Records count as read ahead when their read was begun this many times, because the cache may be too small to keep them.
@@ -73,6 +78,7 @@ pub(crate) struct Listing {
     heads: BinaryHeap<Reverse<(Ranked, usize)>>,
     page: Page,
     bytes: usize,
+    is_in_memory: bool,
     /// The value of the next item is being read.
     waits_for_value: bool,
     /// Reads that were begun for that value.
@@ -83,8 +89,8 @@ pub(crate) struct Listing {
 struct Source {
     shard: ShardId,
     items: VecDeque<Item>,
-    /// The keys of those items whose values are read ahead, in order.
-    large: Vec<Key>,
+    /// The size of each item's value.
+    value_lens: VecDeque<usize>,
     rest: Rest,
     /// Records after the fetched items that are in memory.
     ahead: usize,
@@ -113,7 +119,7 @@ impl Listing {
         let source = |shard| Source {
             shard,
             items: VecDeque::new(),
-            large: Vec::new(),
+            value_lens: VecDeque::new(),
             rest: Rest::Behind(list.after.clone()),
             ahead: 0,
             examined: 0,
@@ -130,6 +136,7 @@ impl Listing {
             heads: BinaryHeap::new(),
             page: Page::default(),
             bytes: 0,
+            is_in_memory: false,
             waits_for_value: false,
             value_reads: 0,
             list,
@@ -189,6 +196,7 @@ impl Listing {
 
     /// Notes that all records are in memory.
     pub(crate) fn set_in_memory(&mut self) {
+        self.is_in_memory = true;
         for position in &self.unknown {
             self.sources[*position].ahead = usize::MAX;
         }
@@ -264,10 +272,8 @@ impl Listing {
     /// Whether the next item can be added without waiting for the disk. Otherwise its value is read.
     fn has_next_value(&mut self, read: &mut impl FnMut(ShardId, &Key) -> Ahead) -> bool {
         let Some(Reverse((key, position))) = self.heads.peek() else { return true };
-        let (source, key, shape) = (&self.sources[*position], key.key(), PageShape::of(&self.list));
-        if self.list.keys_only
-            || source.large.binary_search_by(|it| shape.compare(it, key)).is_err()
-        {
+        let (source, key) = (&self.sources[*position], key.key());
+        if self.list.keys_only || source.value_lens.front() <= Some(&LARGE_VALUE_BYTES) {
             return true;
         }
         let state = read(source.shard, key);
@@ -305,7 +311,7 @@ impl Listing {
         source.ahead = if listed.is_cut { 0 } else { source.ahead.saturating_sub(listed.records) };
         source.examined += listed.records;
         let cost = FETCH_UNITS + listed.records;
-        (source.items, source.large) = (listed.items.into(), listed.large);
+        (source.items, source.value_lens) = (listed.items.into(), listed.value_lens.into());
         source.rest = listed.behind.map_or(Rest::End, |key| Rest::Behind(Some(key)));
         self.note_head(position);
         Ok(cost)
@@ -319,11 +325,15 @@ impl Listing {
     ) -> Result<usize, E> {
         let source = &mut self.sources[position];
         let mut cost = 1;
+        let stored = source.value_lens.pop_front().unwrap_or(0);
         if let Some(item) = source.items.pop_front()
             && let Some(item) = complete(source.shard, item)?
         {
             cost += item.value.len() / UNIT_BYTES;
             self.bytes += item.key.as_bytes().len() + item.value.len();
+            if self.list.keys_only && !self.is_in_memory {
+                self.bytes += stored / UNLISTED_BYTES;
+            }
             self.page.items.push(item);
         }
         self.note_head(position);
@@ -438,6 +448,25 @@ mod tests {
             }
             assert_eq!(seen, all, "limit {limit}, {bytes_max} bytes, {units_max} units");
         }
+    }
+
+    #[test]
+    fn large_values_on_a_disk_end_a_page_of_keys() {
+        let all: Vec<String> = (0..100).map(|n| format!("{n:04}")).collect();
+        let page = |is_in_memory| {
+            let keys = List { keys_only: true, ..list(100, 4 << 20, None) };
+            let mut listing = Listing::new(keys, [ShardId(0)], NOW);
+            listing.read_ahead(1, |_, _, _| Ahead::Ready);
+            if is_in_memory {
+                listing.set_in_memory();
+            }
+            let large = |_, part: Fetch<'_>| {
+                Ok::<_, ()>(ListPage { value_lens: vec![1 << 20; 100], ..fetch(all.iter(), part) })
+            };
+            let page = listing.work(NOW, &mut 1000, large, |_, _| Ahead::Ready, |_, it| Ok(Some(it)));
+            page.unwrap().unwrap().items.len()
+        };
+        assert_eq!((page(false), page(true)), (64, 100));
     }
 
     #[test]

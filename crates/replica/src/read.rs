@@ -163,16 +163,13 @@ impl ListQuery {
     }
 }
 
-/// A larger value is worth a fetch of its own. Smaller ones are in the blocks that were read for their keys.
-const LARGE_VALUE_BYTES: usize = 64 << 10;
-
 /// A page of a list from one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListPage {
     /// Items in order of their keys, without values.
     pub items: Vec<Item>,
-    /// The keys of the items whose values should be fetched before they are read, in order.
-    pub large: Vec<Key>,
+    /// The stored size of each item's value.
+    pub value_lens: Vec<usize>,
     /// Number of records examined, including deleted ones.
     pub records: usize,
     /// The earliest deadline of an item.
@@ -222,7 +219,7 @@ pub(crate) fn list(
         listed.first_due = listed.first_due.into_iter().chain(head.due).min();
         let item = Item { key: key.clone(), version: head.version, value: Bytes::new(), ttl_ms };
         listed.items.push(item);
-        listed.large.extend((stored.value_len() > LARGE_VALUE_BYTES).then(|| key.clone()));
+        listed.value_lens.push(stored.value_len());
         if listed.items.len() < query.limit && key_bytes < query.key_bytes_max && !is_last {
             return ScanControl::Continue;
         }

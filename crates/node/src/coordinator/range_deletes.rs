@@ -29,8 +29,9 @@ const OPEN_MAX: usize = 64;
 const SHARES_MAX: usize = 256;
 /// The most shards that work for one request at the same time.
 const RUNNING_MAX: usize = 64;
-/// A shard's listing ends when its keys have this size.
+/// The size of a shard's page, and of all pages. Values on a disk count too, because each replica reads them for the delete.
 const STEP_BYTES_MAX: usize = 64 << 10;
+const BYTES_MAX: usize = 4 << 20;
 
 /// Identifies a request to a shard.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +98,7 @@ impl<W> RangeDeletes<W> {
             end,
             after: None,
             limit: (keys_max / waiting.len().min(SHARES_MAX)).clamp(1, BATCH_OPERATIONS_MAX),
-            bytes_max: STEP_BYTES_MAX,
+            bytes_max: STEP_BYTES_MAX.min(BYTES_MAX / waiting.len()),
             keys_only: true,
             reverse: false,
             consistency: Consistency::Linearizable,

@@ -156,3 +156,17 @@ fn a_held_upgrade_refuses_it_and_reverse_listings() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn large_values_on_a_disk_make_the_parts_small() -> Result<()> {
+    let options = ServerOptions::new().set("storage.engine", crate::disk_engine());
+    let server = options.set("cluster.shards", "2").start()?;
+    let mut client = server.client();
+    for n in 0..12 {
+        ensure!(client.put(&format!("a/{n}"), &vec![0; 1 << 20])?.status == 200);
+    }
+    let first = send(&mut client, "POST", "/v1/delete", &json!({"prefix": "a/"}))?.json();
+    assert_eq!(first["deleted"], 2, "one in each shard: {first}");
+    assert_eq!(delete(&mut client, json!({"prefix": "a/", "cursor": first["next_cursor"]}))?, 10);
+    Ok(())
+}

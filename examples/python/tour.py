@@ -103,6 +103,20 @@ def safe_retries(kv: KVStub) -> None:
         print(f"{name}: replayed {second.replayed}, same version {first.version == second.version}")
 
 
+def transaction(kv: KVStub) -> None:
+    """Claims a name and counts the claim, or does neither."""
+    claim = kv_pb2.TxnRequest(checks=[kv_pb2.Check(key=b"tour/name", if_exists=False)])
+    claim.ops.add(put=kv_pb2.Operation.Put(key=b"tour/name", value=b"mine"))
+    claim.ops.add(increment=kv_pb2.Operation.Increment(key=b"tour/claims"))
+    print("claims:", kv.Txn(claim, timeout=TIMEOUT).results[1].increment.value)
+    try:
+        kv.Txn(claim, timeout=TIMEOUT)
+    except grpc.RpcError as error:
+        print("a second claim fails at check", error_info(error)["failed_check"])
+    for key in (b"tour/name", b"tour/claims"):
+        kv.Delete(kv_pb2.DeleteRequest(key=key), timeout=TIMEOUT)
+
+
 def folders(kv: KVStub) -> None:
     """Lists the first level of all keys, and counts the keys of each folder."""
     page = kv.List(kv_pb2.ListRequest(delimiter=b"/", end=b"u"), timeout=TIMEOUT)
@@ -200,6 +214,7 @@ def main() -> None:
         single_keys(kv)
         counters(kv)
         safe_retries(kv)
+        transaction(kv)
         folders(kv)
         many_keys(kv)
         administration(ClusterStub(channel))

@@ -92,6 +92,10 @@ impl Keys for Null {
         Self::unsupported()
     }
 
+    async fn txn(&self, _: &Context, _: Batch) -> Result<BatchResults, Refusal> {
+        Self::unsupported()
+    }
+
     async fn open_session(&self, _: &Context) -> Result<SessionId, Refusal> {
         Self::unsupported()
     }

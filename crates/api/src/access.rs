@@ -134,6 +134,7 @@ impl<'a> Access<'a> {
                 matches!(refusal.code, Code::Unauthenticated | Code::Conflict)
                     && refusal.outcome != Some(Outcome::Unknown)
                     && !refusal.is_remembered()
+                    && refusal.failed_op.is_none()
             });
             let Some(upstream) = backend.upstream().filter(|_| is_outdated && renewed.is_none())
             else {
@@ -212,6 +213,20 @@ impl<'a> Access<'a> {
         self.check(backend, verb, operation.key())
     }
 
+    fn check_operations(&self, backend: &impl Serving, all: &[Operation]) -> Result<(), Refusal> {
+        all.iter().enumerate().try_for_each(|(position, operation)| {
+            self.check_operation(backend, operation)
+                .map_err(|refusal| Refusal { failed_op: Some(position), ..refusal })
+        })
+    }
+
+    fn note_operations(&self, all: &[Operation]) {
+        if let Some(first) = all.first() {
+            let size = u16::try_from(all.len()).unwrap_or(u16::MAX);
+            self.note_subject(Subject::Batch(first.key().clone(), size));
+        }
+    }
+
     /// Notes the stages of the backend's call that has just returned this result.
     fn noted<T>(&self, backend: &impl Keys, result: T) -> T {
         if let Some(notes) = self.notes {
@@ -274,20 +289,14 @@ impl<'a> Access<'a> {
         context: &Context,
         batch: Batch,
     ) -> Result<BatchResults, Refusal> {
-        if let Some(first) = batch.operations.first() {
-            let size = u16::try_from(batch.operations.len()).unwrap_or(u16::MAX);
-            self.note_subject(Subject::Batch(first.key().clone(), size));
-        }
+        self.note_operations(&batch.operations);
         let results = if backend.upstream().is_some() {
             let call = async |context: &Context| {
                 self.noted(backend, backend.batch(context, batch.clone()).await)
             };
             Box::pin(self.forward(backend, context, call)).await?
         } else {
-            for (position, operation) in batch.operations.iter().enumerate() {
-                self.check_operation(backend, operation)
-                    .map_err(|refusal| Refusal { failed_op: Some(position), ..refusal })?;
-            }
+            self.check_operations(backend, &batch.operations)?;
             self.noted(backend, backend.batch(context, batch).await)?
         };
         if let Some(notes) = self.notes {
@@ -297,6 +306,24 @@ impl<'a> Access<'a> {
                 .for_each(|of| notes.note_refusal(of));
         }
         Ok(results)
+    }
+
+    /// Executes a transaction if all of its checks and operations are allowed.
+    pub(crate) async fn txn<B: Keys>(
+        &self,
+        backend: &B,
+        context: &Context,
+        txn: Batch,
+    ) -> Result<BatchResults, Refusal> {
+        self.note_operations(&txn.operations);
+        if backend.upstream().is_some() {
+            let call = async |context: &Context| {
+                self.noted(backend, backend.txn(context, txn.clone()).await)
+            };
+            return Box::pin(self.forward(backend, context, call)).await;
+        }
+        self.check_operations(backend, &txn.operations)?;
+        self.noted(backend, backend.txn(context, txn).await)
     }
 
     /// Lists the keys that the caller may read. Others are never looked at, so neither a cursor nor the size of a page reveals them.

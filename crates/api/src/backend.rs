@@ -11,6 +11,7 @@ use ringfort_request::{
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
+use crate::diagnostics::LocksView;
 use crate::report::ClusterReport;
 use crate::resources::Resources;
 use crate::upstream::{LocalFuture, Upstream};
@@ -52,13 +53,15 @@ pub enum OperationKind {
     DeleteRange,
     /// A batch.
     Batch,
+    /// A transaction.
+    Txn,
     /// Cluster routes, health, metrics, documents, and whatever has no route.
     Other,
 }
 
 impl OperationKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -68,6 +71,7 @@ impl OperationKind {
         Self::Count,
         Self::DeleteRange,
         Self::Batch,
+        Self::Txn,
         Self::Other,
     ];
 
@@ -84,6 +88,7 @@ impl OperationKind {
             Self::Count => "count",
             Self::DeleteRange => "delete_range",
             Self::Batch => "batch",
+            Self::Txn => "txn",
             Self::Other => "other",
         }
     }
@@ -138,6 +143,13 @@ pub trait Keys: Serving {
         batch: Batch,
     ) -> impl Future<Output = Result<BatchResults, Refusal>>;
 
+    /// Executes a transaction, whose checks come first. They have no results, but count in the position of a refusal.
+    fn txn(
+        &self,
+        context: &Context,
+        txn: Batch,
+    ) -> impl Future<Output = Result<BatchResults, Refusal>>;
+
     /// Opens a session for the context's user. It is valid on every node and for all keys.
     ///
     /// # Errors
@@ -154,8 +166,7 @@ pub trait Keys: Serving {
         delete: DeleteRange,
     ) -> impl Future<Output = Result<RangeDeleted, Refusal>>;
 
-    /// The stages of the call of [`Keys::get`], [`Keys::write`], [`Keys::batch`] or [`Keys::list`] that has just returned. The caller must
-    /// not wait in between, or another request of the thread replaces them.
+    /// The stages of the call that has just returned. The caller must not wait in between, or another request of the thread replaces them.
     fn take_stages(&self) -> Stages {
         Stages::default()
     }
@@ -306,6 +317,11 @@ pub trait Serving: 'static {
     /// The state of the disk, the memory and the certificates.
     fn resources(&self) -> Resources {
         Resources::default()
+    }
+
+    /// The locks of transactions in the shards that this node leads.
+    fn locks(&self) -> impl Future<Output = LocksView> {
+        std::future::ready(LocksView::default())
     }
 
     /// The shard of a key, for routes that explain.

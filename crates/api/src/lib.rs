@@ -22,6 +22,7 @@ pub use backend::{
     Serving, Stream,
 };
 pub use grpc::{METHODS, MethodInfo, v1};
+pub use http::request::parse_txn_file;
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpApi, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
 };

@@ -86,6 +86,7 @@ impl<B: Serving> Recording<'_, B> {
                 OperationKind::Count => "/v1/count",
                 OperationKind::DeleteRange => "/v1/delete",
                 OperationKind::Batch => "/v1/batch",
+                OperationKind::Txn => "/v1/txn",
                 OperationKind::Increment => "/v1/increment/{key}",
                 OperationKind::Expire => "/v1/expire/{key}",
                 _ => "/v1/kv/{key}",

@@ -239,6 +239,28 @@ const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ),
     ("/v1/batch", "POST", "/v1/batch", "", "{}"),
     (
+        "/v1/txn",
+        "POST",
+        "/v1/txn",
+        "Content-Type: application/json\r\n",
+        r#"{"ops":[{"op":"get","key":"a"}]}"#,
+    ),
+    (
+        "/v1/txn",
+        "POST",
+        "/v1/txn",
+        "Content-Type: application/json\r\n",
+        r#"{"checks":[{"key":"z","if_version":9}]}"#,
+    ),
+    (
+        "/v1/txn",
+        "POST",
+        "/v1/txn",
+        "Content-Type: application/json\r\n",
+        r#"{"ops":[{"op":"get","key":"LONG"}]}"#,
+    ),
+    ("/v1/txn", "POST", "/v1/txn", "", "{}"),
+    (
         "/v1/delete",
         "POST",
         "/v1/delete",
@@ -365,7 +387,7 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
             codes.push(Code::SessionExpired);
         }
     }
-    if matches!(path, "/v1/expire/{key}" | "/v1/batch") {
+    if matches!(path, "/v1/expire/{key}" | "/v1/batch" | "/v1/txn") {
         codes.push(Code::KeyNotFound);
     }
     match path {

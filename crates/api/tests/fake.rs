@@ -283,6 +283,12 @@ impl Keys for Fake {
         Ok(batch.operations.iter().enumerate().map(answer).collect())
     }
 
+    async fn txn(&self, context: &Context, txn: Batch) -> Result<BatchResults, Refusal> {
+        let checks =
+            txn.operations.iter().filter(|it| matches!(it, Operation::Check { .. })).count();
+        Ok(self.batch(context, txn).await?.split_off(checks))
+    }
+
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
         self.begin(context).await?;
         Ok(SessionId(123))

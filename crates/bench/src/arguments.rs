@@ -42,6 +42,8 @@ pub enum Workload {
     Delete,
     /// Increments of random keys, which must be absent or numbers; only for Ringfort
     Increment,
+    /// Transactions on two random keys: Ringfort moves 1 from one number to the other, and etcd puts both
+    Transfer,
     /// One write of every key, in order; the keys remain for later runs
     Load,
 }
@@ -202,6 +204,10 @@ impl Arguments {
                 "--workload increment requires --target ringfort without --route and --load"
                     .to_owned(),
             );
+        }
+        let is_unfit = self.route || self.load || self.target == TargetKind::Redis || self.keys < 2;
+        if self.workload == Workload::Transfer && is_unfit {
+            return refuse("--workload transfer requires two keys or more, and excludes --route, --load and --target redis".to_owned());
         }
         if self.requests == Some(0) {
             return refuse("--requests must be at least 1".to_owned());

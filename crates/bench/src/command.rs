@@ -169,6 +169,7 @@ pub(crate) mod tests {
             (&["--workload", "scan", "--target", "redis"], "--target"),
             (&["--workload", "scan", "--route"], "--route"),
             (&["--workload", "increment", "--load"], "--load"),
+            (&["--workload", "transfer", "--keys", "1"], "two keys"),
             (&["--workload", "scan", "--value-bytes", "901"], "--value-bytes"),
             (&["--target", "etcd", "--endpoint", "https://127.0.0.1:1"], "TLS"),
         ] {

@@ -151,6 +151,9 @@ pub struct Report {
     /// The same for increments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub increment_latency: Option<Latency>,
+    /// The same for transfers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transfer_latency: Option<Latency>,
     /// The costs of the servers.
     pub server: ServerCost,
     /// The CPU time of the load generator per operation, in microseconds.
@@ -168,8 +171,14 @@ impl Report {
         let seconds = measured.elapsed.as_secs_f64();
         let all = measured.recorder.all()?;
         let latency = |kind| Latency::of(measured.recorder.histogram(kind));
-        let [put_latency, get_latency, scan_latency, delete_latency, increment_latency] =
-            Kind::ALL.map(latency);
+        let [
+            put_latency,
+            get_latency,
+            scan_latency,
+            delete_latency,
+            increment_latency,
+            transfer_latency,
+        ] = Kind::ALL.map(latency);
         Ok(Self {
             target: arguments.target,
             endpoints: arguments.endpoints.clone(),
@@ -197,6 +206,7 @@ impl Report {
             scan_latency,
             delete_latency,
             increment_latency,
+            transfer_latency,
             server: ServerCost::of(&measured.cost, operations, seconds),
             generator_cpu_us_per_operation: measured
                 .own_cpu_us
@@ -246,6 +256,7 @@ impl fmt::Display for Report {
             ("scan", &self.scan_latency),
             ("delete", &self.delete_latency),
             ("increment", &self.increment_latency),
+            ("transfer", &self.transfer_latency),
         ];
         if rows.iter().any(|(_, latency)| latency.is_some()) {
             writeln!(

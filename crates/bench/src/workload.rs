@@ -31,12 +31,14 @@ pub(crate) enum Kind {
     Scan,
     Delete,
     Increment,
+    /// A transaction that writes two keys.
+    Transfer,
 }
 
 impl Kind {
     /// All kinds, in the order of their numbers.
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Put, Self::Get, Self::Scan, Self::Delete, Self::Increment];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Put, Self::Get, Self::Scan, Self::Delete, Self::Increment, Self::Transfer];
 }
 
 /// An operation.
@@ -44,6 +46,8 @@ impl Kind {
 pub(crate) struct Operation {
     pub(crate) kind: Kind,
     pub(crate) key: [u8; KEY_BYTES],
+    /// The second key of a transfer.
+    pub(crate) to: [u8; KEY_BYTES],
     /// The position in the random block from which the value is taken.
     window: usize,
 }
@@ -51,7 +55,7 @@ pub(crate) struct Operation {
 impl Operation {
     /// A read of a key.
     pub(crate) fn get(number: u64) -> Self {
-        Self { kind: Kind::Get, key: key_of(number), window: 0 }
+        Self { kind: Kind::Get, key: key_of(number), to: [0; KEY_BYTES], window: 0 }
     }
 }
 
@@ -120,6 +124,7 @@ impl Operations {
             Workload::Scan => (1.0, Kind::Scan, Kind::Put),
             Workload::Delete => (0.0, Kind::Get, Kind::Delete),
             Workload::Increment => (0.0, Kind::Get, Kind::Increment),
+            Workload::Transfer => (0.0, Kind::Get, Kind::Transfer),
         };
         let zipf = (arguments.distribution == Distribution::Zipfian)
             .then(|| Zipf::new(arguments.keys, ZIPF_EXPONENT));
@@ -145,7 +150,7 @@ impl Operations {
     /// are generated again, so that millions of keys need not be stored.
     pub(crate) fn removal(arguments: &Arguments, loaded: u64, sent: u64) -> Self {
         let mut written = Vec::new();
-        if loaded.max(sent) >= arguments.keys {
+        if loaded.max(sent) >= arguments.keys || arguments.workload == Workload::Transfer {
             written.push((Self::load(arguments), arguments.keys));
         } else {
             written.push((Self::load(arguments), loaded));
@@ -188,10 +193,14 @@ impl Operations {
             }
         };
         let window = match kind {
-            Kind::Get | Kind::Scan | Kind::Delete | Kind::Increment => 0,
+            Kind::Get | Kind::Scan | Kind::Delete | Kind::Increment | Kind::Transfer => 0,
             Kind::Put => (self.random.next() & 0xfff) as usize,
         };
-        Some(Operation { kind, key: key_of(number), window })
+        let to = match kind {
+            Kind::Transfer => key_of((number + 1 + self.random.below(self.keys - 1)) % self.keys),
+            _ => [0; KEY_BYTES],
+        };
+        Some(Operation { kind, key: key_of(number), to, window })
     }
 }
 
@@ -203,8 +212,8 @@ fn next_removal(written: &mut Vec<(Operations, u64)>) -> Option<Operation> {
         while *left > 0 {
             *left -= 1;
             match operations.next() {
-                Some(Operation { kind: Kind::Put | Kind::Increment, key, .. }) => {
-                    return Some(Operation { kind: Kind::Delete, key, window: 0 });
+                Some(written @ Operation { kind: Kind::Put | Kind::Increment, .. }) => {
+                    return Some(Operation { kind: Kind::Delete, window: 0, ..written });
                 }
                 Some(_) => {}
                 None => break,
@@ -364,7 +373,7 @@ mod tests {
         let mut random = Random::new(7);
         for value_bytes in [0, 5, 16, 256] {
             let values = Values::new(value_bytes, &mut random);
-            let operation = Operation { kind: Kind::Put, key: key_of(42), window: 0xfff };
+            let operation = Operation { kind: Kind::Put, window: 0xfff, ..Operation::get(42) };
             let mut value = Vec::new();
             values.write(&operation, &mut value);
             assert_eq!(value.len(), value_bytes);

@@ -1,4 +1,4 @@
-//! The JSON bodies of batches, and the meaning of their results.
+//! The JSON bodies of batches and transactions, and the meaning of their results.
 //!
 //! A request has the shortest form, so that a router never passes on more than it has received.
 
@@ -29,6 +29,12 @@ pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, St
         .map_err(|error| error.to_string())
 }
 
+pub(crate) fn encode_txn(checks: &[Operation], operations: &[Operation]) -> Result<Bytes, String> {
+    let list = |all: &[Operation]| all.iter().map(OperationRequest::of).collect::<Result<_, _>>();
+    let request = TxnRequest { checks: list(checks)?, ops: list(operations)? };
+    serde_json::to_vec(&request).map(Bytes::from).map_err(|error| error.to_string())
+}
+
 pub(crate) fn decode(answer: &Answer, operations: &[Operation]) -> Result<BatchResults, String> {
     let results = if protobuf::is_chosen(answer) {
         protobuf::results(&answer.body)?
@@ -54,8 +60,17 @@ struct BatchRequest {
     atomic: bool,
 }
 
+#[derive(Serialize)]
+struct TxnRequest {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    checks: Vec<OperationRequest>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ops: Vec<OperationRequest>,
+}
+
 #[derive(Default, Serialize)]
 struct OperationRequest {
+    #[serde(skip_serializing_if = "str::is_empty")]
     op: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
@@ -127,7 +142,7 @@ impl OperationRequest {
                 Self { op: "expire", ttl: Some("none".into()), ..base }
             }
             Operation::Expire { .. } => Self { op: "expire", ..base },
-            Operation::Check { .. } => return Err("only a transaction has checks".into()),
+            Operation::Check { .. } => base,
             Operation::DeleteListed { .. } => return Err("a batch cannot delete a range".into()),
         })
     }

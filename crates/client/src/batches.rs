@@ -11,10 +11,11 @@ use crate::error::Error;
 use crate::in_place::Increment;
 use crate::keys::identity;
 
-/// One operation for [`Client::run_batch`]. A write has at most one condition: the last one that was set. A get has none.
+/// One operation for [`Client::run_batch`] or a [`Txn`](crate::Txn). A write has at most one condition: the last one that was set.
+/// A get has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct Op(Operation);
+pub struct Op(pub(crate) Operation);
 
 impl Op {
     /// Reads a key.
@@ -102,7 +103,7 @@ impl Client {
     }
 }
 
-fn effect_of(done: Done) -> Effect {
+pub(crate) fn effect_of(done: Done) -> Effect {
     match done {
         Done::Got(found) => Effect::Got(found),
         Done::Put(version) => Effect::Written(version),

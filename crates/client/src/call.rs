@@ -42,6 +42,8 @@ pub(crate) struct Call {
     pub(crate) is_raw: bool,
     /// Whether it is a batch or a listing.
     pub(crate) has_many_keys: bool,
+    /// The number of checks of a transaction. The position in a refusal counts them.
+    pub(crate) checks: usize,
     /// Whether the answer may be a stream.
     pub(crate) takes_stream: bool,
 }
@@ -59,6 +61,7 @@ impl Call {
             is_slow: false,
             is_raw: false,
             has_many_keys: false,
+            checks: 0,
             takes_stream: false,
         }
     }
@@ -165,7 +168,7 @@ pub(crate) async fn execute(
                 let may_be_repeated = state.may_be_applied();
                 return Ok(Answer { may_be_repeated, ..answer });
             }
-            Ok(answer) => wire::refused(&answer, call.safety),
+            Ok(answer) => wire::refused(&answer, call.safety, call.checks),
             Err(failure) => failure,
         };
         if matches!(failure, Failure::TimedOut { .. }) {

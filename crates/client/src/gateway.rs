@@ -152,6 +152,18 @@ impl Gateway {
         Ok(results.into_iter().map(|result| result.map_err(Into::into)).collect())
     }
 
+    /// Executes a transaction, with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_txn(
+        &self,
+        envelope: Envelope<'_>,
+        txn: &ringfort_request::Batch,
+    ) -> Result<ringfort_request::BatchResults, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        let results = Box::pin(requester.txn(&txn.operations, &txn.identity)).await?;
+        Ok(results.into_iter().map(Ok).collect())
+    }
+
     /// Returns one page of a listing.
     pub async fn list(&self, envelope: Envelope<'_>, list: &List) -> Result<Page, Refusal> {
         let query = self.pages.query(list, false);

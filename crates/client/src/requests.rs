@@ -221,7 +221,7 @@ impl Requester<'_> {
     }
 
     /// Whether values in JSON are asked for in base64. As text, each byte may take six.
-    fn wants_base64(&self) -> bool {
+    pub(crate) fn wants_base64(&self) -> bool {
         self.client.shared.arrivals.is_some()
     }
 

@@ -76,10 +76,11 @@ struct Problem {
     outcome: Option<String>,
     current_version: Option<u64>,
     failed_op: Option<usize>,
+    failed_check: Option<usize>,
 }
 
-/// Converts an unsuccessful response to a failure.
-pub(crate) fn refused(answer: &Answer, safety: RetrySafety) -> Failure {
+/// Converts an unsuccessful response to a failure. Its position counts the `checks` of a transaction first.
+pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Failure {
     let problem: Problem = serde_json::from_slice(&answer.body).unwrap_or_default();
     let status = answer.status;
     let text = problem.code.as_deref().or_else(|| answer.header("ringfort-code"));
@@ -91,7 +92,7 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety) -> Failure {
     let refusal = Refusal {
         outcome: safety.is_write().then(|| outcome(problem.outcome.as_deref(), status)),
         current_version: problem.current_version.map(Version),
-        failed_op: problem.failed_op,
+        failed_op: problem.failed_check.or(problem.failed_op.map(|at| at.saturating_add(checks))),
         replayed: is_replayed(answer),
         ..Refusal::new(code, detail)
     };
@@ -270,7 +271,7 @@ mod tests {
             endpoint: crate::endpoint::Endpoint::default(),
         };
         let refusal =
-            |status, body| match refused(&answer(status, body), RetrySafety::NotIdempotent) {
+            |status, body| match refused(&answer(status, body), RetrySafety::NotIdempotent, 0) {
                 Failure::Refused(rejection) => rejection.refusal,
                 other => panic!("{other}"),
             };

@@ -35,6 +35,8 @@ pub enum NodeGuard {
     ListingsWaitForLocks,
     /// A transaction that only reads compares two passes.
     SnapshotsReadTwice,
+    /// It also notices a key that has come and gone between them.
+    SnapshotsSeeRemovals,
     /// An old lock is dropped only if its home says that it is aborted.
     LocksAskTheirHome,
     /// A commit is remembered until all its locks have ended.

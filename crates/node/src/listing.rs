@@ -463,7 +463,8 @@ mod tests {
             let large = |_, part: Fetch<'_>| {
                 Ok::<_, ()>(ListPage { value_lens: vec![1 << 20; 100], ..fetch(all.iter(), part) })
             };
-            let page = listing.work(NOW, &mut 1000, large, |_, _| Ahead::Ready, |_, it| Ok(Some(it)));
+            let page =
+                listing.work(NOW, &mut 1000, large, |_, _| Ahead::Ready, |_, it| Ok(Some(it)));
             page.unwrap().unwrap().items.len()
         };
         assert_eq!((page(false), page(true)), (64, 100));
@@ -508,8 +509,8 @@ mod tests {
     fn a_page_waits_behind_a_cut_and_for_a_large_value() {
         let mut listing = Listing::new(list(1, 1000, None), [ShardId(0)], NOW);
         let cut = ListPage { behind: Some(item("a").key), is_cut: true, ..ListPage::default() };
-        let (items, large) = (vec![item("b")], vec![item("b").key]);
-        let mut pages = [cut, ListPage { items, large, ..ListPage::default() }].into_iter();
+        let (items, value_lens) = (vec![item("b")], vec![1 << 20]);
+        let mut pages = [cut, ListPage { items, value_lens, ..ListPage::default() }].into_iter();
         let mut step = |value: Ahead| {
             listing.read_ahead(1, |_, _, _| Ahead::Ready);
             let fetch = |_, _: Fetch<'_>| pages.next().ok_or(());

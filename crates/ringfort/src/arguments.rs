@@ -18,6 +18,7 @@ mod copy;
 mod doctor;
 pub(crate) mod in_place;
 mod lock;
+pub(crate) mod txn;
 
 pub(crate) use auth::{
     AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, UserArguments, UserCommand,
@@ -296,6 +297,9 @@ pub(crate) enum KvCommand {
     Incr(in_place::IncrArguments),
     /// Set or remove the time to live of a key; exits 1 if it is absent
     Expire(in_place::ExpireArguments),
+    /// Execute a transaction from a file; exits 1 if a condition does not hold
+    #[command(after_help = txn::HELP)]
+    Txn(txn::TxnArguments),
     /// List keys in order
     #[command(visible_aliases = ["list", "ls"], after_help = SCAN_HELP)]
     Scan(ScanArguments),
@@ -318,6 +322,7 @@ impl KvCommand {
             Self::Del(arguments) => arguments.change.connection.output,
             Self::Incr(arguments) => arguments.connection.output,
             Self::Expire(arguments) => arguments.connection.output,
+            Self::Txn(arguments) => arguments.connection.output,
             Self::Scan(arguments) => arguments.connection.output,
             Self::Count(arguments) => arguments.connection.output,
             Self::Export(arguments) => arguments.connection.output,

@@ -87,6 +87,11 @@ impl Failure {
         Self { exit, message, document }
     }
 
+    /// The same failure, whose message begins with its subject.
+    pub(crate) fn about(self, subject: impl Display) -> Self {
+        Self { message: format!("{subject}: {}", self.message), ..self }
+    }
+
     /// The same failure with one more member in its JSON document, if it has one.
     pub(crate) fn with_member(mut self, name: &str, value: serde_json::Value) -> Self {
         if let Some(members) = self.document.as_mut().and_then(|document| document.as_object_mut())

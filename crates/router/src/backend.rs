@@ -121,6 +121,10 @@ impl Keys for RouterBackend {
             .await
     }
 
+    async fn txn(&self, context: &Context, txn: Batch) -> Result<BatchResults, Refusal> {
+        self.forward(context, async |nodes, envelope| nodes.forward_txn(envelope, &txn).await).await
+    }
+
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
         self.forward(context, async |nodes, envelope| nodes.forward_list(envelope, list).await)
             .await

@@ -17,6 +17,7 @@ mod stages;
 mod starting;
 mod streams;
 mod tasks;
+mod transactions;
 
 pub(crate) use self::cluster::ClusterMetrics;
 pub(crate) use self::gossip::GossipMetrics;

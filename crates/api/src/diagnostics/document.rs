@@ -36,6 +36,8 @@ pub struct DiagnosticsReport {
     pub traffic: TrafficView,
     /// Its slowest and its failed requests.
     pub requests: RequestsView,
+    /// The locks of transactions in the shards that it leads.
+    pub locks: LocksView,
     /// With `full=true`: the latest lines of its log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,
@@ -49,7 +51,8 @@ impl DiagnosticsReport {
     pub fn keep_keys(&mut self, may_show: impl Fn(&[u8]) -> bool) {
         let requests = self.requests.slowest.iter_mut().chain(&mut self.requests.failed);
         let of_traffic = self.traffic.keys.iter_mut().map(|traffic| &mut traffic.name);
-        for name in requests.map(|request| &mut request.name).chain(of_traffic) {
+        let locked = self.locks.oldest.iter_mut().flat_map(|lock| &mut lock.keys);
+        for name in requests.map(|request| &mut request.name).chain(of_traffic).chain(locked) {
             if !name.bytes().is_some_and(|key| may_show(&key)) {
                 *name = KeyName::default();
             }
@@ -76,6 +79,44 @@ impl RequestsView {
         self.slowest.truncate(count);
         self.failed.truncate(count);
     }
+}
+
+/// Locks of transactions. Each is that of one transaction in one shard.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct LocksView {
+    /// Their number.
+    pub count: u64,
+    /// At most 100, the oldest first.
+    pub oldest: Vec<LockView>,
+}
+
+impl LocksView {
+    /// Adds other locks.
+    pub fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.oldest.extend(other.oldest);
+        self.oldest.sort_by_key(|lock| std::cmp::Reverse(lock.age_ms));
+        self.oldest.truncate(100);
+    }
+}
+
+/// The keys that a transaction has locked in a shard.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct LockView {
+    /// Identifies the attempt of the transaction.
+    pub txn: String,
+    /// The shard of the keys.
+    pub shard: u32,
+    /// The shard that decides the transaction.
+    pub home: u32,
+    /// The time since the keys were locked.
+    pub age_ms: u64,
+    /// The number of keys.
+    pub key_count: u64,
+    /// The first ten.
+    pub keys: Vec<KeyName>,
 }
 
 /// The first 256 bytes of a key, as JSON has bytes. Neither member: there is no key, or it may not be shown.

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use ringfort_types::Monotonic;
 
-pub use document::{DiagnosticsReport, KeyName, RequestsView};
+pub use document::{DiagnosticsReport, KeyName, LockView, LocksView, RequestsView};
 pub use queue::{TraceQueue, TraceStatus, TracedRequest};
 pub use record::{Blame, RequestRecord, StageRecord};
 pub(crate) use recorder::Recorder;

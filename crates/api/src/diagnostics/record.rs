@@ -19,9 +19,9 @@ pub struct RequestRecord {
     pub began_unix_us: u64,
     /// How long it took, in microseconds.
     pub duration_us: u64,
-    /// `get`, `put`, `delete`, `list` or `batch`.
+    /// Its kind, such as `get`, `put` or `txn`.
     pub operation: String,
-    /// The number of operations of a batch.
+    /// The number of operations of a batch or a transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_size: Option<u16>,
     /// `http` or `grpc`.

@@ -49,7 +49,7 @@ fn parse(message: Bytes, limits: Limits) -> Result<Batch, Refusal> {
     Ok(Batch { operations, atomic, identity })
 }
 
-fn operation_of(operation: v1::Operation, limits: Limits) -> Result<Operation, Refusal> {
+pub(super) fn operation_of(operation: v1::Operation, limits: Limits) -> Result<Operation, Refusal> {
     match operation.op {
         Some(Op::Get(get)) => Ok(Operation::Get { key: fields::key(get.key)? }),
         Some(Op::Put(put)) => fields::put(put, limits),
@@ -100,7 +100,7 @@ fn limit_values(results: &mut BatchResults, bytes_max: usize) {
     }
 }
 
-fn result_of(result: Result<OperationResult, Refusal>) -> v1::OperationResult {
+pub(super) fn result_of(result: Result<OperationResult, Refusal>) -> v1::OperationResult {
     let status = result.as_ref().err().map_or_else(Status::default, status::of);
     let response = result.ok().map(|OperationResult { done, replayed }| match done {
         Done::Got(found) => Response::Get(fields::got(found)),

@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 24] = [
+pub const METHODS: [MethodInfo; 25] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -24,6 +24,7 @@ pub const METHODS: [MethodInfo; 24] = [
     row("/ringfort.v1.KV/Increment", Keys, Method::Increment),
     row("/ringfort.v1.KV/Expire", Keys, Method::Expire),
     row("/ringfort.v1.KV/Batch", Keys, Method::Batch),
+    row("/ringfort.v1.KV/Txn", Keys, Method::Txn),
     row("/ringfort.v1.KV/Scan", Keys, Method::Scan),
     row("/ringfort.v1.KV/List", Keys, Method::List),
     row("/ringfort.v1.KV/Count", Keys, Method::Count),
@@ -71,6 +72,7 @@ pub(super) enum Method {
     Increment,
     Expire,
     Batch,
+    Txn,
     Scan,
     List,
     Count,
@@ -99,6 +101,7 @@ impl Method {
             Self::Expire => OperationKind::Expire,
             Self::Delete => OperationKind::Delete,
             Self::Batch => OperationKind::Batch,
+            Self::Txn => OperationKind::Txn,
             Self::Scan | Self::List => OperationKind::List,
             Self::Count => OperationKind::Count,
             Self::DeleteRange => OperationKind::DeleteRange,
@@ -116,6 +119,7 @@ impl Method {
             | Self::Expire
             | Self::DeleteRange
             | Self::Batch
+            | Self::Txn
             | Self::OpenSession
             | Self::DrainNode
             | Self::CancelDrain
@@ -145,7 +149,7 @@ impl Method {
 
     /// Whether its request needs admission. The others are small, and bounded by their number.
     pub(super) fn has_values(self) -> bool {
-        matches!(self, Self::Put | Self::PutKeepingTtl | Self::Batch)
+        matches!(self, Self::Put | Self::PutKeepingTtl | Self::Batch | Self::Txn)
     }
 
     /// The limit of a request message.
@@ -155,7 +159,7 @@ impl Method {
                 limits.value_bytes_max + FIELDS_BYTES_MAX,
                 "limits.max_value_bytes, and room for the other fields",
             ),
-            Self::Batch => (limits.request_bytes_max, "limits.max_request_bytes"),
+            Self::Batch | Self::Txn => (limits.request_bytes_max, "limits.max_request_bytes"),
             Self::CheckHealth | Self::WatchHealth => (PUBLIC_BYTES_MAX, "fixed"),
             Self::List => (FIELDS_BYTES_MAX + KEY_BYTES_MAX, "fixed"),
             _ => (FIELDS_BYTES_MAX, "fixed"),

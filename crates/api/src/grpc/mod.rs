@@ -42,6 +42,7 @@ mod scan;
 mod serve;
 mod status;
 mod tally;
+mod txn;
 mod view;
 
 pub(crate) use generated::gateway;

@@ -195,6 +195,7 @@ impl<B: Backend> Arrival<B> {
             Method::Expire => kv::expire(call).await,
             Method::Delete => kv::delete(call).await,
             Method::Batch => batch::serve(call).await,
+            Method::Txn => Box::pin(super::txn::serve(call)).await,
             Method::Scan => scan::serve(call).await,
             Method::List => Box::pin(pages::list(call)).await,
             Method::Count => Box::pin(pages::count(call)).await,

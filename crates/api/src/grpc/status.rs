@@ -17,7 +17,7 @@ pub(super) fn of(refusal: &Refusal) -> Status {
         ("code", Some(refusal.code.as_str().to_owned())),
         ("outcome", refusal.outcome.map(|outcome| outcome.as_str().to_owned())),
         ("current_version", refusal.current_version.map(|version| version.to_string())),
-        ("failed_op", refusal.failed_op.map(|position| position.to_string())),
+        (refusal.position_name(), refusal.failed_op.map(|position| position.to_string())),
         ("replayed", refusal.replayed.then(|| "true".to_owned())),
     ];
     let present = metadata.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));

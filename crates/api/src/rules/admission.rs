@@ -19,6 +19,15 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
+    /// That of the body of a batch or a transaction.
+    pub(crate) fn of_request(limits: ringfort_request::Limits) -> Self {
+        Self {
+            part: "body",
+            bytes_max: limits.request_bytes_max,
+            setting: "limits.max_request_bytes",
+        }
+    }
+
     /// The refusal of a body that is longer, with its length where that is known.
     pub(crate) fn refuse(self, bytes: Option<u64>) -> Refusal {
         let Self { part, bytes_max, setting } = self;

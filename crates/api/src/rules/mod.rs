@@ -14,3 +14,4 @@ pub(crate) mod listing;
 pub(crate) mod operation;
 pub(crate) mod outcome;
 pub(crate) mod range_delete;
+pub(crate) mod txn;

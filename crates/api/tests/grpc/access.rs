@@ -73,7 +73,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 19),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 20),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

@@ -1,4 +1,4 @@
-//! The driver for etcd over gRPC. It uses `Put`, linearizable `Range` and `DeleteRange` of `etcdserverpb.KV`, each with a single key.
+//! The driver for etcd over gRPC. It uses `Put`, linearizable `Range`, `DeleteRange` and `Txn` of `etcdserverpb.KV`.
 //!
 //! The messages are defined here, with the field numbers of etcd's `rpc.proto` and `kv.proto`, but only with the fields that are
 //! needed. Protobuf ignores the other fields of responses.
@@ -31,6 +31,25 @@ struct PutRequest {
 struct PutResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<ResponseHeader>,
+}
+
+/// Without comparisons, its operations are always executed.
+#[derive(Clone, PartialEq, Message)]
+struct TxnRequest {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    put: Option<PutRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TxnResponse {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
 }
 
 /// `serializable` (field 7) has its default value false, so reads are linearizable.
@@ -167,6 +186,14 @@ impl Client for EtcdClient {
                     return Err(Failure::new("value_mismatch", "the response has another key"));
                 }
                 expected.check_value(found.map(|found| found.value.as_ref()))
+            }
+            Kind::Transfer => {
+                let put = |key| RequestOp { put: Some(PutRequest { key, value: "1".into() }) };
+                let success = [key, Bytes::copy_from_slice(&operation.to)].map(put).into();
+                match self.call("/etcdserverpb.KV/Txn", TxnRequest { success }).await? {
+                    TxnResponse { succeeded: true } => Ok(()),
+                    _ => Err(Failure::new("bad_answer", "the transaction has not succeeded")),
+                }
             }
             Kind::Scan | Kind::Increment => Err(super::unsupported()),
             Kind::Delete => {

@@ -46,13 +46,28 @@ impl Codec for HttpCodec {
             Kind::Scan => b"GET /v1/kv?limit=100&start=",
             Kind::Delete => b"DELETE /v1/kv/",
             Kind::Increment => b"POST /v1/increment/",
+            Kind::Transfer => b"POST /v1/txn",
         };
         out.extend_from_slice(method);
-        out.extend_from_slice(&operation.key);
+        if operation.kind != Kind::Transfer {
+            out.extend_from_slice(&operation.key);
+        }
         out.extend_from_slice(&self.after_key);
         match operation.kind {
             Kind::Get | Kind::Scan | Kind::Delete | Kind::Increment => {
                 out.extend_from_slice(b"\r\n");
+            }
+            Kind::Transfer => {
+                let body: [&[u8]; 5] = [
+                    br#"{"ops":[{"op":"increment","by":-1,"key":""#,
+                    &operation.key,
+                    br#""},{"op":"increment","key":""#,
+                    &operation.to,
+                    br#""}]}"#,
+                ];
+                let (body, kind) = (body.concat(), "Content-Type: application/json");
+                out.extend(format!("{kind}\r\nContent-Length: {}\r\n\r\n", body.len()).bytes());
+                out.extend(body);
             }
             Kind::Put => {
                 // Writing to a vector cannot fail.
@@ -76,7 +91,7 @@ impl Codec for HttpCodec {
         };
         let verdict = match (expected.kind, head.status) {
             (Kind::Put, 200) => judge_put(body),
-            (Kind::Delete | Kind::Increment, 200) => Ok(()),
+            (Kind::Delete | Kind::Increment | Kind::Transfer, 200) => Ok(()),
             (Kind::Scan, 200) => judge_page(expected, body),
             (Kind::Get, 200) => expected.check_value(Some(body)),
             (Kind::Get, 404) if head.code == "key_not_found" => expected.check_value(None),

@@ -52,7 +52,7 @@ impl Failure {
     }
 }
 
-/// The driver cannot scan or increment. Arguments with such a run are refused before.
+/// The driver lacks the operation. Arguments with such a run are refused before.
 fn unsupported() -> Failure {
     Failure::new("unsupported", "only Ringfort without --route supports this workload")
 }

@@ -19,8 +19,8 @@ impl Codec for RespCodec {
     fn encode(&mut self, operation: &Operation, values: &Values, out: &mut Vec<u8>) {
         let (count, verb) = match operation.kind {
             Kind::Put => (3, "SET"),
-            // Arguments with scans and increments are refused.
-            Kind::Get | Kind::Scan | Kind::Increment => (2, "GET"),
+            // Arguments with scans, increments and transfers are refused.
+            Kind::Get | Kind::Scan | Kind::Increment | Kind::Transfer => (2, "GET"),
             Kind::Delete => (2, "DEL"),
         };
         // Writing to a vector cannot fail.

@@ -63,7 +63,7 @@ impl Client for RoutedClient {
                 };
                 expected.check_value(found.as_ref().map(|found| found.value.as_ref()))
             }
-            Kind::Scan | Kind::Increment => Err(super::unsupported()),
+            Kind::Scan | Kind::Increment | Kind::Transfer => Err(super::unsupported()),
             Kind::Delete => {
                 let deleted = self.client.delete(&key, &DeleteOptions::default()).await;
                 deleted.map(|_| ()).map_err(|error| failed(&error))

@@ -96,7 +96,7 @@ impl Routing {
                     });
                 }
                 Ok(answer) => {
-                    let failure = wire::refused(&answer, call.safety);
+                    let failure = wire::refused(&answer, call.safety, call.checks);
                     raw = call.is_raw.then(|| Box::new(answer));
                     failure
                 }

@@ -144,7 +144,7 @@ impl Routing {
             return Ok(());
         }
         if !answer.status.is_success() {
-            return Err(wire::refused(answer, RetrySafety::Read).to_string());
+            return Err(wire::refused(answer, RetrySafety::Read, 0).to_string());
         }
         let cluster = wire::json(&answer.body)?;
         let names_router =

@@ -527,3 +527,30 @@ fn marks_keep_their_fields() {
     let lineage = [0x92, 3, 15, 8, 1, 0x12, 11, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 2];
     assert_eq!(hello.encode_to_vec(), [&lineage[..], &[0x9a, 3, 1, b'a', 0xa0, 3, 1]].concat());
 }
+
+#[test]
+fn the_encoding_of_the_steps_of_transactions_never_changes() {
+    use ringfort_request::{TxnId, TxnRequest, TxnStep};
+    let id = TxnId { home: ShardId(3), term: Term(4), number: 5 };
+    let check = vec![Operation::Check { key: key("k"), condition: Condition::Absent }];
+    let steps = [
+        (TxnStep::Prepare { id, waits: true }, check),
+        (TxnStep::Resolve { id, commit: Some(6) }, Vec::new()),
+    ];
+    let encoded = steps.map(|(step, operations)| {
+        let txn = TxnRequest { shard: ShardId(2), step, identity: Identity::None, operations };
+        let (principal, trace, timeout) = Default::default();
+        let request = ForwardedRequest {
+            id: RequestId(1),
+            shard: ShardId(2),
+            replica: None,
+            epoch: Epoch(1),
+            principal,
+            trace,
+            timeout,
+            request: Request::Txn(Box::new(txn)),
+        };
+        hex(&ringfort_proto::peer::Request::from(request).encode_to_vec())
+    });
+    assert_eq!(encoded, ["", ""]);
+}

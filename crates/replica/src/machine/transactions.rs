@@ -112,12 +112,12 @@ impl Machine {
         (self.meta, self.removed) = (meta, removed);
         self.meta.revision = revision;
         let number = self.next_version();
-        self.add_lock(id, Lock { number: number.0, stamp: at.stamp, keys });
+        self.add_lock(id, &Lock { number: number.0, stamp: at.stamp, keys });
         results.push(Done::Put(number));
         Ok(Reply::All(results))
     }
 
-    fn add_lock(&mut self, id: TxnId, lock: Lock) {
+    fn add_lock(&mut self, id: TxnId, lock: &Lock) {
         let record = lock.encode();
         // The record has the only copy, so that the lock does not keep its whole entry in memory.
         let lock = Lock::decode(record.clone()).expect("it was just encoded");
@@ -191,7 +191,7 @@ impl Machine {
                     head.version = self.next_version();
                 }
             }
-            self.add_lock(id, lock);
+            self.add_lock(id, &lock);
         }
     }
 }

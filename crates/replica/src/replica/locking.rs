@@ -270,10 +270,7 @@ impl Replica {
         self.machine.locks.all().iter().filter_map(move |(id, lock)| {
             let age = Some(Duration::from_millis(now.millis_since(lock.stamp)))
                 .filter(|age| *age >= age_min)?;
-            let keys = lock
-                .keys
-                .iter()
-                .map(|key| Bytes::copy_from_slice(&key.data_key[DATA_PREFIX_BYTES..]));
+            let keys = lock.keys.iter().map(|key| key.data_key.slice(DATA_PREFIX_BYTES..));
             Some(HeldLock { id: *id, age, keys: keys.collect() })
         })
     }

@@ -15,3 +15,4 @@ mod recovery;
 mod replica;
 mod sessions;
 mod support;
+mod transactions;

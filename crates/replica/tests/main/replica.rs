@@ -115,7 +115,7 @@ impl Host {
             .unwrap();
     }
 
-    fn pass(&mut self, time: Duration) {
+    pub(crate) fn pass(&mut self, time: Duration) {
         self.now = self.now + time;
         self.replica.handle_tick(&mut self.engine, self.now).unwrap();
         self.clock = self.replica.clock_mark().or(self.clock);
@@ -141,7 +141,7 @@ impl Host {
         names(&self.replica.list(&self.engine, self.now, &all).unwrap())
     }
 
-    fn reads(&self, name: &str) -> Option<Bytes> {
+    pub(crate) fn reads(&self, name: &str) -> Option<Bytes> {
         match self.replica.get(&self.engine, self.now, &key(name)).unwrap() {
             ReadResult::Found(found) => found.map(|found| found.value),
             ReadResult::Due => None,
@@ -149,7 +149,7 @@ impl Host {
     }
 }
 
-fn fresh() -> Host {
+pub(crate) fn fresh() -> Host {
     at_levels(Levels::active(FeatureLevel::NEWEST))
 }
 
@@ -157,7 +157,7 @@ fn at_levels(levels: Levels) -> Host {
     Host::start(levels, HardState::default(), Vec::new(), Monotonic(1_000_000_000))
 }
 
-fn everything() -> ListQuery {
+pub(crate) fn everything() -> ListQuery {
     ListQuery {
         namespace: NamespaceId::default(),
         prefix: Bytes::new(),

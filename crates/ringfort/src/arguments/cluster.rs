@@ -109,6 +109,8 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         arguments: ClusterArguments,
     },
+    /// List the oldest locks of transactions
+    Locks(ClusterArguments),
     /// Form a cluster of nodes that wait for it: those with cluster.bootstrap_expect = 0 that know each other
     #[command(after_help = INIT_HELP)]
     Init(ChangeArguments),
@@ -148,6 +150,7 @@ impl ClusterCommand {
         let connection = match self {
             Self::Status(arguments)
             | Self::Nodes(arguments)
+            | Self::Locks(arguments)
             | Self::Shards { arguments, .. }
             | Self::Route { arguments, .. } => &arguments.connection,
             Self::Init(arguments) | Self::Upgrade(UpgradeCommand::Finish(arguments)) => {

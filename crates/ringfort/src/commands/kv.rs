@@ -39,6 +39,7 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
         KvCommand::Del(arguments) => delete(arguments).await,
         KvCommand::Incr(arguments) => increment(arguments).await,
         KvCommand::Expire(arguments) => expire(arguments).await,
+        KvCommand::Txn(arguments) => super::txn::run(&arguments).await,
         KvCommand::Scan(arguments) => scan(arguments).await,
         KvCommand::Count(arguments) => count(arguments).await,
         KvCommand::Export(arguments) => super::copy::export(arguments).await,

@@ -18,6 +18,7 @@ mod lock;
 mod node_process;
 mod progress;
 mod server;
+mod txn;
 
 use std::future::Future;
 use std::process::ExitCode;

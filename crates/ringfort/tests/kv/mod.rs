@@ -295,3 +295,20 @@ fn a_range_is_listed_in_reverse_and_deleted_after_a_confirmation() {
     assert!(kv("del --start a --end c --yes").exits(0).stderr.contains("deleted 1 key"));
     assert_eq!(kv("del --all --yes -o json").exits(0).json()["deleted"], 1);
 }
+
+#[test]
+fn a_transaction_is_read_from_a_file_as_people_save_it() {
+    let target = Target::start();
+    let txn = |arguments: &[&str], input: &[u8]| {
+        crate::support::finish(target.command(&[&["kv", "txn", "-"], arguments].concat()), input)
+    };
+    let text = "\u{feff}{\"checks\":[{\"key\":\"ü\",\"if_exists\":false}],\r\n\"ops\":[{\"op\":\"increment\",\"key\":\"ü\"},{\"op\":\"get\",\"key\":\"b\"}]}\r\n";
+    let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(txn(&[], &utf16).exits(0).text(), "ü\twritten\t1\t1\nb\tabsent\t0\n");
+    txn(&[], text.as_bytes()).exits(1).says("checks[0], key ü");
+    txn(&["-o", "json"], text.as_bytes()).exits(1).says(r#""failed_check":0"#);
+    let read = txn(&["-o", "json"], r#"{"ops":[{"op":"get","key":"ü"}]}"#.as_bytes()).exits(0);
+    assert_eq!(read.json()["results"][0]["value"], "1");
+    txn(&[], br#"{"ops":[{"op":"put","key":"a"}]}"#).exits(2).says("standard input: ops[0]");
+    target.run(&["cluster", "locks"]).exits(0).says("locks: 0");
+}

@@ -32,6 +32,8 @@ const OFFLINE: &[&str] = &[
 /// It has the flags of all changes of a cluster, and works on a directory.
 const LIFT_REFUSAL: &str = "cluster lift-refusal";
 
+const TXN: &str = r#"{"ops":[{"op":"get","key":"k"}]}"#;
+
 /// It always acts as root, with the new password.
 const ENABLE: &str = "auth enable";
 
@@ -44,6 +46,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv count", "k", Permission, 0),
     ("kv incr", "kn", Permission, 0),
     ("kv expire", "kn 1h", Permission, 0),
+    ("kv txn", "txn.json", Permission, 0),
     ("kv export", "keys.csv", Permission, 0),
     ("kv import", "keys.csv", Permission, 0),
     ("kv del", "k", Permission, 0),
@@ -54,6 +57,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("cluster status", "", Permission, 0),
     ("cluster nodes", "", Identity, 0),
     ("cluster shards", "", Identity, 0),
+    ("cluster locks", "", Permission, 0),
     ("cluster route", "k", Identity, 0),
     ("cluster init", "--yes", Permission, 3),
     ("cluster set", "moves_max=3", Permission, 0),
@@ -115,6 +119,7 @@ fn commands_are_refused_without_credentials_or_rights() {
     let secured = Secured::with_authentication();
     secured.add_user("app", "");
     std::fs::write(secured.home.path().join("keys.csv"), "key,value\nk,v\n").unwrap();
+    std::fs::write(secured.home.path().join("txn.json"), TXN).unwrap();
     for &(command, arguments, needs, code) in CONNECTING {
         for (login, is_refused, status) in
             [("", needs != Nothing, 401), (APP, needs == Permission, 403)]
@@ -134,6 +139,7 @@ fn commands_work_with_password_token_and_certificate() {
     for kind in 0..3 {
         let secured = Secured::with_authentication();
         let login = &secured.add_user("admin", "--role root")[kind];
+        std::fs::write(secured.home.path().join("txn.json"), TXN).unwrap();
         for &(command, arguments, needs, code) in CONNECTING {
             let ran = secured.run(login, &format!("{command} {arguments}"));
             if needs == Password && !login.contains("--password-file") {

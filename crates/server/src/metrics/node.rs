@@ -11,7 +11,7 @@ use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
 use ringfort_listener::metrics::traces::TraceMetrics;
 use ringfort_node::host::{LogStats, Status};
-use ringfort_node::{ForwardStats, ShardSummary, StreamStats, WorkerStats};
+use ringfort_node::{ForwardStats, ShardSummary, StreamStats, TxnStats, WorkerStats};
 
 use super::engine::EngineMetrics;
 use super::gossip::GossipMetrics;
@@ -19,7 +19,7 @@ use super::log::LogFigures;
 use super::peers::PeerMetrics;
 use super::raft::RaftTotals;
 use super::stages::StageMetrics;
-use super::{disk, forwards, log, memory, streams, tasks};
+use super::{disk, forwards, log, memory, streams, tasks, transactions};
 use crate::storage::disk_space::DiskFigures;
 use crate::storage::memory::MemoryFigures;
 
@@ -33,6 +33,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) pending: u64,
     pub(crate) traces: TraceMetrics,
     pub(crate) streams: Vec<StreamStats>,
+    pub(crate) transactions: Vec<TxnStats>,
+    pub(crate) locks: ringfort_api::diagnostics::LocksView,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
     pub(crate) shards: Vec<ShardSummary>,
@@ -54,6 +56,7 @@ impl Collector for NodeMetrics {
         self.encode_workers(&mut encoder)?;
         forwards::encode(&self.forwards, &mut encoder)?;
         streams::encode(&self.streams, &mut encoder)?;
+        transactions::encode(&self.transactions, &self.locks, &mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.engine.encode(&mut encoder)?;
         let departed = self.workers.iter().map(|worker| worker.departed);

@@ -231,6 +231,10 @@ impl Keys for StartingBackend {
         Err(self.not_applied())
     }
 
+    async fn txn(&self, _: &Context, _: Batch) -> Result<BatchResults, Refusal> {
+        Err(self.not_applied())
+    }
+
     async fn open_session(&self, _: &Context) -> Result<SessionId, Refusal> {
         Err(self.not_applied())
     }

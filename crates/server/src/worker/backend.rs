@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use ringfort_api::diagnostics::LocksView;
 use ringfort_api::{
     Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Resources,
     Room, Serving, Stream,
@@ -13,8 +14,8 @@ use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Get, Got, Limits,
-    List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, RequestResult, Response, Scan,
-    SettingsUpdate, Stages, Write,
+    List, Operation, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, RequestResult,
+    Response, Scan, SettingsUpdate, Stages, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -22,7 +23,7 @@ use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, 
 use crate::worker::host::Host;
 use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
-use crate::worker::{readiness, scrape};
+use crate::worker::{locks, readiness, scrape};
 
 /// The backend of the client connections of one worker's thread.
 pub(crate) struct NodeBackend {
@@ -95,6 +96,15 @@ impl Keys for NodeBackend {
             answer.map_err(|refusal| explained(&self.host, shard, refusal))
         };
         Ok(answers.into_iter().zip(shards).map(explain).collect())
+    }
+
+    async fn txn(&self, context: &Context, txn: Batch) -> Result<BatchResults, Refusal> {
+        let checks =
+            txn.operations.iter().filter(|it| matches!(it, Operation::Check { .. })).count();
+        let results = self.execute_many(context, KeyRequest::Txn(txn)).await;
+        let results = results.and_then(Response::into_batch);
+        let results = results.map_err(|refusal| explained_listing(&self.host, refusal))?;
+        Ok(results.into_iter().skip(checks).collect())
     }
 
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
@@ -244,6 +254,10 @@ impl Serving for NodeBackend {
                 .ok(),
             certificate_warnings: shared.certificates.warnings(),
         }
+    }
+
+    async fn locks(&self) -> LocksView {
+        locks::view(&self.host).await
     }
 
     fn shard_of(&self, key: &Key) -> ShardId {

@@ -5,6 +5,7 @@ pub(crate) mod eviction;
 pub(crate) mod host;
 pub(crate) mod inbox;
 pub(crate) mod inflight;
+mod locks;
 pub(crate) mod majority;
 pub(crate) mod measurements;
 pub(crate) mod peer_connections;

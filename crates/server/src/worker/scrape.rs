@@ -7,7 +7,7 @@ use ringfort_listener::clock;
 use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_listener::metrics::traces::TraceMetrics;
 use ringfort_node::host::EngineStats;
-use ringfort_node::{ForwardStats, StreamStats, WorkerStats};
+use ringfort_node::{ForwardStats, StreamStats, TxnStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::cluster::{recovery, view};
@@ -16,7 +16,7 @@ use crate::metrics::{
 };
 use crate::peers::PeerStats;
 use crate::worker::host::Host;
-use crate::worker::readiness;
+use crate::worker::{locks, readiness};
 
 /// The metrics of one worker's thread.
 struct WorkerMetrics {
@@ -30,6 +30,7 @@ struct WorkerMetrics {
     engine: EngineStats,
     forwards: ForwardStats,
     streams: StreamStats,
+    transactions: TxnStats,
     peers: PeerStats,
 }
 
@@ -49,6 +50,7 @@ impl WorkerMetrics {
             engine,
             forwards,
             streams: host.with_driver(|driver| driver.stream_stats()),
+            transactions: host.with_driver(|driver| driver.txn_stats()),
             peers: host.peers.stats(),
         }
     }
@@ -71,7 +73,9 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.engine.workers.push(worker.engine);
         all.forwards.push(worker.forwards);
         all.streams.push(worker.streams);
+        all.transactions.push(worker.transactions);
     }
+    all.locks = locks::view(host).await;
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
     let own = |host: &Host| {
         host.with_driver(|driver| {

@@ -19,7 +19,7 @@ pub(crate) fn explained(host: &Host, shard: ShardId, refusal: Refusal) -> Refusa
     Refusal { detail: detail.into(), ..refusal }
 }
 
-/// The same of a listing, which may need every shard.
+/// The same of a listing or a transaction, which may need every shard.
 pub(crate) fn explained_listing(host: &Host, refusal: Refusal) -> Refusal {
     if !lacks_leader(&refusal) {
         return refusal;

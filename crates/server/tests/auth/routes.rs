@@ -20,7 +20,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "auth/token" => "password",
         "/metrics" => "metrics",
         "kv" | "kv/{key}" | "count" if matches!(method, "GET" | "HEAD") => "read",
-        "kv/{key}" | "expire/{key}" | "batch" | "delete" => "write",
+        "kv/{key}" | "expire/{key}" | "batch" | "txn" | "delete" => "write",
         "increment/{key}" => "read+write",
         "cluster"
         | "diagnostics"
@@ -45,7 +45,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/increment/{key}", _) => return (target + "?by=-1&min=0", Value::Null, 412),
         ("/v1/expire/{key}", _) => return (target + "?ttl=1s", Value::Null, 404),
         ("/v1/delete", _) => (json!({"prefix": "a"}), 200),
-        ("/v1/batch", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
+        ("/v1/batch" | "/v1/txn", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
         ("/v1/cluster/nodes/{id}", "PATCH") => (json!({"zone": "a"}), 400),
         ("/v1/cluster/init", _) => (Value::Null, 503),

@@ -3,6 +3,6 @@
 mod campaign;
 mod counter;
 
-fn number_from_environment(name: &str, default: u64) -> anyhow::Result<u64> {
+pub(crate) fn number_from_environment(name: &str, default: u64) -> anyhow::Result<u64> {
     Ok(std::env::var(name).map_or(Ok(default), |number| number.parse())?)
 }

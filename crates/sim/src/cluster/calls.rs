@@ -58,42 +58,23 @@ pub(super) fn choose(
     Call { operations, batch, stale, keyed, list: None, node: None, until_answered: false }
 }
 
-/// Chooses a transaction on the keys that single requests and listings use too.
-pub(super) fn choose_txn(
+/// Chooses a call. `all_kinds`: also one of feature level 5.
+pub(super) fn choose_any(
     random: &mut Random,
-    known: &BTreeMap<String, u64>,
+    known: &mut BTreeMap<String, u64>,
     mix: &Mix,
-    era: u64,
+    now: u64,
     number: u64,
+    all_kinds: bool,
 ) -> Call {
-    let (only_reads, keyed) = (random.one_in(3), random.one_in(4));
-    let mut by_key = BTreeMap::new();
-    for position in 0..2 + random.below(3) {
-        let (key, operation) = choose_one(random, known, mix, era, number, position);
-        by_key.insert(key, if only_reads { Operation::Get } else { operation });
-    }
-    let mut operations = Vec::new();
-    for _ in 0..random.below(3) {
-        let key = format!("s{era}.{}", random.below(mix.keys));
-        let condition =
-            known.get(&key).map_or(Condition::Absent, |version| Condition::Version(*version));
-        operations.push((key, Operation::Check { condition }));
-    }
-    operations.extend(by_key);
-    // As for atomic batches: with conditions, two attempts could differ.
-    let is_plain = |(_, operation): &(String, Operation)| {
-        matches!(operation, Operation::Put { .. } | Operation::Delete { .. })
-            && condition(operation) == Condition::Always
-    };
-    let keyed = keyed && operations.iter().all(is_plain);
-    Call {
-        operations,
-        batch: Some(true),
-        stale: false,
-        keyed,
-        list: None,
-        node: None,
-        until_answered: false,
+    let era = now / mix.keys_for;
+    match all_kinds {
+        true if random.one_in(3) => counters::choose(random, era),
+        true if random.one_in(3) => super::transactions::choose(random, known, mix, era, number),
+        true if random.one_in(100) => {
+            list(Listing { reverse: true, ..Listing::choose(random, era, None) }, false)
+        }
+        _ => choose(random, known, mix, now, number),
     }
 }
 
@@ -115,7 +96,7 @@ pub(super) fn list(listing: Listing, until_answered: bool) -> Call {
     }
 }
 
-fn choose_one(
+pub(super) fn choose_one(
     random: &mut Random,
     known: &BTreeMap<String, u64>,
     mix: &Mix,
@@ -152,7 +133,7 @@ fn choose_condition(random: &mut Random, known: Option<&u64>) -> Condition {
     }
 }
 
-fn condition(operation: &Operation) -> Condition {
+pub(super) fn condition(operation: &Operation) -> Condition {
     match operation {
         Operation::Put { condition, .. } | Operation::Delete { condition } => *condition,
         _ => Condition::Always,

@@ -17,6 +17,7 @@ use ringfort_check::{Event as Asking, Member, Operation, Outcome};
 use ringfort_types::{NamespaceId, ShardId, shard_of_token};
 
 use super::Run;
+use super::calls;
 use super::clock::nanos;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
@@ -27,7 +28,6 @@ use super::queue::Event;
 use super::report::{Count, Violation};
 use super::session::Session;
 use super::sweeper::{self, Sweeper};
-use super::{calls, counters};
 use crate::Random;
 
 /// How long a client waits for an answer after the request's timeout.
@@ -272,21 +272,14 @@ impl Run {
                 self.totals.add(Count::AskedAgain, 1);
                 return self.ask_node(client, call, number, node, true);
             }
-            Some(match self.options.counters && random.one_in(3) {
-                true => counters::choose(random, self.now / self.mix.keys_for),
-                false if self.options.counters && random.one_in(3) => calls::choose_txn(
-                    random,
-                    known,
-                    &self.mix,
-                    self.now / self.mix.keys_for,
-                    number,
-                ),
-                false if self.options.counters && random.one_in(100) => {
-                    let listing = Listing::choose(random, self.now / self.mix.keys_for, None);
-                    calls::list(Listing { reverse: true, ..listing }, false)
-                }
-                false => calls::choose(random, known, &self.mix, self.now, number),
-            })
+            Some(calls::choose_any(
+                random,
+                known,
+                &self.mix,
+                self.now,
+                number,
+                self.options.counters,
+            ))
         };
         let Some(call) = call else { return };
         let node = call.node.unwrap_or_else(|| self.guess(client, &call));

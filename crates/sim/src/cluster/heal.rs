@@ -36,6 +36,7 @@ impl Run {
         self.run_until(deadline, |run| {
             run.opinions_agree()?;
             run.replicas_agree()?;
+            run.no_lock_is_left()?;
             run.placement_is_final()
         })?;
         let took = (self.now - began) / MILLI;

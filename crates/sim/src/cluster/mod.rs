@@ -101,6 +101,9 @@ mod steady_scenarios;
 mod stream_scenarios;
 mod sweeper;
 mod threads;
+mod transactions;
+#[cfg(test)]
+mod txn_scenarios;
 #[cfg(test)]
 mod wait_scenarios;
 
@@ -147,7 +150,7 @@ pub struct RunOptions {
     pub on_disk: bool,
     /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
     pub outages: bool,
-    /// Clients also use counters, list in reverse, and delete ranges.
+    /// Clients also use counters and transactions, list in reverse, and delete ranges.
     pub counters: bool,
     /// Prints the events to standard output.
     pub trace: bool,

@@ -52,6 +52,15 @@ impl Mutant {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
     }
 
+    /// Whether the mutant changes only transactions.
+    fn needs_transactions(self) -> bool {
+        use NodeGuard::{CommitsOutlastLocks, ListingsWaitForLocks, LocksAskTheirHome};
+        matches!(
+            self,
+            Self::WithoutNode(ListingsWaitForLocks | LocksAskTheirHome | CommitsOutlastLocks)
+        )
+    }
+
     /// Whether the mutant changes only nodes whose memory is full.
     pub(super) fn needs_full_memory(self) -> bool {
         matches!(
@@ -65,7 +74,7 @@ impl Mutant {
 ///
 /// They include the Raft guards whose absence whole clusters reveal. The other guards are left to the random groups
 /// ([`group::campaign`](crate::group::campaign)), which produce rare situations far more often: 600 seeds of 30 seconds
-/// did not detect a forgotten vote or a broken promise here.
+/// did not detect a forgotten vote or a broken promise here. Rare situations of transactions have scripts, in `txn_scenarios.rs`.
 #[must_use]
 pub fn mutants() -> Vec<(&'static str, Mutant)> {
     use Guard as G;
@@ -116,11 +125,8 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a stream skips a lost item", Mutant::WithoutNode(NodeGuard::StreamsHaveNoGaps)),
         ("a stream ignores its credit", Mutant::WithoutNode(NodeGuard::StreamsNeedCredit)),
         ("a listing ignores locks", Mutant::WithoutNode(NodeGuard::ListingsWaitForLocks)),
-        ("a snapshot reads once", Mutant::WithoutNode(NodeGuard::SnapshotsReadTwice)),
         ("an old lock times out", Mutant::WithoutNode(NodeGuard::LocksAskTheirHome)),
         ("a commit is forgotten early", Mutant::WithoutNode(NodeGuard::CommitsOutlastLocks)),
-        ("shared locks end early", Mutant::WithoutNode(NodeGuard::SharedLocksLast)),
-        ("a doubt aborts", Mutant::WithoutNode(NodeGuard::DoubtIsNoAbort)),
     ]
 }
 
@@ -169,7 +175,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             mutant: Some(mutant),
             on_disk: false,
             outages: false,
-            counters: false,
+            counters: mutant.needs_transactions(),
             trace: false,
         });
         if let Some(violation) = outcome.violation {

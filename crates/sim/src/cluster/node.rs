@@ -320,6 +320,17 @@ impl ClusterNode {
         }
     }
 
+    /// Whether a replica has a lock, or the record of a commit.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.drivers.iter().any(|driver| driver.view().has_transactions())
+    }
+
+    /// The number of locks in the shards that it leads.
+    #[cfg(test)]
+    pub(super) fn locks(&self, now: Monotonic) -> usize {
+        self.drivers.iter().map(|driver| driver.view().locks(now).len()).sum()
+    }
+
     /// The shards that have a replica here.
     pub(super) fn shards(&self) -> Vec<ShardSummary> {
         let mut shards: Vec<_> = self.workers().flat_map(|worker| worker.shards()).collect();

@@ -294,6 +294,50 @@ pub mod operation_result {
         Increment(super::IncrementResponse),
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TxnRequest {
+    /// They see the state before the operations.
+    #[prost(message, repeated, tag = "1")]
+    pub checks: ::prost::alloc::vec::Vec<Check>,
+    /// A key has at most one.
+    #[prost(message, repeated, tag = "2")]
+    pub ops: ::prost::alloc::vec::Vec<Operation>,
+    /// This and the following fields are as in PutRequest.
+    #[prost(string, tag = "3")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub session: u64,
+    #[prost(uint64, tag = "5")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "6")]
+    pub lowest_open: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Check {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(oneof = "check::Condition", tags = "2, 3, 4")]
+    pub condition: ::core::option::Option<check::Condition>,
+}
+/// Nested message and enum types in `Check`.
+pub mod check {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Condition {
+        /// 0: the key is absent.
+        #[prost(uint64, tag = "2")]
+        IfVersion(u64),
+        #[prost(bool, tag = "3")]
+        IfExists(bool),
+        #[prost(bytes, tag = "4")]
+        IfValue(::prost::bytes::Bytes),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TxnResponse {
+    /// One for each operation, in the same order. Each has the status OK.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<OperationResult>,
+}
 /// An empty prefix, start, end or after does not restrict the range.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScanRequest {

@@ -1,5 +1,5 @@
-//! The JSON of a batch, parsed strictly: a member that is unknown, given twice, or of no use to its operation is refused, since
-//! what a client meant by it would otherwise silently not happen. A member that is `null` is absent.
+//! The JSON of a batch or a transaction, parsed strictly: a member that is unknown, given twice, or of no use to its operation is
+//! refused, since what a client meant by it would otherwise silently not happen. A member that is `null` is absent.
 //!
 //! Texts without escapes are not copied: keys and values are slices of the body.
 
@@ -20,11 +20,11 @@ use super::json_body;
 use super::member::Member;
 use super::object::{Object, refuse_text};
 use crate::http::routes::kv;
-use crate::rules::batch;
 use crate::rules::operation::{
     check_ttl, check_value, condition_of, condition_of_existence, condition_of_value, refuse_key,
     step_of,
 };
+use crate::rules::{batch, txn};
 
 /// Base64 of requests: with padding or without.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -38,18 +38,22 @@ pub(crate) fn parse(
     value_bytes_max: usize,
 ) -> Result<(Vec<Operation>, bool), Refusal> {
     let Object(request): Object<Request<'_>> = json_body::parse(body, "the body is not a batch")?;
-    let operations = request.ops.0;
-    batch::check_count(operations.len())?;
-    let operations = operations.into_iter().enumerate().map(|(position, members)| {
-        let operation = OperationRequest::of(members, position)?;
-        operation.check(body, value_bytes_max).map_err(|refusal| batch::at(position, refusal))
-    });
-    let operations = operations.collect::<Result<Vec<_>, _>>()?;
+    batch::check_count(request.ops.0.len())?;
+    let operations = request.ops.parse(body, value_bytes_max)?;
     let atomic = request.atomic.map_or(Ok(false), |member| member.bool("atomic"))?;
     if atomic {
         batch::one_hash_tag(&operations)?;
     }
     Ok((operations, atomic))
+}
+
+/// Parses the body of a transaction into its checks, followed by its operations.
+pub(crate) fn parse_txn(body: &Bytes, value_bytes_max: usize) -> Result<Vec<Operation>, Refusal> {
+    let Object(TxnRequest { checks, ops }) =
+        json_body::parse(body, "the body is not a transaction")?;
+    let (checks, ops) = (checks.unwrap_or_default(), ops.unwrap_or_default());
+    txn::check_counts(checks.0.len(), ops.0.len())?;
+    txn::join(checks.parse(body, value_bytes_max)?, ops.parse(body, value_bytes_max)?)
 }
 
 fn invalid(detail: String) -> Refusal {
@@ -60,20 +64,45 @@ fn invalid(detail: String) -> Refusal {
 #[serde(deny_unknown_fields)]
 struct Request<'a> {
     #[serde(borrow)]
-    ops: Operations<'a>,
+    ops: Operations<'a, false>,
     #[serde(borrow)]
     atomic: Option<Member<'a>>,
 }
 
-/// A list that is not read further than a batch may go.
-struct Operations<'a>(Vec<OperationMembers<'a>>);
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TxnRequest<'a> {
+    #[serde(borrow)]
+    checks: Option<Operations<'a, true>>,
+    #[serde(borrow)]
+    ops: Option<Operations<'a, false>>,
+}
 
-impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
+/// A list of operations or checks that is not read further than a batch may go.
+#[derive(Default)]
+struct Operations<'a, const ARE_CHECKS: bool>(Vec<OperationMembers<'a>>);
+
+const fn list_name(are_checks: bool) -> &'static str {
+    if are_checks { "checks" } else { "ops" }
+}
+
+impl<const ARE_CHECKS: bool> Operations<'_, ARE_CHECKS> {
+    fn parse(self, body: &Bytes, value_bytes_max: usize) -> Result<Vec<Operation>, Refusal> {
+        let at = if ARE_CHECKS { txn::at_check } else { batch::at };
+        let operations = self.0.into_iter().enumerate().map(|(position, members)| {
+            let operation = OperationRequest::of(members, ARE_CHECKS, position)?;
+            operation.check(body, value_bytes_max).map_err(|refusal| at(position, refusal))
+        });
+        operations.collect()
+    }
+}
+
+impl<'de: 'a, 'a, const ARE_CHECKS: bool> Deserialize<'de> for Operations<'a, ARE_CHECKS> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct ListVisitor;
+        struct ListVisitor(&'static str);
 
         impl<'de> Visitor<'de> for ListVisitor {
-            type Value = Operations<'de>;
+            type Value = Vec<OperationMembers<'de>>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a list of 1 to {BATCH_OPERATIONS_MAX} operations")
@@ -88,9 +117,10 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
                 loop {
                     let position = operations.len();
                     let next = list.next_element();
-                    let named = |error| A::Error::custom(format_args!("ops[{position}]: {error}"));
+                    let named =
+                        |error| A::Error::custom(format_args!("{}[{position}]: {error}", self.0));
                     let Some(Object(operation)) = next.map_err(named)? else {
-                        return Ok(Operations(operations));
+                        return Ok(operations);
                     };
                     if operations.len() == BATCH_OPERATIONS_MAX {
                         return Err(A::Error::custom(format_args!(
@@ -101,7 +131,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
                 }
             }
         }
-        deserializer.deserialize_any(ListVisitor)
+        deserializer.deserialize_any(ListVisitor(list_name(ARE_CHECKS))).map(Self)
     }
 }
 
@@ -146,6 +176,7 @@ enum Kind {
     Delete,
     Increment,
     Expire,
+    Check,
 }
 
 /// An operation whose members are of the right types.
@@ -168,11 +199,11 @@ struct OperationRequest<'a> {
 
 impl<'a> OperationRequest<'a> {
     /// Checks the types of the members of the operation at this position.
-    fn of(members: OperationMembers<'a>, position: usize) -> Result<Self, Refusal> {
+    fn of(members: OperationMembers<'a>, is_check: bool, position: usize) -> Result<Self, Refusal> {
+        let list = list_name(is_check);
         let text = |member: &str, given: Option<Member<'a>>| {
-            given.map(|given| given.text(format_args!("ops[{position}].{member}"))).transpose()
+            given.map(|given| given.text(format_args!("{list}[{position}].{member}"))).transpose()
         };
-        let op = members.op.ok_or_else(|| invalid(format!("ops[{position}].op is missing")))?;
         let kinds = [
             ("get", Kind::Get),
             ("put", Kind::Put),
@@ -181,14 +212,21 @@ impl<'a> OperationRequest<'a> {
             ("expire", Kind::Expire),
         ];
         let whole = |member: &str, given: Option<Member<'a>>| {
-            given.map(|given| given.whole(format_args!("ops[{position}].{member}"))).transpose()
+            given.map(|given| given.whole(format_args!("{list}[{position}].{member}"))).transpose()
         };
         let signed = |member: &str, given: Option<Member<'a>>| {
-            given.map(|given| given.signed(format_args!("ops[{position}].{member}"))).transpose()
+            given.map(|given| given.signed(format_args!("{list}[{position}].{member}"))).transpose()
         };
-        let exists = |given: Member<'a>| given.bool(format_args!("ops[{position}].if_exists"));
+        let exists = |given: Member<'a>| given.bool(format_args!("{list}[{position}].if_exists"));
         Ok(Self {
-            op: op.choice(format_args!("ops[{position}].op"), &kinds)?,
+            op: match (members.op, is_check) {
+                (Some(op), false) => op.choice(format_args!("ops[{position}].op"), &kinds)?,
+                (None, false) => return Err(invalid(format!("ops[{position}].op is missing"))),
+                (None, true) => Kind::Check,
+                (Some(_), true) => {
+                    return Err(invalid(format!("checks[{position}]: a check has no op")));
+                }
+            },
             key: text("key", members.key)?,
             key_b64: text("key_b64", members.key_b64)?,
             value: text("value", members.value)?,
@@ -213,16 +251,16 @@ impl OperationRequest<'_> {
         let key = Key::new(key).map_err(|error| refuse_key(&error))?;
         let value = one_of("value", self.value, self.value_b64, body)?;
         let if_value = one_of("if_value", self.if_value, self.if_value_b64, body)?;
-        let is_write = !matches!(self.op, Kind::Get);
+        let has_condition = !matches!(self.op, Kind::Get);
         let has_ttl = matches!(self.op, Kind::Put | Kind::Increment | Kind::Expire);
         let has_step = matches!(self.op, Kind::Increment);
         for (member, is_given, has_meaning) in [
             ("value", value.is_some(), matches!(self.op, Kind::Put)),
             ("ttl", self.ttl.is_some(), has_ttl),
             ("ttl_ms", self.ttl_ms.is_some(), has_ttl),
-            ("if_version", self.if_version.is_some(), is_write),
-            ("if_exists", self.if_exists.is_some(), is_write),
-            ("if_value", if_value.is_some(), is_write),
+            ("if_version", self.if_version.is_some(), has_condition),
+            ("if_exists", self.if_exists.is_some(), has_condition),
+            ("if_value", if_value.is_some(), has_condition),
             ("by", self.by.is_some(), has_step),
             ("min", self.min.is_some(), has_step),
             ("max", self.max.is_some(), has_step),
@@ -235,6 +273,10 @@ impl OperationRequest<'_> {
         let ttl = (self.ttl.as_deref(), self.ttl_ms);
         Ok(match self.op {
             Kind::Get => Operation::Get { key },
+            Kind::Check if condition == Condition::Always => {
+                return Err(invalid("it needs if_version, if_exists or if_value".to_owned()));
+            }
+            Kind::Check => Operation::Check { key, condition },
             Kind::Delete => Operation::Delete { key, condition },
             Kind::Put => {
                 let value = value.ok_or_else(|| {

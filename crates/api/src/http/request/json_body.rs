@@ -51,6 +51,19 @@ pub(crate) async fn read<B: Serving>(
     Ok(upload)
 }
 
+/// The content of a file as UTF-8.
+pub(crate) fn as_utf8(mut bytes: Bytes) -> Result<Bytes, Refusal> {
+    match Encoding::of(&bytes) {
+        Encoding::Utf8 { mark_bytes } => Ok(bytes.split_off(mark_bytes)),
+        Encoding::Utf16 { mark_bytes, unit } => {
+            utf8_bytes(&bytes[mark_bytes..], unit)?;
+            Ok(String::from_iter(characters(&bytes[mark_bytes..], unit).map_while(Result::ok))
+                .into())
+        }
+        Encoding::Utf32 => Err(invalid("it is UTF-32; save it as UTF-8")),
+    }
+}
+
 /// Reads the body of a POST that takes nothing, or an empty object.
 pub(crate) async fn expect_empty<B: Serving>(
     backend: &B,

@@ -14,3 +14,13 @@ pub(crate) mod query;
 pub(crate) mod request_id;
 pub(crate) mod tags;
 pub(crate) mod upload;
+
+/// Parses a file with the body of `POST /v1/txn` into its checks, followed by its operations.
+///
+/// # Errors
+/// A server would refuse it, whatever its limit for values.
+pub fn parse_txn_file(
+    content: bytes::Bytes,
+) -> Result<Vec<ringfort_request::Operation>, ringfort_request::Refusal> {
+    batch_request::parse_txn(&json_body::as_utf8(content)?, usize::MAX)
+}

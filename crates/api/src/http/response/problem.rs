@@ -1,5 +1,6 @@
 //! Refusals as `application/problem+json` (RFC 9457).
 
+use bytes::Bytes;
 use ringfort_request::{Code, Refusal};
 
 use super::json;
@@ -51,8 +52,11 @@ pub(crate) fn render(refusal: &Refusal, extra: &[u8]) -> Vec<u8> {
     json::write_text(&mut out, &refusal.detail);
     write_members(&mut out, refusal);
     if let Some(operation) = refusal.failed_op {
-        out.extend_from_slice(b",\"failed_op\":");
-        json::write_number(&mut out, operation as u64);
+        out.extend_from_slice(format!(",\"{}\":{operation}", refusal.position_name()).as_bytes());
+    }
+    if let Some(at_fault) = &refusal.at_fault {
+        out.push(b',');
+        json::write_bytes(&mut out, "key", Bytes::copy_from_slice(at_fault.key.as_bytes()), false);
     }
     out.extend_from_slice(extra);
     out.extend_from_slice(b"}\n");

@@ -30,11 +30,7 @@ pub(crate) async fn serve<B: Keys>(
     let base64 = query.base64()?;
     let identity = head.identity()?;
     let limits = backend.limits();
-    let limit = Limit {
-        part: "body",
-        bytes_max: limits.request_bytes_max,
-        setting: "limits.max_request_bytes",
-    };
+    let limit = Limit::of_request(limits);
     let upload;
     let (operations, atomic) = if protobuf::is_named(&call.parts.headers, CONTENT_TYPE) {
         head.refuse_coding()?;
@@ -57,7 +53,7 @@ pub(crate) async fn serve<B: Keys>(
     Ok(Reply { replayed, ..Reply::new(content, body) })
 }
 
-fn is_replayed(result: &Result<OperationResult, Refusal>) -> bool {
+pub(super) fn is_replayed(result: &Result<OperationResult, Refusal>) -> bool {
     match result {
         Ok(answered) => answered.replayed,
         Err(refusal) => refusal.replayed,
@@ -65,7 +61,7 @@ fn is_replayed(result: &Result<OperationResult, Refusal>) -> bool {
 }
 
 /// `{"results":[…]}`.
-struct ResultsDocument {
+pub(super) struct ResultsDocument {
     results: std::vec::IntoIter<Result<OperationResult, Refusal>>,
     base64: bool,
     begun: bool,
@@ -75,7 +71,7 @@ struct ResultsDocument {
 }
 
 impl ResultsDocument {
-    fn new(results: BatchResults, base64: bool) -> Self {
+    pub(super) fn new(results: BatchResults, base64: bool) -> Self {
         Self { results: results.into_iter(), base64, begun: false, first: true, rest_of_item: None }
     }
 

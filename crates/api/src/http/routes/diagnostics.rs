@@ -50,6 +50,7 @@ pub(crate) async fn serve<B: Serving>(
         settings: (*diagnostics.settings).clone(),
         traffic: diagnostics.traffic(backend.now()),
         requests: diagnostics.requests(backend.now()),
+        locks: backend.locks().await,
         log: diagnostics.log.filter(|_| is_full).map(|latest| latest()).unwrap_or_default(),
         metrics: String::new(),
     };

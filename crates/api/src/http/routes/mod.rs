@@ -14,4 +14,5 @@ pub(crate) mod rest;
 pub(crate) mod route;
 pub(crate) mod session;
 mod stream;
+mod txn;
 pub(crate) mod update;

@@ -46,6 +46,9 @@ impl<B: Backend> HttpApi<B> {
                 return Box::pin(super::delete::serve(backend, call, parameters, body)).await;
             }
             Route::Batch => return batch::serve(backend, call, parameters, body).await,
+            Route::Txn => {
+                return Box::pin(super::txn::serve(backend, call, parameters, body)).await;
+            }
             Route::Increment(key) => {
                 return in_place::serve(backend, call, key, parameters, body, in_place::increment)
                     .await;

@@ -27,6 +27,8 @@ pub(crate) enum Route<'a> {
     DeleteRange,
     /// `/v1/batch`.
     Batch,
+    /// `/v1/txn`.
+    Txn,
     /// `/v1/sessions`.
     Sessions,
     /// `/v1/cluster`.
@@ -150,6 +152,8 @@ const BATCH: RouteInfo = RouteInfo {
     methods: &[("POST", &["encoding"])],
 };
 
+const TXN: RouteInfo = RouteInfo { path: "/v1/txn", ..BATCH };
+
 const SHARDS: RouteInfo =
     get("/v1/cluster/shards", Permission::Identity, &[("GET", &["node"]), ("HEAD", &["node"])]);
 
@@ -251,7 +255,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 35] = [
+pub const ROUTES: [&RouteInfo; 36] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -259,6 +263,7 @@ pub const ROUTES: [&RouteInfo; 35] = [
     &COUNT,
     &DELETE_RANGE,
     &BATCH,
+    &TXN,
     &SESSIONS,
     &CLUSTER,
     &NODES,
@@ -290,7 +295,7 @@ pub const ROUTES: [&RouteInfo; 35] = [
 ];
 
 /// Paths that are reserved for later versions.
-const RESERVED: [&str; 4] = ["/v1/ns", "/v1/txn", "/v1/watch", "/v1/backup"];
+const RESERVED: [&str; 3] = ["/v1/ns", "/v1/watch", "/v1/backup"];
 
 impl<'a> Route<'a> {
     /// The route that a path names.
@@ -309,6 +314,7 @@ impl<'a> Route<'a> {
             "/v1/count" => Self::Count,
             "/v1/delete" => Self::DeleteRange,
             "/v1/batch" => Self::Batch,
+            "/v1/txn" => Self::Txn,
             "/v1/sessions" => Self::Sessions,
             "/v1/cluster" => Self::Cluster,
             "/v1/cluster/nodes" => Self::Nodes,
@@ -367,6 +373,7 @@ impl<'a> Route<'a> {
             (Self::Count, _) => OperationKind::Count,
             (Self::DeleteRange, _) => OperationKind::DeleteRange,
             (Self::Batch, _) => OperationKind::Batch,
+            (Self::Txn, _) => OperationKind::Txn,
             _ => OperationKind::Other,
         }
     }
@@ -386,6 +393,7 @@ impl<'a> Route<'a> {
             Self::Count => &COUNT,
             Self::DeleteRange => &DELETE_RANGE,
             Self::Batch => &BATCH,
+            Self::Txn => &TXN,
             Self::Sessions => &SESSIONS,
             Self::Cluster => &CLUSTER,
             Self::Nodes => &NODES,

@@ -255,6 +255,7 @@ impl Run {
                 // An absent key may have come and gone, unless its shard has removed nothing since the first pass.
                 let holds = |(first, second): (&Vote, &Vote)| {
                     second.numbers[1] <= first.numbers[0]
+                        || !turn.guards.has(NodeGuard::SnapshotsSeeRemovals)
                         || first.results.iter().all(|done| version_of(done) != Version::ABSENT)
                 };
                 first.iter().zip(&second).all(holds).then_some(first)

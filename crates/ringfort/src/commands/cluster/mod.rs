@@ -39,6 +39,7 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
         ClusterCommand::Nodes(arguments) => nodes(&arguments).await,
         ClusterCommand::Shards { node, arguments } => shards(node.as_deref(), &arguments).await,
         ClusterCommand::Route { key, arguments } => route(&key, &arguments).await,
+        ClusterCommand::Locks(arguments) => super::doctor::locks::run(&arguments.connection).await,
         ClusterCommand::Init(arguments) => init(&arguments).await,
         ClusterCommand::Set(arguments) => change::set(&arguments).await,
         ClusterCommand::SetNode(arguments) => change::set_node(&arguments).await,

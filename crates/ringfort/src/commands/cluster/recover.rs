@@ -143,6 +143,9 @@ fn text(summary: &RecoverySummary) -> String {
             notes += &format!("warning: the copy of {of}{name} on {}: {damage}\n", copy.node);
         }
     }
+    if summary.groups.iter().any(|group| group.shard.is_some() && group.outcome != "intact") {
+        notes += "A transaction with a key in a rebuilt or emptied shard may be applied in part.\n";
+    }
     for node in &summary.silent {
         notes += &format!(
             "warning: the address of {node} accepts connections and does not answer: if its process is paused, end it\n"

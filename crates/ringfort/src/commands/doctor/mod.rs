@@ -1,4 +1,4 @@
-//! `ringfort doctor` and `ringfort requests`.
+//! `ringfort doctor`, `ringfort requests` and `ringfort cluster locks`.
 //!
 //! ```text
 //!   endpoints ─▶ survey: the cluster, and each process's diagnostics ─▶ checks ─▶ findings ─▶ text, JSON, bundle
@@ -9,6 +9,7 @@
 mod bundle;
 mod checks;
 mod finding;
+pub(crate) mod locks;
 pub(crate) mod requests;
 mod survey;
 

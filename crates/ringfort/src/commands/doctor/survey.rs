@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_api::ClusterReport;
-use ringfort_api::diagnostics::DiagnosticsReport;
+use ringfort_api::diagnostics::{DiagnosticsReport, LocksView};
 use ringfort_client::{Client, Endpoint, Error};
 use ringfort_types::{Code, NodeId};
 use tokio::task::JoinSet;
@@ -209,6 +209,13 @@ impl Survey {
     /// The processes that gave their diagnostics.
     pub(super) fn answered(&self) -> Vec<String> {
         self.reports.iter().map(|report| report.node.clone()).collect()
+    }
+
+    /// The locks in all shards whose leaders have answered.
+    pub(super) fn locks(&self) -> LocksView {
+        let mut all = LocksView::default();
+        self.reports.iter().for_each(|report| all.add(report.locks.clone()));
+        all
     }
 
     pub(super) fn report_of(&self, node: &str) -> Option<&DiagnosticsReport> {

@@ -2,6 +2,7 @@
 
 mod availability;
 mod load;
+mod locks;
 mod nodes;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         findings.extend(load::findings(cluster, survey));
         findings.extend(uniformity::versions(cluster, survey));
     }
+    findings.extend(locks::old(survey));
     findings.extend(uniformity::settings(survey));
     findings.sort_by_key(|finding| finding.severity);
     findings

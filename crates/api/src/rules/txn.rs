@@ -1,0 +1,77 @@
+//! Transactions: their limits, and what a refusal says about the part at fault.
+
+use std::collections::HashSet;
+
+use ringfort_request::{
+    AtFault, Batch, BatchResults, Code, Context, Identity, Operation, Refusal, TXN_KEYS_MAX,
+};
+use ringfort_types::Outcome;
+
+use super::batch::value_bytes;
+use super::held;
+use crate::Keys;
+use crate::access::Access;
+
+fn invalid(detail: String) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}
+
+/// Refuses a transaction that is empty, or has too many checks or operations.
+pub(crate) fn check_counts(checks: usize, operations: usize) -> Result<(), Refusal> {
+    match checks.max(operations) {
+        0 => Err(invalid("the transaction has neither checks nor operations".to_owned())),
+        1..=TXN_KEYS_MAX => Ok(()),
+        _ => Err(invalid(format!("a transaction has at most {TXN_KEYS_MAX} keys"))),
+    }
+}
+
+/// Names the malformed check in its refusal.
+pub(crate) fn at_check(position: usize, mut refusal: Refusal) -> Refusal {
+    refusal.detail = format!("checks[{position}]: {}", refusal.detail).into();
+    refusal
+}
+
+/// The checks, followed by the operations. Refuses too many keys, and a key that has two operations.
+pub(crate) fn join(
+    mut checks: Vec<Operation>,
+    operations: Vec<Operation>,
+) -> Result<Vec<Operation>, Refusal> {
+    let mut keys = HashSet::new();
+    if let Some(position) = operations.iter().position(|operation| !keys.insert(operation.key())) {
+        let detail = "an earlier operation has the same key; in a transaction a key has one";
+        return Err(invalid(format!("ops[{position}]: {detail}")));
+    }
+    keys.extend(checks.iter().map(Operation::key));
+    check_counts(0, keys.len())?;
+    checks.extend(operations);
+    Ok(checks)
+}
+
+/// Executes a transaction. Returns the results of its operations, and the memory that is reserved for their values.
+pub(crate) async fn execute<B: Keys>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    operations: Vec<Operation>,
+    identity: Identity,
+) -> Result<(BatchResults, Option<B::Admission>), Refusal> {
+    let is_write = operations.iter().any(Operation::is_write);
+    let checks = operations.iter().filter(|it| matches!(it, Operation::Check { .. })).count();
+    let keys: Vec<_> = operations.iter().map(|operation| operation.key().clone()).collect();
+    let explained = |mut refusal: Refusal| {
+        if let Some((position, key)) = refusal.failed_op.and_then(|at| Some((at, keys.get(at)?))) {
+            let is_check = position < checks;
+            refusal.failed_op = Some(if is_check { position } else { position - checks });
+            refusal.at_fault = Some(Box::new(AtFault { key: key.clone(), is_check }));
+        }
+        if is_write { refusal } else { Refusal { outcome: Some(Outcome::NotApplied), ..refusal } }
+    };
+    let txn = Batch { operations, atomic: true, identity };
+    let results = access.txn(backend, context, txn).await.map_err(explained)?;
+    match held::admit(backend, results.iter().map(value_bytes).sum()) {
+        Ok(reservation) => Ok((results, reservation)),
+        // The code `overloaded` would promise that nothing has happened.
+        Err(refusal) if is_write => Err(Refusal::unknown(Code::Unavailable, refusal.detail)),
+        Err(refusal) => Err(explained(refusal)),
+    }
+}

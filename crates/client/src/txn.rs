@@ -88,6 +88,11 @@ impl Txn {
         Self { idempotency_key: Some(key.into()), ..self }
     }
 
+    /// The keys of its operations, in their order.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.operations[checks_of(&self.operations)..].iter().map(Operation::key)
+    }
+
     /// The part whose condition has failed, whose key stayed locked, or for which a permission is missing.
     #[must_use]
     pub fn fault(&self, error: &Error) -> Option<TxnFault<'_>> {

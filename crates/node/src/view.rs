@@ -3,11 +3,11 @@
 use ringfort_cluster::control::GroupReport;
 use ringfort_engine::{EngineStats, TableError};
 use ringfort_raft::{Configuration, Status};
-use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use crate::forward::ForwardStats;
 use crate::space::Holdings;
-use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats};
+use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards};
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
 pub struct WorkerView<'a, W>(pub(crate) &'a Worker<W>);
@@ -17,6 +17,22 @@ impl<'a, W> WorkerView<'a, W> {
     #[must_use]
     pub fn pending(&self) -> usize {
         self.0.pending()
+    }
+
+    /// The locks of transactions in the shards that it leads.
+    #[must_use]
+    pub fn locks(&self, now: Monotonic) -> Vec<(ShardId, ringfort_replica::HeldLock)> {
+        let led = open_shards(self.0).filter(|(_, replica)| replica.leads());
+        led.flat_map(|(shard, replica)| {
+            replica.locks(now, std::time::Duration::ZERO).map(move |lock| (shard, lock))
+        })
+        .collect()
+    }
+
+    /// Whether one of its replicas has a lock, or the record of a commit.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        open_shards(self.0).any(|(_, replica)| replica.has_transactions())
     }
 
     /// Counters since the start.

@@ -25,7 +25,7 @@ pub(crate) fn put(out: &mut BytesMut, step: &TxnStep) {
     };
     match step {
         TxnStep::Prepare { id, .. } => begin(1, id),
-        TxnStep::Decide(Decision { id, fingerprint, locks, others }) => {
+        TxnStep::Decide(Decision { id, fingerprint, locks, others, .. }) => {
             begin(2, id);
             out.put_u128_le(*fingerprint);
             out.put_u8(locks.is_some().into());
@@ -53,7 +53,7 @@ pub(crate) fn read(rest: &mut Bytes) -> Option<TxnStep> {
             let (id, fingerprint) = (read_id(rest)?, rest.try_get_u128_le().ok()?);
             let locks = (rest.try_get_u8().ok()? != 0, read_locks(rest)?);
             let (locks, others) = (locks.0.then_some(locks.1), read_bytes(rest)?);
-            TxnStep::Decide(Decision { id, fingerprint, locks, others })
+            TxnStep::Decide(Decision { id, fingerprint, locks, others, read_bytes: 0 })
         }
         3 => TxnStep::Resolve {
             id: read_id(rest)?,

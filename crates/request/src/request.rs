@@ -96,3 +96,11 @@ pub enum Request {
         shards: Vec<ShardId>,
     },
 }
+
+impl Request {
+    /// Whether it only helps locks to end. Their number is bounded, and overload must not refuse them.
+    #[must_use]
+    pub fn is_release(&self) -> bool {
+        matches!(self, Self::Txn(txn) if txn.step.is_release())
+    }
+}

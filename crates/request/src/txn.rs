@@ -77,6 +77,12 @@ impl TxnStep {
     pub fn is_release(&self) -> bool {
         matches!(self, Self::Resolve { .. } | Self::Inquire(_) | Self::Forget(_))
     }
+
+    /// The size of the values that other shards have read for a decision.
+    #[must_use]
+    pub fn read_elsewhere(&self) -> usize {
+        if let Self::Decide(decision) = self { decision.read_bytes } else { 0 }
+    }
 }
 
 /// What the home needs from the other shards.
@@ -90,4 +96,6 @@ pub struct Decision {
     pub locks: Option<Vec<(ShardId, u64)>>,
     /// Their results or their failure, encoded for the answer that is remembered. Empty: only a remembered answer is wanted.
     pub others: Bytes,
+    /// The size of the values that they have read. It is not logged.
+    pub read_bytes: usize,
 }

@@ -7,7 +7,7 @@
 //! - `RINGFORT_CRASH_SECONDS`: length of the same with three nodes; default 20.
 //! - `RINGFORT_ROUTER_SECONDS`: length of the faults with two routers; default: each fault once.
 //! - `RINGFORT_INCREMENTS`: of a counter whose answers are lost; default 300. `RINGFORT_COUNTERS`: how many run at once; default 1.
-//! - `RINGFORT_TRANSFER_SECONDS`: length of the faults during transfers; default: each fault once. `RINGFORT_ACCOUNTS`: default 10.
+//! - `RINGFORT_TRANSFER_SECONDS`: length of the faults during transfers; default: each fault once. `RINGFORT_ACCOUNTS`: default 100.
 //!   `RINGFORT_TRANSFER_ENGINE`: that of all nodes; default: they differ.
 //! - `RINGFORT_SEED`: of all choices; default another each time, printed.
 //! - `RINGFORT_TEST_BINARY`: an executable to take instead of building one.

@@ -50,6 +50,7 @@ pub use name_server::{Behavior, NameServer};
 pub use ports::{free_port_range, free_ports};
 pub use process::{Process, Signal};
 pub use random::{Random, seed_from_environment};
+pub use ringfort_client as client;
 pub use router::Router;
 pub use server::{Server, ServerOptions};
 pub use shim::{Shim, ShimOptions, ShimStats};

@@ -16,7 +16,7 @@ struct Limit {
 
 const LIMITS: [Limit; 2] = [
     Limit { src: "crates/node/src/", name: "Worker", unit: "methods", count: methods, max: 246 },
-    Limit { src: "crates/replica/src/", name: "Replica", unit: "fields", count: fields, max: 36 },
+    Limit { src: "crates/replica/src/", name: "Replica", unit: "fields", count: fields, max: 35 },
 ];
 
 pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {

@@ -29,6 +29,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ),
     ("crates/bench/src/drivers/wire.rs", "the alarm of a request's deadline"),
     ("crates/client/src/call.rs", "the pause before a retry"),
+    ("crates/client/src/transaction.rs", "the pause after a conflict"),
     ("crates/client/src/lock/clock.rs", "the intervals of renewals, and of polls for a held lock"),
     ("crates/ringfort/src/commands/lock/group.rs", "nothing announces the end of a process group"),
     ("crates/ringfort/src/commands/lock/mod.rs", "timers do not count a suspension of the machine"),

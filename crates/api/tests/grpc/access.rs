@@ -41,6 +41,10 @@ fn reading(prefixes: &[&str]) -> Value {
 async fn try_method(stub: &Stub, path: &str) -> Code {
     let stream = match path.rsplit('/').next().unwrap() {
         "Check" | "Watch" => stub.stream::<()>(path, ()).await,
+        "Txn" => {
+            let ops = vec![v1::Operation { op: Some(put_op("a", None)) }];
+            stub.stream(path, v1::TxnRequest { ops, ..Default::default() }).await
+        }
         "Batch" => {
             let ops = vec![v1::Operation { op: Some(put_op("a", None)) }];
             stub.stream(path, v1::BatchRequest { ops, ..Default::default() }).await

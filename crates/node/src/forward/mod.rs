@@ -224,7 +224,8 @@ impl<W> Forwarder<W> {
             return Err(attempts.time_out(false));
         }
         let bytes = self.bytes + forwarded.request.bytes();
-        if self.len() >= self.config.requests_max || bytes > self.config.bytes_max {
+        let is_full = self.len() >= self.config.requests_max || bytes > self.config.bytes_max;
+        if is_full && !forwarded.request.is_release() {
             self.stats.refused += 1;
             let detail = "too many requests are under way to other nodes";
             return Err(attempts.final_refusal(Refusal::not_applied(Code::Overloaded, detail)));

@@ -39,8 +39,10 @@ impl<'a> AnswerLimit<'a> {
 pub(super) fn check_answer_size<W>(
     worker: &Worker<W>,
     operations: &[Operation],
+    read_elsewhere: usize,
 ) -> Result<(), Refusal> {
     let mut limit = worker.answer_limit();
+    limit.left = limit.left.saturating_sub(read_elsewhere);
     for (position, operation) in operations.iter().enumerate() {
         limit.take(worker, operation).map_err(|refusal| Refusal {
             failed_op: Some(position),
@@ -100,7 +102,7 @@ impl<W> Worker<W> {
         batch: &Batch,
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Result<(), Refusal> {
-        check_answer_size(self, &batch.operations)?;
+        check_answer_size(self, &batch.operations, 0)?;
         let identity = CommandIdentity::of(&batch.identity, context.principal.as_str(), 0);
         let command = Command {
             context,

@@ -76,7 +76,8 @@ impl<W> Worker<W> {
     /// Why a request must not wait for the disk, if too many do.
     pub(super) fn refuse_fetch(&mut self, request: &Request) -> Option<Refusal> {
         let is_write = !matches!(request, Request::Get(_) | Request::List { .. });
-        (self.fetches.len >= self.config.requests_max).then(|| self.overloaded(is_write))
+        (self.fetches.len >= self.config.requests_max && !request.is_release())
+            .then(|| self.overloaded(is_write))
     }
 
     fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting<W>) {

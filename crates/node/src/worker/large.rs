@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use ringfort_log::Headroom;
 use ringfort_proto::RequestId;
+use ringfort_replica::Replica;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_request::{
     Batch, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, TxnStep, Write,
@@ -176,8 +177,9 @@ impl<W> Worker<W> {
     /// Whether another large write may enter the log.
     fn has_capacity(&mut self) -> bool {
         let (replicas, bytes_min) = (&self.replicas, self.config.limits.bulk_write_bytes);
-        let load =
-            |group: &GroupId| replicas.get(*group).map_or(0, |open| open.replica.load().bytes);
+        // A write that waits for a lock may wait for a large decision.
+        let moving = |replica: &Replica| replica.load().bytes - replica.blocked_bytes();
+        let load = |group: &GroupId| replicas.get(*group).map_or(0, |open| moving(&open.replica));
         self.large.groups.retain(|group| load(group) > bytes_min);
         let under_way: usize = self.large.groups.iter().map(load).sum();
         under_way < self.config.limits.large_under_way_bytes

@@ -325,12 +325,10 @@ impl<W> Worker<W> {
     fn ready(&self, now: Monotonic, listing: &Listing) -> Result<(), ListError> {
         let mut ready = Ok(());
         let stale = listing.list().consistency == Consistency::Stale;
-        let is_locked = |replica: &Replica| {
-            let (list, waits) =
-                (listing.list(), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
-            let all = Fetch { after: list.after.as_ref(), keys: 0, records: 0, key_bytes: 0 };
-            waits && replica.is_range_locked(now, listing.asked(), &query_of(list, all))
-        };
+        let (range, waits) =
+            (range_of(listing), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
+        let is_locked =
+            |replica: &Replica| waits && replica.is_range_locked(now, listing.asked(), &range);
         for shard in listing.shards() {
             let replica = match self.replicas.of_shard(shard) {
                 Ok(open) => &open.replica,
@@ -338,7 +336,7 @@ impl<W> Worker<W> {
                 Err(refusal) => return Err(ListError::Refused(refusal)),
             };
             let readable = match stale {
-                true => replica.staleness_of(now, None).is_some(),
+                true => replica.staleness_of_range(now, &range).is_some(),
                 // Only a leader can stamp the log.
                 false => {
                     replica.is_current(now, listing.asked())
@@ -356,7 +354,8 @@ impl<W> Worker<W> {
                 let detail = format!("shard {shard} has no leader");
                 return Err(ListError::Refused(Refusal::new(Code::Unavailable, detail)));
             }
-            if stale && replica.leader().leader.is_none() {
+            // A leader cannot tell the age of a lock either.
+            if stale && (replica.leader().leader.is_none() || replica.staleness(now).is_some()) {
                 let detail = "no bound can be given for how old a listing would be";
                 return Err(ListError::Refused(Refusal::new(Code::Unavailable, detail)));
             }
@@ -406,7 +405,9 @@ impl<W> Worker<W> {
 
     /// How old the applied state of a listing's shards may be; the largest of their bounds.
     fn bound_of(&self, now: Monotonic, listing: &Listing) -> Duration {
-        let of = |shard| self.replicas.of_shard(shard).ok()?.replica.staleness_of(now, None);
+        let range = range_of(listing);
+        let of =
+            |shard| self.replicas.of_shard(shard).ok()?.replica.staleness_of_range(now, &range);
         listing.shards().filter_map(of).max().unwrap_or_default()
     }
 
@@ -449,6 +450,12 @@ fn present_item(
     let found = open.replica.get_applied(replicas.engine.as_ref(), now, &key);
     let found = found.map_err(|error| ListError::Broken(shard, error))?;
     Ok(found.map(|Found { version, value, ttl_ms }| Item { key, version, value, ttl_ms }))
+}
+
+/// A query for all keys that a page may have.
+fn range_of(listing: &Listing) -> ListQuery {
+    let list = listing.list();
+    query_of(list, Fetch { after: list.after.as_ref(), keys: 0, records: 0, key_bytes: 0 })
 }
 
 fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {

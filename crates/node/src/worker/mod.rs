@@ -34,7 +34,7 @@ use request_table::RequestTable;
 use stale::StaleReads;
 pub use status::Reach;
 use submissions::Submissions;
-pub(crate) use transactions::{Arrived, TxnAccess};
+pub(crate) use transactions::{Arrived, TxnAccess, open_shards};
 
 use crate::batching::ProposalBatching;
 use crate::clocks::Clocks;

@@ -196,7 +196,12 @@ impl<W> Worker<W> {
         request: Request,
     ) {
         let waiter = peer_waiter(from, id, &request);
+        let is_snapshot = matches!(&request, Request::Txn(txn) if txn.step == TxnStep::Read);
         match self.serve(now, context, shard, request, || waiter) {
+            Some(Ok(response)) if is_snapshot && !self.outbox.fits(from, response.read_bytes()) => {
+                let refusal = Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS);
+                self.reply(from, id, ForwardResult::Refused(refusal));
+            }
             Some(Ok(response)) => self.reply(from, id, response.into()),
             Some(Err(refusal)) => self.reply(from, id, ForwardResult::Refused(refusal)),
             None => {}
@@ -308,6 +313,12 @@ fn queue_reply(
         {
             bytes = 0;
             ForwardResult::Refused(Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS))
+        }
+        // Values have grown since a transaction was admitted. A frame that is too large would never leave.
+        ForwardResult::Served { .. } if bytes > ringfort_types::limits::REQUEST_BYTES_MAX => {
+            bytes = 0;
+            let detail = "the values that were read are too large to be passed on";
+            ForwardResult::Refused(Refusal::unknown(Code::Internal, detail))
         }
         result => result,
     };

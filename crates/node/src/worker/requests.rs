@@ -286,14 +286,21 @@ impl<W> Worker<W> {
         let engine = self.replicas.engine.as_ref();
         let growth = growth_of(operations) + rewritten(&open.replica, engine, operations);
         // A prepared value is stored twice: in its lock, and when that ends.
-        let growth =
-            if matches!(step, Some(TxnStep::Prepare { .. })) { 2 * growth } else { growth };
+        let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
+        let elsewhere =
+            step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
+        let growth = copies * growth + elsewhere as u64;
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
         let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
-        let retry_full =
-            !open.replica.can_remember(engine, identity, operations, self.config.retry_bytes_max);
+        let retry_full = !open.replica.can_remember(
+            engine,
+            identity,
+            operations,
+            elsewhere,
+            self.config.retry_bytes_max,
+        );
         if let Some((code, detail)) = super::compactions::backlog_refusal(engine, group, growth)
             && !open.replica.remembers(engine, identity, operations)
         {

@@ -1,12 +1,11 @@
 //! Serves the steps of transactions on this worker's shards, and passes whole transactions to the coordinator.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Duration;
 
 use ringfort_replica::command::CommandIdentity;
-use ringfort_replica::{Answer, HeldLock, Replica, Ticket};
+use ringfort_replica::{Answer, Replica, Ticket};
 use ringfort_request::{
-    Context, Operation, Refusal, RequestResult, Stages, TxnId, TxnRequest, TxnStep,
+    Context, Decision, Operation, Refusal, RequestResult, Stages, TxnId, TxnRequest, TxnStep,
 };
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
@@ -15,7 +14,6 @@ use super::large::Command;
 use super::request_table::Wanted;
 use super::{Waiter, Worker};
 use crate::pending::{Kind, result_of};
-use crate::view::WorkerView;
 
 /// A transaction whose home this worker leads. It waits like any request.
 #[derive(Debug)]
@@ -58,7 +56,11 @@ impl<W> TxnAccess<'_, W> {
         if txn.step == TxnStep::Run {
             return self.accept(now, context, identity, txn, waiter).err().map(Err);
         }
-        if let Err(refusal) = check_answer_size(self.0, &txn.operations) {
+        // Without an execution, the present values do not matter.
+        if !matches!(txn.step, TxnStep::Decide(Decision { locks: None, .. }))
+            && let Err(refusal) =
+                check_answer_size(self.0, &txn.operations, txn.step.read_elsewhere())
+        {
             return Some(Err(refusal));
         }
         if txn.step != TxnStep::Read {
@@ -157,26 +159,8 @@ impl<W> TxnAccess<'_, W> {
     }
 }
 
-impl<'a, W> WorkerView<'a, W> {
-    /// The locks of transactions in the shards that it leads.
-    #[must_use]
-    pub fn locks(&self, now: Monotonic) -> Vec<(ShardId, HeldLock)> {
-        let led = self.open_shards().filter(|(_, replica)| replica.leads());
-        led.flat_map(|(shard, replica)| {
-            replica.locks(now, Duration::ZERO).map(move |lock| (shard, lock))
-        })
-        .collect()
-    }
-
-    /// Whether one of its replicas has a lock, or the record of a commit.
-    #[must_use]
-    pub fn has_transactions(&self) -> bool {
-        self.open_shards().any(|(_, replica)| replica.has_transactions())
-    }
-
-    fn open_shards(&self) -> impl Iterator<Item = (ShardId, &'a Replica)> {
-        let worker = self.0;
-        let open = move |shard| Some((shard, &worker.replicas.of_shard(shard).ok()?.replica));
-        worker.shards_of(b"").into_iter().filter_map(open)
-    }
+/// The replicas of a worker's shards that are open.
+pub(crate) fn open_shards<W>(worker: &Worker<W>) -> impl Iterator<Item = (ShardId, &Replica)> {
+    let open = |shard| Some((shard, &worker.replicas.of_shard(shard).ok()?.replica));
+    worker.shards_of(b"").into_iter().filter_map(open)
 }

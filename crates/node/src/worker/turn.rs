@@ -5,7 +5,7 @@ use ringfort_disk::{DiskCompletion, DiskRequest};
 use ringfort_engine::{Job, JobDone};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
-use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Submitted, Ticket};
+use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Reply, Submitted, Ticket};
 use ringfort_request::{Got, Operation, Refusal, RequestResult, Response, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
@@ -154,8 +154,14 @@ impl<W> Worker<W> {
             self.stats.commands += u64::from(!matches!(waiting.waiter, Waiter::Catalog(_)));
             let stages = waiting.with_disk_read(milestones.stages(waiting.since, now));
             let is_read = waiting.kind == Kind::Read;
+            let is_blocked = matches!(answer.reply, Reply::Locked { .. } | Reply::TooManyLocks);
             let result = result_of(answer)
                 .map_err(|it| Refusal { outcome: it.outcome.filter(|_| !is_read), ..it });
+            if let (Waiter::Part { gathering, .. }, Err(refusal), true) =
+                (&waiting.waiter, &result, is_blocked)
+            {
+                self.refuse_rest_of_batch(*gathering, refusal.code);
+            }
             self.answer_after(stages, waiting.waiter, result);
         }
         for ticket in std::mem::take(&mut out.reads) {

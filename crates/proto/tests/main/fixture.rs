@@ -550,7 +550,11 @@ fn the_encoding_of_the_steps_of_transactions_never_changes() {
             timeout,
             request: Request::Txn(Box::new(txn)),
         };
-        hex(&ringfort_proto::peer::Request::from(request).encode_to_vec())
+        hex(&ringfort_proto::peer::Request::from(request).encode_to_vec()).replace('\n', "")
     });
-    assert_eq!(encoded, ["", ""]);
+    assert_eq!(
+        encoded[0],
+        "0801100220017a1c080410021a090a016b4a040a02080228033004390500000000000000"
+    );
+    assert_eq!(encoded[1], "0801100220017a1308051002280330043905000000000000004006");
 }

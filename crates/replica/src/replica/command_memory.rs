@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use ringfort_engine::StorageEngine;
-use ringfort_request::Operation;
+use ringfort_request::{Operation, TxnStep};
 use ringfort_types::Key;
 use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
 
-use super::Replica;
+use super::{Replica, Submitted};
 use crate::command::CommandIdentity;
 
 /// Approximate bytes of a remembered answer, without its scope and the values read.
@@ -66,6 +66,10 @@ fn reads_whole_value(operation: &Operation) -> bool {
     matches!(operation, Operation::Get { .. } | Operation::Expire { .. })
 }
 
+fn has_small_answer(operation: &Operation) -> bool {
+    !matches!(operation, Operation::Get { .. })
+}
+
 /// The large values that operations write, with their keys.
 pub(super) fn large_puts(operations: &[Operation]) -> impl Iterator<Item = (Key, usize)> {
     operations.iter().filter_map(|operation| {
@@ -78,7 +82,7 @@ impl Replica {
     /// The largest value that pending commands write to a key; 0 if it is not large.
     pub(super) fn pending_put_bytes(&self, key: &Key) -> usize {
         let proposed = self.proposed.iter().flat_map(|proposed| &proposed.large_puts);
-        let puts = self.queue_large_puts.iter().chain(proposed);
+        let puts = self.queued.large_puts.iter().chain(proposed);
         puts.filter(|(put, _)| put == key).map(|(_, bytes)| *bytes).max().unwrap_or(0)
     }
 
@@ -112,7 +116,21 @@ impl Replica {
         memory
     }
 
-    /// Whether there is memory for the answer to a command. `bytes_max` is the limit for idempotency keys.
+    /// The same with what other shards have read for its answer.
+    pub(super) fn memory_of(
+        &self,
+        engine: &dyn StorageEngine,
+        command: Submitted<'_>,
+    ) -> CommandMemory {
+        let mut memory = self.command_memory(engine, command.identity, command.operations);
+        if *command.identity != CommandIdentity::None {
+            memory.remembered += command.step.map_or(0, TxnStep::read_elsewhere) as u64;
+        }
+        memory
+    }
+
+    /// Whether there is memory for the answer to a command, with the values that were `read_elsewhere`. `bytes_max` is the limit for
+    /// idempotency keys.
     ///
     /// Clients send all writes in sessions. Sessions therefore have memory of their own, which takes an answer of any size while it is
     /// not full, and a reserve that answers with values cannot use up.
@@ -122,17 +140,19 @@ impl Replica {
         engine: &dyn StorageEngine,
         identity: &CommandIdentity,
         operations: &[Operation],
+        read_elsewhere: usize,
         bytes_max: u64,
     ) -> bool {
         match identity {
             CommandIdentity::None => true,
             CommandIdentity::Key { .. } => {
                 let used = self.retry_bytes_reserved() - self.machine.session_bytes();
-                used + self.command_memory(engine, identity, operations).remembered <= bytes_max
+                let own = self.command_memory(engine, identity, operations).remembered;
+                used + own + read_elsewhere as u64 <= bytes_max
             }
             CommandIdentity::Session(write) => {
                 let mut limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
-                if operations.iter().all(Operation::is_write) {
+                if read_elsewhere == 0 && operations.iter().all(has_small_answer) {
                     limit = limit.saturating_add(SESSION_RESERVE_BYTES);
                 }
                 let used = self.machine.session_bytes() + self.pending_retry_bytes();
@@ -149,6 +169,7 @@ impl Replica {
 
     fn pending_retry_bytes(&self) -> u64 {
         let proposed = self.proposed.iter().map(|proposed| proposed.remembered);
-        self.queue_memory.remembered + self.deferred.remembered() + proposed.sum::<u64>()
+        let waiting = self.deferred.remembered() + self.locking.remembered();
+        self.queued.memory.remembered + waiting + proposed.sum::<u64>()
     }
 }

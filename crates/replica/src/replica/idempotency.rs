@@ -131,7 +131,7 @@ impl Replica {
     pub(super) fn register_keyed(&mut self, identity: &CommandIdentity, operations: &[Operation]) {
         for scope in scopes(identity, operations) {
             self.keyed.begin(scope.clone());
-            self.queue_keyed.push(scope);
+            self.queued.keyed.push(scope);
         }
     }
 }

@@ -14,18 +14,19 @@ use ringfort_engine::StorageEngine;
 use ringfort_request::{Decision, Operation, TxnId, TxnStep};
 use ringfort_types::{Key, Monotonic, NamespaceId, ShardId};
 
-use super::Replica;
 use super::submitted::{Submitted, Waiting};
+use super::{CommandMemory, Replica};
 use crate::interface::Ticket;
-use crate::layout::{self, DATA, DATA_PREFIX_BYTES};
+use crate::layout::{self, DATA_PREFIX_BYTES};
 use crate::machine::{MachineError, Reply};
 use crate::read::{self, ListQuery};
 
 /// Further prepares are refused when a shard has this many locks, or this many bytes in them.
 const LOCKS_MAX: usize = 4096;
 const LOCK_BYTES_MAX: usize = 32 << 20;
-/// The most commands that wait for locks in a shard.
+/// The same for commands that wait for locks.
 const WAITING_MAX: usize = 1024;
+const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// A lock, for operators and for those who end it.
 #[derive(Clone, Debug)]
@@ -38,16 +39,27 @@ pub struct HeldLock {
     pub keys: Vec<Bytes>,
 }
 
+/// A command that waits for a lock.
+#[derive(Debug)]
+struct Blocked {
+    command: Waiting,
+    /// That of the operation that waits.
+    position: usize,
+    memory: CommandMemory,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Locking {
     /// The keys of prepares that are not applied: the number of their operations, and whether one writes.
     pending: BTreeMap<Key, (usize, bool)>,
     /// Those of the queue.
     queued: Vec<Key>,
-    /// In order of arrival, each with the position of the operation that waits.
-    waiting: Vec<(Waiting, usize)>,
+    /// In order of arrival.
+    waiting: Vec<Blocked>,
     waiting_keys: BTreeSet<Key>,
+    /// With the values that they will read.
     waiting_bytes: usize,
+    remembered: u64,
     /// The number of ended locks when the waiting commands were last tried. `None`: they have to be tried.
     tried_at: Option<u64>,
     running: BTreeSet<TxnId>,
@@ -59,6 +71,10 @@ pub(super) struct Locking {
 impl Locking {
     pub(super) fn bytes(&self) -> usize {
         self.waiting_bytes
+    }
+
+    pub(super) fn remembered(&self) -> u64 {
+        self.remembered
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -94,19 +110,20 @@ impl Locking {
     /// The replica leads no more. Returns the commands that waited.
     pub(super) fn give_up(&mut self) -> impl Iterator<Item = Ticket> + use<> {
         self.running.clear();
-        self.take_waiting().into_iter().map(|(command, _)| command.submitted().ticket)
+        self.take_waiting().into_iter().map(|blocked| blocked.command.submitted().ticket)
     }
 
-    fn take_waiting(&mut self) -> Vec<(Waiting, usize)> {
-        (self.waiting_keys, self.waiting_bytes) = (BTreeSet::new(), 0);
+    fn take_waiting(&mut self) -> Vec<Blocked> {
+        (self.waiting_keys, self.waiting_bytes, self.remembered) = (BTreeSet::new(), 0, 0);
         std::mem::take(&mut self.waiting)
     }
 
-    fn wait(&mut self, command: Waiting, position: usize) {
-        let submitted = command.submitted();
+    fn wait(&mut self, blocked: Blocked) {
+        let submitted = blocked.command.submitted();
         self.waiting_keys.extend(submitted.operations.iter().flat_map(Operation::keys).cloned());
-        self.waiting_bytes += submitted.bytes();
-        self.waiting.push((command, position));
+        self.waiting_bytes += submitted.bytes() + blocked.memory.read;
+        self.remembered += blocked.memory.remembered;
+        self.waiting.push(blocked);
     }
 
     fn refuse(&mut self, command: Submitted<'_>, position: usize) {
@@ -116,14 +133,14 @@ impl Locking {
 
     /// Refuses the commands whose time is over.
     pub(super) fn expire(&mut self, now: Monotonic) {
-        if self.waiting.iter().all(|(command, _)| command.submitted().until > now) {
+        if self.waiting.iter().all(|blocked| blocked.command.submitted().until > now) {
             return;
         }
         self.tried_at = None;
-        for (command, position) in self.take_waiting() {
-            match command.submitted().until > now {
-                true => self.wait(command, position),
-                false => self.refuse(command.submitted(), position),
+        for blocked in self.take_waiting() {
+            match blocked.command.submitted().until > now {
+                true => self.wait(blocked),
+                false => self.refuse(blocked.command.submitted(), blocked.position),
             }
         }
     }
@@ -146,10 +163,13 @@ impl Replica {
         };
         if matches!(command.step, Some(TxnStep::Prepare { waits: false, .. })) {
             self.locking.refuse(command, position);
-        } else if self.locking.waiting.len() >= WAITING_MAX {
+        } else if self.locking.waiting.len() >= WAITING_MAX
+            || self.locking.bytes() >= WAITING_BYTES_MAX
+        {
             self.locking.answers.push((command.ticket, Reply::TooManyLocks));
         } else {
-            self.locking.wait(command.to_waiting(), position);
+            let memory = self.memory_of(engine, command);
+            self.locking.wait(Blocked { command: command.to_waiting(), position, memory });
         }
         Ok(())
     }
@@ -227,13 +247,19 @@ impl Replica {
             return Ok(());
         }
         self.locking.tried_at = Some(self.machine.locks.ended());
-        for (command, _) in self.locking.take_waiting() {
-            match self.first_locked(engine, now, command.submitted())? {
-                Some(position) => self.locking.wait(command, position),
-                None => self.queue_unlocked(engine, now, command.submitted())?,
+        for blocked in self.locking.take_waiting() {
+            match self.first_locked(engine, now, blocked.command.submitted())? {
+                Some(position) => self.locking.wait(Blocked { position, ..blocked }),
+                None => self.queue_unlocked(engine, now, blocked.command.submitted())?,
             }
         }
         Ok(())
+    }
+
+    /// The part of its [load](Self::load) that waits for locks.
+    #[must_use]
+    pub fn blocked_bytes(&self) -> usize {
+        self.locking.bytes()
     }
 
     /// Begins an attempt that this shard decides. `None`: this replica does not lead it.
@@ -283,18 +309,31 @@ impl Replica {
         locks.any(|lock| lock.is_overdue(then) || (lock.is_write && lock.since < Some(asked)))
     }
 
-    /// The largest possible age of what a stale read shows of a key, or of all keys. A locked key may be outdated since its prepare.
+    /// The largest possible age of what a stale read shows of a key. A locked key may be outdated since its prepare.
     #[must_use]
-    pub fn staleness_of(&self, now: Monotonic, key: Option<&Key>) -> Option<Duration> {
+    pub fn staleness_of(&self, now: Monotonic, key: &Key) -> Option<Duration> {
+        self.staleness_within(now, || {
+            let key = layout::data_key(NamespaceId::default(), key.as_bytes());
+            (key.clone(), layout::after(&key))
+        })
+    }
+
+    /// The same for the range of a listing.
+    #[must_use]
+    pub fn staleness_of_range(&self, now: Monotonic, query: &ListQuery) -> Option<Duration> {
+        self.staleness_within(now, || read::bounds(query))
+    }
+
+    fn staleness_within(
+        &self,
+        now: Monotonic,
+        bounds: impl FnOnce() -> (Bytes, Bytes),
+    ) -> Option<Duration> {
         let bound = self.staleness(now)?;
         if self.machine.locks.is_empty() {
             return Some(bound);
         }
-        let (start, end) =
-            match key.map(|key| layout::data_key(NamespaceId::default(), key.as_bytes())) {
-                Some(key) => (key.clone(), layout::after(&key)),
-                None => (Bytes::from_static(&[DATA]), Bytes::from_static(&[DATA + 1])),
-            };
+        let (start, end) = bounds();
         let locks = self.machine.locks.within(&start, &end);
         let mut in_doubt = locks.filter(|lock| lock.is_in_doubt(self.clock.now(now)));
         in_doubt.try_fold(bound, |bound, lock| Some(bound.max(now.since(lock.since?))))

@@ -81,6 +81,14 @@ struct Proposal {
     prepared: Vec<Key>,
 }
 
+/// What the commands in the queue need, and what they write.
+#[derive(Debug, Default)]
+struct Queued {
+    memory: CommandMemory,
+    large_puts: Vec<(Key, usize)>,
+    keyed: Vec<Bytes>,
+}
+
 /// A replica of a shard.
 #[derive(Debug)]
 pub struct Replica {
@@ -101,10 +109,7 @@ pub struct Replica {
     /// Commands that wait until the store shows which of their keys have expired.
     deferred: DeferredCommands,
     locking: Locking,
-    /// Memory that the queued commands need.
-    queue_memory: CommandMemory,
-    queue_large_puts: Vec<(Key, usize)>,
-    queue_keyed: Vec<Bytes>,
+    queued: Queued,
     keyed: PendingIdempotencyKeys,
     /// Tickets of all proposed commands, followed by those of the queued ones. `None` for the
     /// replica's own commands.
@@ -181,9 +186,7 @@ impl Replica {
             queue: PayloadBuilder::new(),
             deferred: DeferredCommands::default(),
             locking: Locking::default(),
-            queue_memory: CommandMemory::default(),
-            queue_large_puts: Vec::new(),
-            queue_keyed: Vec::new(),
+            queued: Queued::default(),
             keyed: PendingIdempotencyKeys::default(),
             tickets: VecDeque::new(),
             proposed: VecDeque::new(),
@@ -326,7 +329,7 @@ impl Replica {
     pub fn load(&self) -> Load {
         let (queued, queued_bytes) = match self.queue.is_empty() {
             true => (0, 0),
-            false => (self.queue.commands(), self.queue.len() + self.queue_memory.read),
+            false => (self.queue.commands(), self.queue.len() + self.queued.memory.read),
         };
         let proposed = self.tickets.len() - queued;
         let bytes =

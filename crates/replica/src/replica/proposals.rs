@@ -44,7 +44,7 @@ impl Replica {
         let now = self.advance(now);
         self.release_deferred(engine, now)?;
         if self.has_to_defer(now, command.operations) {
-            let memory = self.command_memory(engine, command.identity, command.operations);
+            let memory = self.memory_of(engine, command);
             self.deferred.push(command, memory);
             return Ok(());
         }
@@ -67,14 +67,14 @@ impl Replica {
         }
         self.expire_touched(engine, now, operations)?;
         let identity = &*self.canonical_identity(engine, identity, operations)?;
-        let memory = self.command_memory(engine, identity, operations);
-        if self.queue_memory.read + memory.read > READ_BYTES_MAX {
+        let memory = self.memory_of(engine, command);
+        if self.queued.memory.read + memory.read > READ_BYTES_MAX {
             // Otherwise this command could be refused because of what the others read.
             self.propose(now);
         }
-        self.queue_memory.read += memory.read;
-        self.queue_memory.remembered += memory.remembered;
-        self.queue_large_puts.extend(command_memory::large_puts(operations));
+        self.queued.memory.read += memory.read;
+        self.queued.memory.remembered += memory.remembered;
+        self.queued.large_puts.extend(command_memory::large_puts(operations));
         self.register_keyed(identity, operations);
         self.expiry.deadlines.handle_queued(operations);
         match step {
@@ -157,9 +157,9 @@ impl Replica {
             return;
         }
         let commands = self.queue.commands();
-        let CommandMemory { read, remembered } = std::mem::take(&mut self.queue_memory);
-        let large_puts = std::mem::take(&mut self.queue_large_puts);
-        let keyed = std::mem::take(&mut self.queue_keyed);
+        let CommandMemory { read, remembered } = std::mem::take(&mut self.queued.memory);
+        let large_puts = std::mem::take(&mut self.queued.large_puts);
+        let keyed = std::mem::take(&mut self.queued.keyed);
         let prepared = self.locking.take_queued();
         // The clock follows the log, so this is not lower than any time stamp in it.
         let stamp = self.clock.now(now);

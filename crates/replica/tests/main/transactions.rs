@@ -44,7 +44,13 @@ fn resolve(number: u64, commit: Option<u64>) -> TxnStep {
 
 fn decide(id: TxnId) -> TxnStep {
     let others = encode_reply(&Reply::All(vec![Done::Put(Version(77))]));
-    TxnStep::Decide(Decision { id, fingerprint: 5, locks: Some(vec![(ShardId(0), 78)]), others })
+    TxnStep::Decide(Decision {
+        id,
+        fingerprint: 5,
+        locks: Some(vec![(ShardId(0), 78)]),
+        others,
+        read_bytes: 0,
+    })
 }
 
 /// The number of the lock in the answer to a prepare.
@@ -173,6 +179,17 @@ fn commands_wait_for_a_lock_in_order_and_readers_do_not_starve_a_writer() {
 }
 
 #[test]
+fn commands_that_wait_count_with_what_they_will_read_and_are_bounded() {
+    let mut host = fresh();
+    host.ask(1, None, &[put("a", &"x".repeat(1 << 20))]);
+    host.ask(2, Some(&prepare(1, false)), &[delete("a")]);
+    let waiting =
+        (10..100).take_while(|ticket| host.ask(*ticket, None, &[get("a")]).is_none()).count();
+    assert_eq!((waiting, host.answer(26)), (16, Some(Reply::TooManyLocks)));
+    assert_eq!(host.replica.load().bytes, host.replica.blocked_bytes());
+}
+
+#[test]
 fn a_lock_outlasts_a_restart_and_those_who_wait_for_it() {
     let mut host = fresh();
     let lock = lock_of(host.ask(1, Some(&prepare(1, false)), &[put("a", "1")]));
@@ -197,7 +214,7 @@ fn reads_do_not_miss_a_key_that_a_transaction_may_have_written() {
     assert!(matches!(together, Ok(Reply::Locked { .. })), "{together:?}");
     let waits = |asked| host.replica.is_range_locked(host.now, asked, &everything());
     assert_eq!((waits(before), waits(host.now)), (false, true));
-    let age = |name| host.replica.staleness_of(host.now, Some(&key(name))).unwrap();
+    let age = |name| host.replica.staleness_of(host.now, &key(name)).unwrap();
     assert!(age("a") >= SECOND && age("shared") < SECOND);
 }
 

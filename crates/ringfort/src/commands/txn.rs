@@ -5,7 +5,6 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use ringfort_client::{Effect, Error, Txn, TxnFault};
-use ringfort_request::Operation;
 use ringfort_types::Key;
 use serde_json::{Map, Value, json};
 
@@ -17,14 +16,12 @@ use crate::output::{self, Format};
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 pub(super) async fn run(arguments: &TxnArguments) -> Result<Exit, Failure> {
-    let (operations, connection) = (read(&arguments.file)?, &arguments.connection);
-    let ops = operations.iter().filter(|operation| !matches!(operation, Operation::Check { .. }));
-    let keys: Vec<_> = ops.map(|operation| operation.key().clone()).collect();
-    let txn = super::kv::identity()?.into_iter().fold(Txn::of(operations), Txn::idempotency_key);
+    let (txn, connection) = (read(&arguments.file)?, &arguments.connection);
+    let txn = super::kv::identity()?.into_iter().fold(txn, Txn::idempotency_key);
     let client = connection.client()?;
     let committed = connection.call_raw(&client, async || client.txn(&txn).await).await;
     let committed = committed.map_err(|error| failure(&txn, &error, connection.output))?;
-    let results = keys.iter().zip(committed.effects).map(|(key, effect)| Outcome::of(key, effect));
+    let results = txn.keys().zip(committed.effects).map(|(key, effect)| Outcome::of(key, effect));
     match connection.output {
         Format::Table => results.for_each(|result| output::print_answer(&result.line())),
         Format::Json => {
@@ -35,7 +32,7 @@ pub(super) async fn run(arguments: &TxnArguments) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn read(path: &Path) -> Result<Vec<Operation>, Failure> {
+fn read(path: &Path) -> Result<Txn, Failure> {
     let name = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
     let unusable = |why: &dyn std::fmt::Display| Failure::usage(format_args!("{name}: {why}"));
     let input: Box<dyn Read> = match path == "-" {
@@ -47,7 +44,9 @@ fn read(path: &Path) -> Result<Vec<Operation>, Failure> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err(unusable(&"it has more than 256 MiB: no server takes such a transaction"));
     }
-    ringfort_api::parse_txn_file(content.into()).map_err(|refusal| unusable(&refusal.detail))
+    ringfort_api::parse_txn_file(content.into())
+        .map(Txn::of)
+        .map_err(|refusal| unusable(&refusal.detail))
 }
 
 /// Adds the part at fault.

@@ -23,6 +23,14 @@ use super::{disk, forwards, log, memory, streams, tasks, transactions};
 use crate::storage::disk_space::DiskFigures;
 use crate::storage::memory::MemoryFigures;
 
+/// Streams and transactions, by worker, and the locks of all.
+#[derive(Debug, Default)]
+pub(crate) struct CoordinatorMetrics {
+    pub(crate) streams: Vec<StreamStats>,
+    pub(crate) transactions: Vec<TxnStats>,
+    pub(crate) locks: ringfort_api::diagnostics::LocksView,
+}
+
 /// Metrics of a node, added up over its workers.
 #[derive(Debug, Default)]
 pub(crate) struct NodeMetrics {
@@ -32,9 +40,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) inflight_bytes: u64,
     pub(crate) pending: u64,
     pub(crate) traces: TraceMetrics,
-    pub(crate) streams: Vec<StreamStats>,
-    pub(crate) transactions: Vec<TxnStats>,
-    pub(crate) locks: ringfort_api::diagnostics::LocksView,
+    pub(crate) coordinators: CoordinatorMetrics,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
     pub(crate) shards: Vec<ShardSummary>,
@@ -55,8 +61,12 @@ impl Collector for NodeMetrics {
         self.encode_requests(&mut encoder)?;
         self.encode_workers(&mut encoder)?;
         forwards::encode(&self.forwards, &mut encoder)?;
-        streams::encode(&self.streams, &mut encoder)?;
-        transactions::encode(&self.transactions, &self.locks, &mut encoder)?;
+        streams::encode(&self.coordinators.streams, &mut encoder)?;
+        transactions::encode(
+            &self.coordinators.transactions,
+            &self.coordinators.locks,
+            &mut encoder,
+        )?;
         self.encode_shards(&mut encoder)?;
         self.engine.encode(&mut encoder)?;
         let departed = self.workers.iter().map(|worker| worker.departed);

@@ -72,10 +72,10 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.workers.push(worker.stats);
         all.engine.workers.push(worker.engine);
         all.forwards.push(worker.forwards);
-        all.streams.push(worker.streams);
-        all.transactions.push(worker.transactions);
+        all.coordinators.streams.push(worker.streams);
+        all.coordinators.transactions.push(worker.transactions);
     }
-    all.locks = locks::view(host).await;
+    all.coordinators.locks = locks::view(host).await;
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
     let own = |host: &Host| {
         host.with_driver(|driver| {

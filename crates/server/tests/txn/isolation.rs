@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use ringfort_client::{Client, PutOptions, Transaction};
+use ringfort_testkit::client::{Client, PutOptions, Transaction};
 use ringfort_testkit::{ServerOptions, binary};
 use ringfort_types::request::Consistency;
 use ringfort_types::{Code, Key};
@@ -26,7 +26,7 @@ async fn execute<'a>(
     let txn = open.entry(name.clone()).or_insert_with(|| client.begin()).clone();
     match *words {
         ["put", name, value] => {
-            _ = client.put(&key(name), value.to_owned().into(), &PutOptions::default()).await?
+            _ = client.put(&key(name), value.to_owned().into(), &PutOptions::default()).await?;
         }
         ["get", name] => {
             return text(

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use anyhow::{Result, bail};
-use ringfort_client::{Client, Effect, Error, Increment, Op, Txn, TxnFault};
 use ringfort_testkit::ServerOptions;
+use ringfort_testkit::client::{Client, Effect, Error, Increment, Op, Txn, TxnFault};
 use ringfort_types::{Code, Version};
 
 use super::{block_on, key, library};
@@ -20,8 +20,10 @@ fn a_transaction_is_built_in_any_order_and_names_its_fault() -> Result<()> {
         let (client, a, b) = (library(&[server.port()])?, key("a"), key("b"));
         let take = Op::increment(b.clone(), Increment::by(-1).min(0));
         let txn = Txn::new().op(Op::get(a.clone())).op(take).check_value(a.clone(), "1");
+        set(&client, "b", "1").await?;
         assert_eq!(txn.fault(&client.txn(&txn).await.unwrap_err()), Some(TxnFault::Check(0, &a)));
         set(&client, "a", "1").await?;
+        set(&client, "b", "0").await?;
         assert_eq!(txn.fault(&client.txn(&txn).await.unwrap_err()), Some(TxnFault::Op(1, &b)));
         set(&client, "b", "1").await?;
         let txn = txn.check_exists(b).idempotency_key("once");

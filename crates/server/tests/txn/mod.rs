@@ -6,7 +6,7 @@ mod stuck;
 mod transfers;
 
 use anyhow::{Result, ensure};
-use ringfort_client::{Client, Endpoint};
+use ringfort_testkit::client::{Client, Endpoint};
 use ringfort_testkit::http::{HttpClient, Request, Response};
 use ringfort_testkit::{Cluster, Router, ServerOptions};
 use ringfort_types::Key;
@@ -46,8 +46,12 @@ fn key(text: &str) -> Key {
 }
 
 fn library(ports: &[u16]) -> Result<Client> {
+    library_with(ports, PATIENCE)
+}
+
+fn library_with(ports: &[u16], timeout: std::time::Duration) -> Result<Client> {
     let endpoints: Vec<_> = ports.iter().map(|port| Endpoint::new("127.0.0.1", *port)).collect();
-    Ok(Client::builder(&endpoints).timeout(PATIENCE).build()?)
+    Ok(Client::builder(&endpoints).timeout(timeout).build()?)
 }
 
 fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
@@ -135,6 +139,33 @@ fn large_values_are_written_and_read_together_and_a_retry_gets_the_first_answer(
     let read = txn(&mut client, &json!({"ops": gets}))?.json();
     let values = [0, 1, 2, 3].map(|at| read["results"][at]["value"].as_str());
     ensure!(values == [Some(&*large), Some(&*large), Some("1"), None]);
+    Ok(())
+}
+
+#[test]
+fn values_that_are_read_count_towards_the_size_in_whichever_shard() -> Result<()> {
+    let server =
+        crate::with_small_segments(ServerOptions::new()).set("cluster.shards", "8").start()?;
+    let (mut client, large) = (server.client(), "x".repeat(150 << 10));
+    for key in ["a", "b"] {
+        ensure!(client.put(key, large.as_bytes())?.status == 200);
+    }
+    let get = |key| json!({"op": "get", "key": key});
+    assert_refused(
+        &txn(&mut client, &json!({"ops": [get("a"), get("b")]}))?,
+        &json!({"status": 413}),
+    );
+    for key in (0..10).map(|n| n.to_string()) {
+        let refused = txn(&mut client, &json!({"ops": [get("a"), get("b"), put(&key, "")]}))?;
+        assert_refused(&refused, &json!({"status": 413}));
+    }
+    // The shard of `k7` decides.
+    let both = json!({"ops": [get("k4"), put("k7", &large)]});
+    ensure!(client.put("k4", large.as_bytes())?.status == 200);
+    assert_refused(
+        &txn_with(&mut client, ("Idempotency-Key", "k"), &both)?,
+        &json!({"status": 413}),
+    );
     Ok(())
 }
 

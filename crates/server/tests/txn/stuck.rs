@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Cluster, binary, node_id, wait_until};
 use serde_json::json;
 
-use super::{assert_refused, put, txn, txn_with};
+use super::{assert_refused, put, txn};
 use crate::auth::support::PATIENCE;
 
 /// Returns the standard output.
@@ -22,7 +22,7 @@ fn locks(cluster: &Cluster) -> Result<u64> {
 
 /// Each shard has one replica. The first node has a lock on the key that is returned, and the third, which decides, is killed.
 fn with_stuck_lock() -> Result<(Cluster, String)> {
-    let mut cluster = Cluster::start(3, 1, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 1, |_, options| options.set("cluster.shards", "64"))?;
     cluster.await_feature_level()?;
     let mut routes = Vec::new();
     for key in (0..100).map(|n| format!("k{n}")) {
@@ -34,20 +34,25 @@ fn with_stuck_lock() -> Result<(Cluster, String)> {
         |node| routes.iter().filter(move |it| it.1 == node_id(node)).map(|it| it.2.clone());
     let keys = [led_by(0).next(), led_by(1).next(), led_by(2).next_back()].map(Option::unwrap);
     let body = json!({"ops": keys.each_ref().map(|key| put(key, "half"))});
-    // The transaction waits for the second node. It may give its lock up for a moment.
+    // The transaction waits for the second node, and gives its lock up after a while. So its home has to be killed in time.
     cluster.node_mut(1).pause()?;
-    let mut client = cluster.node(2).client();
-    std::thread::scope(|scope| {
-        scope.spawn(|| txn_with(&mut client, ("Ringfort-Timeout-Ms", "60000"), &body).is_err());
-        let is_old = |cluster: &Cluster| {
-            anyhow::Ok(
-                cluster.document(0, "/v1/diagnostics")?["locks"]["oldest"][0]["age_ms"].as_u64()
-                    > Some(2500),
-            )
-        };
-        let locked =
-            wait_until("a lock that stays", PATIENCE, || Ok(is_old(&cluster)?.then_some(())));
-        cluster.kill(2).and(locked)
+    wait_until("a lock that stays", PATIENCE, || {
+        let mut client = cluster.node(2).client();
+        std::thread::scope(|scope| {
+            let asking =
+                scope.spawn(|| println!("{:?}", txn(&mut client, &body).map(|it| it.text())));
+            let ends = || Ok((asking.is_finished() || locks(&cluster)? > 0).then_some(()));
+            wait_until("a lock", PATIENCE, ends).and_then(|()| cluster.kill(2))
+        })?;
+        let age_ms = wait_until("the lock to age or end", PATIENCE, || {
+            let oldest = &cluster.document(0, "/v1/diagnostics")?["locks"]["oldest"][0];
+            Ok(Some(oldest["age_ms"].as_u64()).filter(|age| age.is_none_or(|age| age > 2500)))
+        })?;
+        if age_ms.is_none() {
+            cluster.spawn(2)?;
+            wait_until("its start", PATIENCE, || Ok(cluster.document(2, "/version").ok()))?;
+        }
+        Ok(age_ms)
     })?;
     cluster.node_mut(1).resume()?;
     Ok((cluster, keys[0].clone()))
@@ -72,6 +77,7 @@ fn a_lock_is_shown_and_blocks_its_key_until_its_home_returns() -> Result<()> {
     let stale = client.get(&format!("/v1/kv/{key}?consistency=stale"))?;
     let age: u64 = stale.header("ringfort-staleness-ms").context("no age")?.parse()?;
     ensure!(stale.status == 404 && age > 8000, "{age}");
+    assert_eq!(client.get("/v1/kv?prefix=k")?.status / 100, 5);
     ensure!(client.get("/metrics")?.text().contains("ringfort_txn_locks 1\n"));
     let endpoint = format!("--endpoint=http://127.0.0.1:{}", cluster.node(0).port());
     ensure!(ringfort(&["cluster", "locks", &endpoint])?.contains(&key));

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use ringfort_client::{Client, Error, Increment, Op, Txn};
+use ringfort_testkit::client::{Client, Error, Increment, Op, Txn};
 use ringfort_testkit::{Cluster, Random, seed_from_environment, wait_until};
 use ringfort_types::{Code, Key, Outcome};
 
-use super::{block_on, key, library};
+use super::{block_on, key, library, library_with};
 use crate::routers::number_from_environment;
 
 const CLIENTS: usize = 32;
 const BALANCE: i64 = 100;
+const TIMEOUT: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
@@ -76,7 +77,7 @@ async fn check_sum(client: &Client, bank: &[Key]) -> Result<(), Error> {
 impl Banks {
     async fn work(&self, ports: &[u16], own: usize, mut random: Random) -> Result<()> {
         let (client, count, tally) =
-            (library(ports)?, key(&format!("count/{own}")), &self.tallies[own]);
+            (library_with(ports, TIMEOUT)?, key(&format!("count/{own}")), &self.tallies[own]);
         let mut below = |end: usize| usize::try_from(random.below(end as u64)).unwrap();
         while !self.has_ended.load(Relaxed) {
             let bank = &self.accounts[below(self.accounts.len())];
@@ -85,10 +86,7 @@ impl Banks {
                 [&bank[from], &bank[(from + 1 + below(bank.len() - 1)) % bank.len()], &count];
             let result = match own {
                 CLIENTS => check_sum(&client, bank).await.map(|()| true),
-                _ => {
-                    transfer(&client, keys, i64::try_from(1 + below(30))?, own.is_multiple_of(2))
-                        .await
-                }
+                _ => transfer(&client, keys, i64::try_from(1 + below(30))?, below(2) == 0).await,
             };
             match result {
                 Ok(is_done) => _ = tally.committed.fetch_add(is_done.into(), Relaxed),
@@ -156,7 +154,7 @@ fn transfers_keep_their_sum_and_happen_once() -> Result<()> {
         crate::with_small_segments(options).set("storage.engine", all.as_deref().unwrap_or(own))
     })?;
     cluster.await_feature_level()?;
-    let accounts = 0..number_from_environment("RINGFORT_ACCOUNTS", 10)?;
+    let accounts = 0..number_from_environment("RINGFORT_ACCOUNTS", 100)?;
     let accounts: Vec<_> = accounts.map(|n| key(&format!("account/{n}"))).collect();
     let tallies = (0..=CLIENTS).map(|_| Tally::default()).collect();
     let banks = &Banks {

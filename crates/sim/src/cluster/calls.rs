@@ -78,6 +78,12 @@ pub(super) fn choose_any(
     }
 }
 
+/// The shard of a key.
+pub(super) fn shard_of(key: &str, shards: u32) -> ringfort_types::ShardId {
+    let key = ringfort_types::token_of(ringfort_types::NamespaceId::default(), key.as_bytes());
+    ringfort_types::shard_of_token(key, shards)
+}
+
 /// Whether a call is sent as a transaction. The keys of atomic batches have hash tags.
 fn is_txn(call: &Call) -> bool {
     call.batch == Some(true) && call.operations.iter().any(|(key, _)| !key.starts_with('{'))

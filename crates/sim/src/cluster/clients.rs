@@ -14,10 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfort_check::{Event as Asking, Member, Operation, Outcome};
-use ringfort_types::{NamespaceId, ShardId, shard_of_token};
 
 use super::Run;
 use super::calls;
+pub(super) use super::calls::shard_of;
 use super::clock::nanos;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
@@ -188,12 +188,6 @@ impl Clients {
         };
         self.list.iter().enumerate().filter_map(of).collect()
     }
-}
-
-/// The shard of a key.
-pub(super) fn shard_of(key: &str, shards: u32) -> ShardId {
-    let key = ringfort_types::token_of(NamespaceId::default(), key.as_bytes());
-    shard_of_token(key, shards)
 }
 
 impl Run {

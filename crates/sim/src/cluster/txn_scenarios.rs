@@ -108,7 +108,7 @@ impl Scene {
     fn until(&mut self, holds: impl Fn(&Self) -> bool) {
         let end = self.run.now + PATIENCE;
         while !holds(self) {
-            assert!(self.run.now < end, "the scene does not continue");
+            assert!(self.run.now < end, "the scene does not continue:\n{}", self.run.describe());
             self.run.must_step();
         }
     }
@@ -196,7 +196,28 @@ fn a_deadline_during_the_decision_gives_unknown_and_aborts_nothing() {
         scene.run.await_calls();
         assert_eq!(scene.run.clients.history.last().unwrap().outcome, Outcome::Unknown);
         scene.slow_to_home(0);
+        scene.run.mix.timeout = 50 * SECOND;
+        scene.run.pass(3 * SECOND);
+        scene.single(home.with(Operation::Get));
+        scene.single(other.with(Operation::Get));
     });
+}
+
+#[test]
+fn a_large_write_that_waits_for_a_lock_does_not_hold_back_its_large_decision() {
+    let mut scene = Scene::new(1, None);
+    let home = scene.home.clone();
+    let shard =
+        (0..home.shard.0).map(ShardId).find(|it| scene.run.leader_of(*it) == Some(home.node));
+    let key =
+        (0..).map(|n| format!("t{n}")).find(|key| Some(shard_of(key, SHARDS)) == shard).unwrap();
+    scene.slow_to_home(SLOW);
+    scene.txn([(key.clone(), put(20, None)), home.with(put(400_000, None))]);
+    scene.run.pass(10 * MILLI);
+    scene.send(home.node, vec![(key, put(1_100_000, None))], false);
+    scene.run.pass(3 * SECOND);
+    assert!(!scene.run.clients.is_busy());
+    assert!(scene.passes());
 }
 
 /// Jepsen found that jetcd applied transactions twice. Here the answer is lost with the home's leader, in each phase.
@@ -250,7 +271,9 @@ fn a_shard_moves_with_its_locks() {
     assert!(matches!(scene.run.clients.history.last().unwrap().outcome, Outcome::Written { .. }));
     scene.run.power_off(home.node);
     scene.run.pass(15 * SECOND);
-    scene.run.command(Command::Drain(id(other.node))).unwrap();
+    for node in [home.node, other.node] {
+        scene.run.command(Command::Drain(id(node))).unwrap();
+    }
     scene.until(|scene| scene.run.leader_of(other.shard) == Some(0));
     assert_eq!(scene.locks(), 1);
     scene.run.power_on(home.node);

@@ -14,68 +14,24 @@
 mod plan;
 mod resolver;
 mod run;
+mod sent;
+mod turn;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::{Code, Context, Refusal, RequestResult, Stages, TxnId, TxnRequest};
-use ringfort_types::{Monotonic, ShardId};
+use ringfort_request::{Code, Refusal, RequestResult, Stages};
+use ringfort_types::Monotonic;
 
 use super::layout::Layout;
-use crate::guard::NodeGuards;
 use crate::worker::{Arrived, TxnAccess, WorkerConfig};
 use plan::Plan;
-use resolver::{Errand, Resolver};
+use resolver::Resolver;
 use run::Run;
-
-/// Identifies a request to a shard.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Sent {
-    /// For the part of a transaction at this position.
-    Part(Ticket, usize),
-    Errand(Errand),
-}
-
-/// The requests to send.
-type Requests = Vec<(Sent, Context, TxnRequest)>;
-
-/// Counters of a worker's transactions since its start.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TxnStats {
-    /// Attempts that met a lock, and were repeated shard by shard.
-    pub contended: u64,
-    /// Transactions that only read, and had to take locks.
-    pub locking_reads: u64,
-    /// Locks that were dropped after an inquiry, because their coordinator had not ended them.
-    pub orphans: u64,
-}
-
-/// Where attempts begin and end.
-trait Homes {
-    fn begin_attempt(&mut self, home: ShardId) -> Option<TxnId>;
-    fn end_attempt(&mut self, id: TxnId);
-}
-
-impl<W> Homes for TxnAccess<'_, W> {
-    fn begin_attempt(&mut self, home: ShardId) -> Option<TxnId> {
-        TxnAccess::begin_attempt(self, home)
-    }
-
-    fn end_attempt(&mut self, id: TxnId) {
-        TxnAccess::end_attempt(self, id);
-    }
-}
-
-/// What a transaction acts on.
-struct Turn<'a> {
-    now: Monotonic,
-    homes: &'a mut dyn Homes,
-    resolver: &'a mut Resolver,
-    requests: &'a mut Requests,
-    stats: &'a mut TxnStats,
-    guards: NodeGuards,
-    answer_bytes_max: usize,
-}
+use sent::Requests;
+pub(super) use sent::Sent;
+pub use turn::TxnStats;
+use turn::{TOO_MANY, Turn};
 
 #[derive(Debug)]
 pub(super) struct Transactions {
@@ -83,6 +39,7 @@ pub(super) struct Transactions {
     config: WorkerConfig,
     /// Limited in number by the worker's requests.
     running: BTreeMap<Ticket, Run>,
+    /// Of their keys, and of the values that they write or have read.
     bytes: usize,
     resolver: Resolver,
     results: VecDeque<(Sent, RequestResult)>,
@@ -134,11 +91,10 @@ impl Transactions {
         while let Some(Arrived { ticket, context, txn, is_remembered }) = worker.poll_arrived() {
             let plan = Plan::new(self.layout, txn.operations, &txn.identity);
             if self.bytes > 0 && self.bytes + plan.bytes > self.config.unapplied_bytes_max {
-                let detail = "too many transactions are under way on this worker";
                 worker.answer(
                     ticket,
                     Stages::default(),
-                    Err(Refusal::not_applied(Code::Overloaded, detail)),
+                    Err(Refusal::not_applied(Code::Overloaded, TOO_MANY)),
                 );
                 continue;
             }
@@ -166,12 +122,19 @@ impl Transactions {
         requests: &mut Requests,
         input: impl FnOnce(&mut Run, &mut Turn<'_>) -> Option<RequestResult>,
     ) {
+        let WorkerConfig { guards, answer_bytes_max, unapplied_bytes_max, .. } = self.config;
+        let is_alone = self.running.len() == 1;
+        let room =
+            if is_alone { usize::MAX } else { unapplied_bytes_max.saturating_sub(self.bytes) };
         let Some(run) = self.running.get_mut(&ticket) else { return };
-        let WorkerConfig { guards, answer_bytes_max, .. } = self.config;
         let (resolver, stats) = (&mut self.resolver, &mut self.stats);
         let mut turn =
-            Turn { now, homes: worker, resolver, requests, stats, guards, answer_bytes_max };
-        let Some(answer) = input(run, &mut turn) else { return };
+            Turn { now, homes: worker, resolver, requests, stats, guards, answer_bytes_max, room };
+        self.bytes -= run.read_bytes();
+        let Some(answer) = input(run, &mut turn) else {
+            self.bytes += run.read_bytes();
+            return;
+        };
         worker.answer(ticket, run.stages(now), answer);
         self.bytes -= run.plan.bytes;
         self.running.remove(&ticket);

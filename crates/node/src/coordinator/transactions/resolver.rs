@@ -10,7 +10,7 @@ use ringfort_replica::Replica;
 use ringfort_request::{Context, Identity, Principal, Trace, TxnId, TxnRequest, TxnStep};
 use ringfort_types::{Monotonic, ShardId};
 
-use super::{Requests, Sent};
+use super::sent::{Errand, Requests, Sent};
 use crate::guard::{NodeGuard, NodeGuards};
 
 /// A shard asks about a lock of this age.
@@ -22,16 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const ERRANDS_MAX: usize = 1024;
 /// The name under which errands are sent. No user can have it.
 const PRINCIPAL: &str = "(transactions)";
-
-/// A request of the resolver.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::coordinator) enum Errand {
-    Commit(TxnId),
-    /// About the lock in a shard.
-    Inquiry(TxnId, ShardId),
-    /// Its failure is made up for by a later survey.
-    Other,
-}
 
 /// The requests for one record that have no result yet.
 #[derive(Debug)]

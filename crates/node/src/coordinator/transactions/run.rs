@@ -21,7 +21,8 @@ use ringfort_retry::NO_LEADER;
 use ringfort_types::{Monotonic, Outcome, ShardId, Version};
 
 use super::plan::Plan;
-use super::{Sent, Turn};
+use super::sent::Sent;
+use super::turn::{TOO_MANY, Turn};
 use crate::guard::NodeGuard;
 use crate::pending::failure_of;
 
@@ -66,6 +67,8 @@ pub(super) struct Run {
     misses: u32,
     began: Monotonic,
     decided: Option<Monotonic>,
+    /// What the other shards have read for the decision.
+    decided_bytes: usize,
 }
 
 impl Run {
@@ -85,6 +88,7 @@ impl Run {
             misses: 0,
             began: now,
             decided: None,
+            decided_bytes: 0,
         }
     }
 
@@ -127,7 +131,7 @@ impl Run {
             let (id, locks, others) = (*id, std::mem::take(locks), std::mem::take(others));
             return self.handle_decided(turn, id, &locks, others, result);
         }
-        let vote = self.vote_of(part, result);
+        let vote = self.vote_of(part, result).and_then(|vote| self.admit(turn, vote));
         if let (Phase::Prepare(id), true) =
             (&self.phase, self.waits && vote.is_ok() && part + 1 < self.votes.len())
         {
@@ -186,7 +190,7 @@ impl Run {
     }
 
     /// The answers of all shards that were asked, or the refusal that says most.
-    fn take_votes(&mut self, turn: &Turn<'_>) -> Result<Vec<Vote>, Refusal> {
+    fn take_votes(&mut self) -> Result<Vec<Vote>, Refusal> {
         let votes = std::mem::replace(&mut self.votes, vec![None; self.plan.parts.len()]);
         let refusals = votes.iter().flatten().filter_map(|vote| vote.as_ref().err());
         let rank = |refusal: &&Refusal| {
@@ -196,22 +200,38 @@ impl Run {
         if let Some(refusal) = refusals.min_by_key(rank) {
             return Err(refusal.clone());
         }
-        let votes: Vec<_> = votes.into_iter().flatten().flatten().collect();
-        let values = votes.iter().flat_map(|vote| &vote.results);
-        let bytes = values
-            .map(|done| if let Done::Got(Some(found)) = done { found.value.len() } else { 0 });
-        if bytes.sum::<usize>() > turn.answer_bytes_max {
-            return Err(Refusal::new(
-                Code::TooLarge,
-                "the values that the transaction reads exceed limits.max_request_bytes",
-            ));
+        Ok(votes.into_iter().flatten().flatten().collect())
+    }
+
+    /// The size of the values that it holds.
+    pub(super) fn read_bytes(&self) -> usize {
+        match &self.phase {
+            Phase::ReadAgain(votes) => read_bytes(votes),
+            Phase::Decide(..) => self.decided_bytes,
+            _ => read_bytes(self.votes.iter().flatten().flatten()),
         }
-        Ok(votes)
+    }
+
+    /// Replaces a vote by a refusal if there is no room for its values.
+    fn admit(&self, turn: &Turn<'_>, vote: Vote) -> Result<Vote, Refusal> {
+        match read_bytes([&vote]) {
+            0 => Ok(vote),
+            bytes if self.read_bytes() + bytes > turn.answer_bytes_max => Err(too_large()),
+            bytes if bytes > turn.room => Err(Refusal::new(Code::Overloaded, TOO_MANY)),
+            _ => Ok(vote),
+        }
     }
 
     /// Ends the transaction without a decision.
     fn refuse(&self, refusal: Refusal) -> RequestResult {
-        Err(Refusal { outcome: Some(Outcome::NotApplied), ..self.plan.refusal(refusal) })
+        let mut refusal = self.plan.refusal(refusal);
+        // A step may still take effect, but the transaction will not.
+        if refusal.outcome.replace(Outcome::NotApplied) == Some(Outcome::Unknown) {
+            refusal.detail =
+                "a shard of the transaction has not answered in time, or has lost its leader"
+                    .into();
+        }
+        Err(refusal)
     }
 
     fn lost_home(&self) -> Option<RequestResult> {
@@ -236,7 +256,7 @@ impl Run {
     ) -> Option<RequestResult> {
         let is_enough =
             self.plan.parts.len() == 1 || !turn.guards.has(NodeGuard::SnapshotsReadTwice);
-        let unchanged = match (self.take_votes(turn), first) {
+        let unchanged = match (self.take_votes(), first) {
             (Ok(votes), None) if is_enough => Some(votes),
             (Ok(votes), None) => {
                 for (part, vote) in votes.iter().enumerate() {
@@ -307,7 +327,12 @@ impl Run {
             .filter(|(_, vote)| vote.as_ref().is_some_and(may_hold))
             .map(|(part, _)| part.shard)
             .collect();
-        let refusal = match self.take_votes(turn) {
+        let written: usize = self.plan.parts[0].operations.iter().map(Operation::value_bytes).sum();
+        let refusal = match self.take_votes() {
+            // Both may be in one entry.
+            Ok(votes) if read_bytes(&votes) > turn.answer_bytes_max.saturating_sub(written) => {
+                too_large()
+            }
             Ok(votes) => return self.commit(turn, id, &holders, votes),
             Err(refusal) => refusal,
         };
@@ -354,6 +379,7 @@ impl Run {
         }
         let locks =
             holders.iter().zip(&votes).map(|(shard, vote)| (*shard, vote.numbers[0])).collect();
+        self.decided_bytes = read_bytes(&votes);
         let results = votes.into_iter().flat_map(|vote| vote.results).collect();
         // Only an answer that is remembered has to go through the home's log.
         let (logged, kept) = if self.plan.identity == Identity::None {
@@ -374,7 +400,8 @@ impl Run {
     ) -> Option<RequestResult> {
         (self.phase, self.decided) =
             (Phase::Decide(id, locks.clone().unwrap_or_default(), kept), Some(turn.now));
-        let decision = Decision { id, fingerprint: self.plan.fingerprint, locks, others };
+        let (fingerprint, read_bytes) = (self.plan.fingerprint, self.decided_bytes);
+        let decision = Decision { id, fingerprint, locks, others, read_bytes };
         self.send(turn, 0, TxnStep::Decide(decision), self.plan.parts[0].operations.clone());
         None
     }
@@ -416,6 +443,18 @@ impl Run {
             Err(refusal) => Some(Err(self.plan.refusal(refusal))),
         }
     }
+}
+
+fn read_bytes<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> usize {
+    let of = |done: &Done| if let Done::Got(Some(found)) = done { found.value.len() } else { 0 };
+    votes.into_iter().flat_map(|vote| &vote.results).map(of).sum()
+}
+
+fn too_large() -> Refusal {
+    Refusal::new(
+        Code::TooLarge,
+        "with the values that it reads, the transaction exceeds limits.max_request_bytes",
+    )
 }
 
 /// The version that a get or a check has seen, or a number behind the results.

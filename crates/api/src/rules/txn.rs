@@ -38,7 +38,8 @@ pub(crate) fn join(
 ) -> Result<Vec<Operation>, Refusal> {
     let mut keys = HashSet::new();
     if let Some(position) = operations.iter().position(|operation| !keys.insert(operation.key())) {
-        let detail = "an earlier operation has the same key; in a transaction a key has one";
+        let detail =
+            "an earlier operation has the same key; a transaction has one operation for each key";
         return Err(invalid(format!("ops[{position}]: {detail}")));
     }
     keys.extend(checks.iter().map(Operation::key));

@@ -155,7 +155,8 @@ impl<W> Worker<W> {
         if !self.large.keys.is_empty() && command.operations.iter().any(touched) {
             return true;
         }
-        if self.lacks_room(now, command.group, growth_of(command.operations)) {
+        let growth = growth_of(&self.replicas, command.group, command.operations, command.step);
+        if self.lacks_room(now, command.group, growth) {
             return true;
         }
         let is_large = value_bytes(command.operations) > self.config.limits.bulk_write_bytes;
@@ -222,7 +223,8 @@ impl<W> Worker<W> {
         let mut held: BTreeMap<GroupId, BTreeSet<Key>> = BTreeMap::new();
         let mut position = 0;
         while let Some(next) = self.large.queue.get(position) {
-            let (group, growth) = (next.group, growth_of(&next.operations));
+            let group = next.group;
+            let growth = growth_of(&self.replicas, group, &next.operations, next.step.as_ref());
             let is_behind = held.get(&group).is_some_and(|keys| next.touches(group, keys));
             if is_behind || self.lacks_room(now, group, growth) {
                 let operations = self.large.queue[position].operations.iter();

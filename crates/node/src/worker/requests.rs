@@ -2,11 +2,10 @@
 
 use std::borrow::Cow;
 
-use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_replica::ReadResult;
+use ringfort_replica::Submitted;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_replica::{Replica, Submitted};
 use ringfort_request::{
     Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Step,
     TxnStep, Write,
@@ -16,6 +15,7 @@ use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_tok
 
 use super::admission::Full;
 use super::large::Command;
+use super::replicas::Replicas;
 use super::request_table::Wanted;
 use super::{TxnAccess, Waiter, Worker};
 use crate::guard::NodeGuard;
@@ -284,12 +284,9 @@ impl<W> Worker<W> {
             .get(group)
             .map_err(|refusal| refused(kind, refusal.code, refusal.detail))?;
         let engine = self.replicas.engine.as_ref();
-        let growth = growth_of(operations) + rewritten(&open.replica, engine, operations);
-        // A prepared value is stored twice: in its lock, and when that ends.
-        let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
+        let growth = growth_of(&self.replicas, group, operations, step);
         let elsewhere =
             step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
-        let growth = copies * growth + elsewhere as u64;
         let configuration = || Some(open.replica.configuration());
         let full = self.disk.full_for(self.config.node, group, configuration, growth);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
@@ -363,11 +360,21 @@ impl<W> Worker<W> {
 }
 
 /// Bytes that a command's writes add to a store.
-pub(super) fn growth_of(operations: &[Operation]) -> u64 {
+pub(super) fn growth_of(
+    replicas: &Replicas,
+    group: GroupId,
+    operations: &[Operation],
+    step: Option<&TxnStep>,
+) -> u64 {
+    let engine = replicas.engine.as_ref();
     let of = |operation: &Operation| {
         let value = match operation {
             Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
+            // An engine on disk stores the value again, with its new deadline.
+            Operation::Expire { key, .. } if engine.blocks() => {
+                replicas.get(group).map_or(0, |open| open.replica.value_bytes(engine, key))
+            }
             Operation::Expire { .. } => 0,
             Operation::Get { .. }
             | Operation::Check { .. }
@@ -378,14 +385,9 @@ pub(super) fn growth_of(operations: &[Operation]) -> u64 {
         };
         growth((operation.key().as_bytes().len() + value) as u64)
     };
-    operations.iter().map(of).sum()
-}
-
-/// Bytes that an engine on disk needs to store present values again, with other deadlines.
-fn rewritten(replica: &Replica, engine: &dyn StorageEngine, operations: &[Operation]) -> u64 {
-    let expires =
-        operations.iter().filter(|it| matches!(it, Operation::Expire { .. }) && engine.blocks());
-    expires.map(|expire| growth(replica.value_bytes(engine, expire.key()) as u64)).sum()
+    // A prepared value is stored twice: in its lock, and when that ends.
+    let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
+    copies * operations.iter().map(of).sum::<u64>()
 }
 
 /// A refusal of a command that was not enqueued.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::http::{HttpClient, Response};
 use ringfort_testkit::{Cluster, Random, Server, ServerOptions, ShimOptions, Tmpfs, wait_until};
+use serde_json::json;
 
+use crate::auth::support::send;
 use crate::{skip, with_small_segments};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -192,6 +194,27 @@ fn a_full_disk_evicts_with_the_engine_in_memory() -> Result<()> {
 #[test]
 fn a_full_disk_evicts_with_an_engine_on_disk() -> Result<()> {
     on_a_small_disk("lsm")
+}
+
+/// A prepare needs room for two copies of its values, and waits for all of it.
+#[test]
+fn transactions_wait_for_room_like_puts() -> Result<()> {
+    let options = evicting(ServerOptions::new()).set("limits.memory_bytes", "112MiB");
+    let server = options.set("cluster.shards", "16").start()?;
+    let mut writer = Writer::new(&server, 0);
+    let value = "v".repeat(100_000);
+    for round in 0..250 {
+        let put =
+            |n| json!({"op": "put", "key": format!("{round}/{n}"), "value": value, "ttl": "1h"});
+        let ops: Vec<_> = (0..4).map(put).collect();
+        let response = wait_until("an answer other than 429", PATIENCE, || {
+            let response = send(&mut writer.http, "POST", "/v1/txn", &json!({"ops": ops}))?;
+            Ok((response.status != 429).then_some(response))
+        })?;
+        ensure!(response.status == 200, "round {round}: {}", response.text());
+    }
+    ensure!(metric(&server, "ringfort_keys_evicted_total")? > 0);
+    Ok(())
 }
 
 /// Only the small node is set to evict. The others lead most shards, and have memory to spare.

@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::http::{HttpClient, Request, Response};
 use ringfort_testkit::{Server, ServerOptions, wait_until};
 use ringfort_types::FullMemory;
+use serde_json::json;
 
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 192 * MIB;
@@ -104,6 +105,20 @@ fn delete(client: &mut HttpClient, numbers: impl IntoIterator<Item = u32>) -> Re
     Ok(())
 }
 
+/// Transactions that only read and delete need no room, whichever shard decides them.
+fn read_and_delete(client: &mut HttpClient) -> Result<()> {
+    for number in 0..6 {
+        let ops =
+            [json!({"op": "get", "key": key(number)}), json!({"op": "delete", "key": "absent"})];
+        let (identity, body) = (number.to_string(), json!({"ops": ops}).to_string());
+        let headers = &[("content-type", "application/json"), ("idempotency-key", &identity)];
+        let request = Request { method: "POST", target: "/v1/txn", headers, body: body.as_bytes() };
+        let response = client.send(&request)?;
+        ensure!(response.status == 200, "{} {}", response.status, response.text());
+    }
+    Ok(())
+}
+
 /// Waits until a put is accepted.
 fn await_memory(client: &mut HttpClient, number: u32) -> Result<()> {
     wait_until("puts to be accepted again", PATIENCE, || {
@@ -144,6 +159,7 @@ fn run(server: &mut Server) -> Result<()> {
     for number in [0, 1, stored - 1] {
         expect_value(&mut client, number)?;
     }
+    read_and_delete(&mut client)?;
     expect_below(server, LIMIT)?;
 
     // A start needs no more memory, and continues in the same state.

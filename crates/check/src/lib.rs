@@ -29,6 +29,8 @@
 //!
 //! A key that is incremented repeats its values, so it has other rules: see `counters`.
 //!
+//! What watchers and consumers got is checked apart: see [`check_watches`] and [`check_deliveries`].
+//!
 //! # Requirements
 //! No value is put twice on the same key, so each value identifies its put. All times are from one clock. The history contains all
 //! writes of its keys.
@@ -38,9 +40,11 @@ mod attempts;
 mod counters;
 mod cycles;
 mod decide;
+mod deliveries;
 mod dependencies;
 mod event;
 mod facts;
+mod guarantee;
 mod history;
 mod joined;
 mod problem;
@@ -49,14 +53,18 @@ mod search;
 mod state;
 mod transactions;
 mod tried;
+mod watches;
 mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use anomalies::Anomaly;
+pub use deliveries::{Ack, Delivery, check_deliveries};
 pub use event::{Condition, Event, Member, Operation, Outcome};
+pub use guarantee::{Breach, Guarantee};
 pub use history::{HistoryError, read_history, write_history};
 pub use report::{Report, Rule, Verdict, Violation};
+pub use watches::{Line, Watched, check_watches};
 
 use facts::Fact;
 

@@ -1,0 +1,49 @@
+//! The guarantees of watches and streams, by name.
+
+/// A guarantee, as in the manual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Guarantee {
+    /// Within a connection, the changes of a key come once, and in the order of their versions.
+    Ordered,
+    /// No change is skipped, and the state has every key.
+    Complete,
+    /// No change is skipped between two connections.
+    Resumable,
+    /// What was acknowledged before the time of a progress has come before it.
+    Progress,
+    /// A change has the value that was written with its version.
+    Genuine,
+    /// A consumer finishes each message.
+    AtLeastOnce,
+    /// A message is delivered again only after its lease, and not after its acknowledgement.
+    Leased,
+}
+
+impl Guarantee {
+    /// Its name in reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ordered => "ordered",
+            Self::Complete => "complete",
+            Self::Resumable => "resumable",
+            Self::Progress => "progress",
+            Self::Genuine => "genuine",
+            Self::AtLeastOnce => "at_least_once",
+            Self::Leased => "leased",
+        }
+    }
+
+    pub(crate) fn broken(self, what: String) -> Result<(), Breach> {
+        Err(Breach { guarantee: self, what })
+    }
+}
+
+/// A guarantee was not kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Breach {
+    /// Which one.
+    pub guarantee: Guarantee,
+    /// What was observed.
+    pub what: String,
+}

@@ -117,6 +117,23 @@ def transaction(kv: KVStub) -> None:
         kv.Delete(kv_pb2.DeleteRequest(key=key), timeout=TIMEOUT)
 
 
+def watch(kv: KVStub) -> None:
+    """Watches a prefix, and resumes with a token."""
+    request = kv_pb2.WatchRequest(prefix=b"tour/flags/", start="state")
+    first = kv.Watch(request, timeout=TIMEOUT)
+    token = next(line for line in first if line.type == line.TYPE_CURRENT).token
+    first.cancel()
+    kv.Put(kv_pb2.PutRequest(key=b"tour/flags/dark", value=b"on"), timeout=TIMEOUT)
+    kv.Delete(kv_pb2.DeleteRequest(key=b"tour/flags/dark"), timeout=TIMEOUT)
+
+    request.start = token
+    resumed = kv.Watch(request, timeout=TIMEOUT)
+    changes = (line for line in resumed if line.type != line.TYPE_PROGRESS)
+    put, delete = next(changes), next(changes)
+    resumed.cancel()
+    print("watched:", put.key, put.value, kv_pb2.WatchResponse.Type.Name(delete.type))
+
+
 def folders(kv: KVStub) -> None:
     """Lists the first level of all keys, and counts the keys of each folder."""
     page = kv.List(kv_pb2.ListRequest(delimiter=b"/", end=b"u"), timeout=TIMEOUT)
@@ -215,6 +232,7 @@ def main() -> None:
         counters(kv)
         safe_retries(kv)
         transaction(kv)
+        watch(kv)
         folders(kv)
         many_keys(kv)
         administration(ClusterStub(channel))

@@ -185,7 +185,7 @@ impl<'a> Access<'a> {
         self.notes.map(|notes| notes.onward_trace(is_given, has_span)).unwrap_or_default()
     }
 
-    fn note_subject(&self, subject: Subject) {
+    pub(crate) fn note_subject(&self, subject: Subject) {
         if let Some(notes) = self.notes {
             notes.subject.set(subject);
         }

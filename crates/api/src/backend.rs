@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Get, Got, Limits,
-    List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan, SettingsUpdate, Stages,
-    Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
+    Limits, List, Messages, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan,
+    SettingsUpdate, Stages, StreamRead, Watch, WatchBatch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -55,13 +55,23 @@ pub enum OperationKind {
     Batch,
     /// A transaction.
     Txn,
+    /// A watch or a subscription, until its first line.
+    Watch,
+    /// A message to a channel.
+    Publish,
+    /// A message to a stream.
+    Append,
+    /// Any other request for a stream, unless it waits.
+    Stream,
+    /// A read or a claim that may wait for a message.
+    Wait,
     /// Cluster routes, health, metrics, documents, and whatever has no route.
     Other,
 }
 
 impl OperationKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 16] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -72,6 +82,11 @@ impl OperationKind {
         Self::DeleteRange,
         Self::Batch,
         Self::Txn,
+        Self::Watch,
+        Self::Publish,
+        Self::Append,
+        Self::Stream,
+        Self::Wait,
         Self::Other,
     ];
 
@@ -89,6 +104,11 @@ impl OperationKind {
             Self::DeleteRange => "delete_range",
             Self::Batch => "batch",
             Self::Txn => "txn",
+            Self::Watch => "watch",
+            Self::Publish => "publish",
+            Self::Append => "append",
+            Self::Stream => "stream",
+            Self::Wait => "wait",
             Self::Other => "other",
         }
     }
@@ -166,6 +186,26 @@ pub trait Keys: Serving {
         delete: DeleteRange,
     ) -> impl Future<Output = Result<RangeDeleted, Refusal>>;
 
+    /// Opens a watch.
+    fn watch(
+        &self,
+        _context: &Context,
+        _watch: &Watch,
+    ) -> impl Future<Output = Result<Box<dyn Watching>, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
+    /// Reads a stream, and waits up to this time for something new. A router relays such requests instead.
+    fn read_stream(
+        &self,
+        _context: &Context,
+        _name: &Key,
+        _read: StreamRead,
+        _wait: Duration,
+    ) -> impl Future<Output = Result<Messages, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
     /// The stages of the call that has just returned. The caller must not wait in between, or another request of the thread replaces them.
     fn take_stages(&self) -> Stages {
         Stages::default()
@@ -175,6 +215,19 @@ pub trait Keys: Serving {
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
         Box::new(Pages { backend: self, scan })
     }
+}
+
+fn no_shards() -> Refusal {
+    Refusal::new(
+        Code::Unavailable,
+        "this node serves no shard yet: try again later, or use another node",
+    )
+}
+
+/// A watch at a backend. It is closed when it is dropped.
+pub trait Watching {
+    /// Returns the next lines, within a few seconds. It must not be called after an end.
+    fn next(&mut self) -> LocalFuture<'_, WatchBatch>;
 }
 
 /// A stream at a backend. It opens with the first call of `next`, and is cancelled when it is dropped.

@@ -3,6 +3,7 @@
 
 mod access;
 mod backend;
+mod consumers;
 pub mod diagnostics;
 mod grpc;
 pub mod health;
@@ -15,11 +16,13 @@ mod resources;
 mod rules;
 mod upstream;
 mod walks;
+mod watcher;
+mod watchers;
 
 pub use access::Permission;
 pub use backend::{
     Administration, Backend, ClusterUpdate, Keys, MetricsFormat, Observation, OperationKind,
-    Serving, Stream,
+    Serving, Stream, Watching,
 };
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::request::parse_txn_file;
@@ -33,3 +36,4 @@ pub use report::{
 pub use resources::{Resources, Room};
 pub use rules::cursor::key_of_cursor;
 pub use upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS, LocalFuture, Upstream, refusal_of};
+pub use watchers::Watchers;

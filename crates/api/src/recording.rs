@@ -52,7 +52,9 @@ impl<B: Serving> Recording<'_, B> {
     fn end(&self, ending: Ending) {
         let (notes, elapsed) = (self.notes, ending.at.since(self.arrived));
         let is_logged = tracing::enabled!(target: TARGET, tracing::Level::DEBUG);
-        let has_keys = self.progress.kind.get() != OperationKind::Other;
+        // A request that waits on purpose is not slow.
+        let has_keys =
+            !matches!(self.progress.kind.get(), OperationKind::Other | OperationKind::Wait);
         let is_failed = ending.status == CANCELLED || notes.failure.borrow().is_some();
         let is_kept = has_keys && notes.recorder.wants(ending.at, elapsed, is_failed);
         let traced = notes.recorder.diagnostics.tracing.as_ref().filter(|_| has_keys).and_then(
@@ -87,6 +89,9 @@ impl<B: Serving> Recording<'_, B> {
                 OperationKind::DeleteRange => "/v1/delete",
                 OperationKind::Batch => "/v1/batch",
                 OperationKind::Txn => "/v1/txn",
+                OperationKind::Watch => "/v1/watch",
+                OperationKind::Publish => "/v1/channels/{name}",
+                OperationKind::Append | OperationKind::Stream => "/v1/streams/{name}",
                 OperationKind::Increment => "/v1/increment/{key}",
                 OperationKind::Expire => "/v1/expire/{key}",
                 _ => "/v1/kv/{key}",

@@ -1,6 +1,7 @@
 //! What the API of a router needs from its backend, and what a node offers to routers.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -24,12 +25,13 @@ pub trait Upstream {
     /// Brings the accounts of the backend's authenticator up to date, if a node answers well before the deadline.
     fn refresh_accounts(&self, deadline: Monotonic) -> LocalFuture<'_, ()>;
 
-    /// Has this node answer a request, or else any.
+    /// Has this node answer a request, or else any. The node may wait for so long besides, which the deadline includes.
     fn relay<'a>(
         &'a self,
         context: &'a Context,
         node: Option<&'a NodeId>,
         request: Request<Bytes>,
+        wait: Duration,
     ) -> LocalFuture<'a, Result<Response<Bytes>, Refusal>>;
 }
 

@@ -6,6 +6,7 @@ use ringfort_api::{BuildInfo, HttpOptions, OPENAPI, Permission, ROUTES};
 use ringfort_request::{Code, Refusal};
 use serde_json::{Value, json};
 
+use crate::asked::ASKED;
 use crate::client::{Answer, House, run};
 use crate::fake::Mood;
 
@@ -201,176 +202,6 @@ fn the_document_has_every_code_and_every_reference_leads_somewhere() {
     }
 }
 
-/// Requests that lead to every status that a route and method can answer with, besides what the backend refuses.
-const ASKED: &[(&str, &str, &str, &str, &str)] = &[
-    ("/v1/kv/{key}", "GET", "/v1/kv/a?consistency=stale", "", ""),
-    ("/v1/kv/{key}", "GET", "/v1/kv/a?consistency=stale", "If-None-Match: *\r\n", ""),
-    ("/v1/kv/{key}", "GET", "/v1/kv/a?consistency=stale", "If-Match: \"1\"\r\n", ""),
-    ("/v1/kv/{key}", "GET", "/v1/kv/absent?consistency=stale", "", ""),
-    ("/v1/kv/{key}", "GET", "/v1/kv/LONG", "", ""),
-    ("/v1/kv/{key}", "PUT", "/v1/kv/a", "", "1"),
-    ("/v1/kv/{key}", "PUT", "/v1/kv/LONG", "", "1"),
-    ("/v1/kv/{key}", "PUT", "/v1/kv/a", "Content-Encoding: gzip\r\n", "1"),
-    ("/v1/kv/{key}", "DELETE", "/v1/kv/a", "", ""),
-    ("/v1/kv/{key}", "DELETE", "/v1/kv/LONG", "", ""),
-    ("/v1/increment/{key}", "POST", "/v1/increment/a", "", ""),
-    ("/v1/increment/{key}", "POST", "/v1/increment/a", "", "{}"),
-    ("/v1/increment/{key}", "POST", "/v1/increment/LONG", "", ""),
-    ("/v1/expire/{key}", "POST", "/v1/expire/a?ttl=1s", "", ""),
-    ("/v1/expire/{key}", "POST", "/v1/expire/a?ttl=1s", "", "{}"),
-    ("/v1/expire/{key}", "POST", "/v1/expire/LONG?ttl=1s", "", ""),
-    ("/v1/kv", "GET", "/v1/kv?keys_only=true&consistency=stale", "", ""),
-    ("/v1/kv", "GET", "/v1/kv?prefix=LONG", "", ""),
-    ("/v1/count", "GET", "/v1/count?consistency=stale", "", ""),
-    ("/v1/count", "GET", "/v1/count?prefix=LONG", "", ""),
-    (
-        "/v1/batch",
-        "POST",
-        "/v1/batch",
-        "Content-Type: application/json\r\n",
-        "{\"ops\":[{\"op\":\"get\",\"key\":\"a\"}]}",
-    ),
-    (
-        "/v1/batch",
-        "POST",
-        "/v1/batch",
-        "Content-Type: application/json\r\n",
-        "{\"ops\":[{\"op\":\"get\",\"key\":\"LONG\"}]}",
-    ),
-    ("/v1/batch", "POST", "/v1/batch", "", "{}"),
-    (
-        "/v1/txn",
-        "POST",
-        "/v1/txn",
-        "Content-Type: application/json\r\n",
-        r#"{"ops":[{"op":"get","key":"a"}]}"#,
-    ),
-    (
-        "/v1/txn",
-        "POST",
-        "/v1/txn",
-        "Content-Type: application/json\r\n",
-        r#"{"checks":[{"key":"z","if_version":9}]}"#,
-    ),
-    (
-        "/v1/txn",
-        "POST",
-        "/v1/txn",
-        "Content-Type: application/json\r\n",
-        r#"{"ops":[{"op":"get","key":"LONG"}]}"#,
-    ),
-    ("/v1/txn", "POST", "/v1/txn", "", "{}"),
-    (
-        "/v1/delete",
-        "POST",
-        "/v1/delete",
-        "Content-Type: application/json\r\n",
-        "{\"prefix\":\"z\"}",
-    ),
-    (
-        "/v1/delete",
-        "POST",
-        "/v1/delete",
-        "Content-Type: application/json\r\n",
-        "{\"prefix\":\"LONG\"}",
-    ),
-    ("/v1/delete", "POST", "/v1/delete", "", "{}"),
-    ("/v1/sessions", "POST", "/v1/sessions", "", ""),
-    ("/v1/sessions", "POST", "/v1/sessions", "Content-Type: application/json\r\n", "LONG"),
-    ("/v1/cluster", "GET", "/v1/cluster", "", ""),
-    ("/v1/cluster/nodes", "GET", "/v1/cluster/nodes", "", ""),
-    ("/v1/cluster/shards", "GET", "/v1/cluster/shards", "", ""),
-    ("/v1/cluster/shards", "GET", "/v1/cluster/shards", "If-None-Match: *\r\n", ""),
-    ("/v1/diagnostics", "GET", "/v1/diagnostics?full=true", "", ""),
-    ("/v1/diagnostics", "GET", "/v1/diagnostics?node=other", "", ""),
-    ("/v1/cluster/map", "GET", "/v1/cluster/map", "", ""),
-    ("/v1/cluster/map", "GET", "/v1/cluster/map", "If-None-Match: *\r\n", ""),
-    ("/v1/cluster/route", "GET", "/v1/cluster/route?key=a", "", ""),
-    ("/v1/cluster/route", "GET", "/v1/cluster/route?key=LONG", "", ""),
-    ("/v1/cluster/nodes/{id}", "DELETE", "/v1/cluster/nodes/a", "", ""),
-    ("/v1/cluster/nodes/{id}", "DELETE", "/v1/cluster/nodes/a?dry_run=true", "", ""),
-    ("/v1/cluster/nodes/{id}/drain", "DELETE", "/v1/cluster/nodes/a/drain", "", ""),
-    ("/v1/cluster/nodes/{id}/drain", "DELETE", "/v1/cluster/nodes/a/drain?dry_run=true", "", ""),
-    (
-        "/v1/cluster/nodes/{id}/drain",
-        "POST",
-        "/v1/cluster/nodes/a/drain?dry_run=true",
-        "Content-Type: application/json\r\n",
-        "",
-    ),
-    (
-        "/v1/cluster/nodes/{id}",
-        "PATCH",
-        "/v1/cluster/nodes/a",
-        "Content-Type: application/json\r\n",
-        "{\"zone\":\"z\"}",
-    ),
-    (
-        "/v1/cluster/nodes/{id}",
-        "PATCH",
-        "/v1/cluster/nodes/a",
-        "Content-Type: application/json\r\n",
-        "LONG",
-    ),
-    ("/v1/cluster/nodes/{id}", "PATCH", "/v1/cluster/nodes/a", "", "{}"),
-    (
-        "/v1/cluster/upgrade/finish",
-        "POST",
-        "/v1/cluster/upgrade/finish",
-        "Content-Type: application/json\r\n",
-        "",
-    ),
-    (
-        "/v1/cluster/upgrade/finish",
-        "POST",
-        "/v1/cluster/upgrade/finish",
-        "Content-Type: application/json\r\n",
-        "LONG",
-    ),
-    ("/v1/cluster/upgrade/finish", "POST", "/v1/cluster/upgrade/finish", "", "{}"),
-    ("/v1/cluster/settings", "GET", "/v1/cluster/settings", "", ""),
-    ("/v1/cluster/settings", "PATCH", "/v1/cluster/settings", "", "{}"),
-    (
-        "/v1/cluster/settings",
-        "PATCH",
-        "/v1/cluster/settings",
-        "Content-Type: application/json\r\n",
-        "{\"moves_max\":2}",
-    ),
-    (
-        "/v1/cluster/settings",
-        "PATCH",
-        "/v1/cluster/settings",
-        "Content-Type: application/json\r\n",
-        "LONG",
-    ),
-    (
-        "/v1/cluster/nodes/{id}/drain",
-        "POST",
-        "/v1/cluster/nodes/a/drain",
-        "Content-Type: application/json\r\n",
-        "",
-    ),
-    (
-        "/v1/cluster/nodes/{id}/drain",
-        "POST",
-        "/v1/cluster/nodes/a/drain",
-        "Content-Type: application/json\r\n",
-        "LONG",
-    ),
-    ("/v1/cluster/nodes/{id}/drain", "POST", "/v1/cluster/nodes/a/drain", "", "{}"),
-    ("/v1/cluster/init", "POST", "/v1/cluster/init", "Content-Type: application/json\r\n", ""),
-    ("/v1/cluster/init", "POST", "/v1/cluster/init", "Content-Type: application/json\r\n", "LONG"),
-    ("/v1/cluster/init", "POST", "/v1/cluster/init", "", "{}"),
-    ("/", "GET", "/", "", ""),
-    ("/livez", "GET", "/livez", "", ""),
-    ("/readyz", "GET", "/readyz", "", ""),
-    ("/metrics", "GET", "/metrics", "", ""),
-    ("/metrics", "GET", "/metrics", "Accept: application/openmetrics-text\r\n", ""),
-    ("/openapi.json", "GET", "/openapi.json", "", ""),
-    ("/version", "GET", "/version", "", ""),
-];
-
 /// What a backend may refuse, by what it is asked.
 fn refusals(path: &str, method: &str) -> Vec<Code> {
     let mut codes = match path {
@@ -380,7 +211,16 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
         "/v1/sessions" => return vec![Code::Internal, Code::Unavailable, Code::Conflict],
         _ => vec![Code::Internal, Code::Unavailable, Code::Timeout, Code::InvalidArgument],
     };
-    if !path.contains("cluster") {
+    if path == "/v1/watch" || path.starts_with("/v1/channels") || path.starts_with("/v1/streams") {
+        codes.extend([Code::Overloaded, Code::Conflict]);
+        match method {
+            "POST" if path.ends_with('}') => {
+                codes.extend([Code::IdempotencyMismatch, Code::StorageFull]);
+            }
+            "GET" if !path.starts_with("/v1/streams") => codes.push(Code::HistoryGone),
+            _ => codes.extend(path.ends_with("info").then_some(Code::KeyNotFound)),
+        }
+    } else if !path.contains("cluster") {
         codes.push(Code::Overloaded);
         if !matches!(method, "GET" | "HEAD") {
             codes.extend([Code::PreconditionFailed, Code::IdempotencyMismatch, Code::StorageFull]);
@@ -436,7 +276,10 @@ fn the_document_has_the_statuses_that_are_served() {
         for (path, method, target, headers, body) in ASKED {
             let long = "k".repeat(5000);
             let (target, body) = (target.replace("LONG", &long), body.replace("LONG", &long));
-            let methods: &[&str] = if *method == "GET" { &["GET", "HEAD"] } else { &[method] };
+            let has_head =
+                ROUTES.iter().any(|route| route.path == *path && route.allow.contains("HEAD"));
+            let methods: &[&str] =
+                if *method == "GET" && has_head { &["GET", "HEAD"] } else { &[method] };
             for method in methods {
                 let house = House::new();
                 house.put("/v1/kv/a?ttl=1h", b"1").await;

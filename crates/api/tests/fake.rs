@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_api::{
-    Administration, ClusterReport, ClusterSettingsView, Keys, MetricsFormat, NodeView, Observation,
-    ReplicaView, Serving, ShardView, TablesView,
+    Administration, ClusterReport, ClusterSettingsView, Keys, LocalFuture, MetricsFormat, NodeView,
+    Observation, ReplicaView, Serving, ShardView, TablesView, Watching,
 };
 use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, DeleteRange, Done,
-    Found, Get, Got, Identity, Item, Limits, List, Operation, OperationResult, Page, RangeDeleted,
-    ReadyCheck, Refusal, SettingsUpdate, Write,
+    Found, Get, Got, Identity, Item, Limits, List, Messages, Note, Operation, OperationResult,
+    Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate, StreamRead, Watch, WatchBatch, Write,
 };
 use ringfort_types::{
     ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, Version, shard_of_token,
@@ -180,6 +180,9 @@ impl Fake {
                 Done::Deleted(all.remove(&key).map(|_| self.next_version()))
             }
             // Real nodes test what these do.
+            Operation::Publish { .. } => Done::Put(self.next_version()),
+            Operation::Append { .. } => Done::Appended(self.next_version().0),
+            Operation::Consume { .. } => Done::Encoded(Bytes::new()),
             Operation::Check { .. } | Operation::DeleteListed { .. } => {
                 unreachable!("only nodes make it")
             }
@@ -243,7 +246,41 @@ fn id_of(identity: &Identity) -> Option<Bytes> {
     }
 }
 
+/// A watch with so many lines of progress, 3 s apart, and an end.
+struct Brief(usize);
+
+impl Watching for Brief {
+    fn next(&mut self) -> LocalFuture<'_, WatchBatch> {
+        Box::pin(async {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            let note = if self.0 == 0 {
+                Note::End(Refusal::new(Code::Unavailable, ""))
+            } else {
+                Note::Progress(0)
+            };
+            self.0 = self.0.saturating_sub(1);
+            WatchBatch { note: Some(note), token: Some("t".into()), ..WatchBatch::default() }
+        })
+    }
+}
+
 impl Keys for Fake {
+    async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
+        self.begin(context).await?;
+        Ok(Box::new(Brief(watch.from.as_str().parse().unwrap_or(1))))
+    }
+
+    async fn read_stream(
+        &self,
+        context: &Context,
+        _: &Key,
+        _: StreamRead,
+        _: Duration,
+    ) -> Result<Messages, Refusal> {
+        self.begin(context).await?;
+        Ok(Messages { first_id: 1, ..Messages::default() })
+    }
+
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
         self.begin(context).await?;
         let found = self.stored.borrow().get(get.key.as_bytes()).map(Self::found);

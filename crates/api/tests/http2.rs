@@ -104,6 +104,25 @@ fn streams_do_not_wait_for_each_other() {
 }
 
 #[test]
+fn watches_outlast_the_monitor_and_leave_streams_for_other_requests() {
+    run(async {
+        let house = House::new();
+        let (mut client, mut watches) = (connect(&house).await, Vec::new());
+        for _ in 0..129 {
+            watches.push(client.send_request(request("GET", "/v1/watch?from=100", b"")));
+        }
+        assert_eq!(client.send_request(request("GET", "/livez", b"")).await.unwrap().status(), 200);
+        assert_eq!(watches.pop().unwrap().await.unwrap().status(), 429);
+        let readers = watches
+            .into_iter()
+            .map(|watch| tokio::task::spawn_local(async { read(watch.await.unwrap()).await }));
+        for reader in Vec::from_iter(readers) {
+            assert_eq!(reader.await.unwrap().1.split(|byte| *byte == b'\n').count(), 102);
+        }
+    });
+}
+
+#[test]
 fn the_authority_is_checked_like_a_host() {
     run(async {
         let hosts = Hosts::Loopback(Vec::new());

@@ -4,6 +4,7 @@
 // Helpers of tests are tests.
 #![allow(clippy::unwrap_used)]
 
+mod asked;
 mod auth;
 mod batch;
 mod changes;

@@ -118,7 +118,7 @@ const LINES: &[Line] = &[
     ("GET", "/v1/kv%2Fa", "", "", 404, "route_not_found", "-", "no route"),
     ("GET", "/v1/ns/x/kv/a", "", "", 404, "route_not_found", "-", "reserved"),
     ("GET", "/v1/txn", "", "", 405, "method_not_allowed", "-", "POST"),
-    ("GET", "/v1/watch", "", "", 404, "route_not_found", "-", "reserved"),
+    ("GET", "/v1/backup", "", "", 404, "route_not_found", "-", "reserved"),
     ("POST", "/v1/backup", "", "", 404, "route_not_found", NO, "reserved"),
     ("OPTIONS", "*", "", "", 404, "route_not_found", "-", "no route"),
     ("CONNECT", "localhost:80", "", "", 404, "route_not_found", NO, "no route"),

@@ -140,6 +140,13 @@ impl<'a> Attempt<'a> {
                 (true, false) => progress.is_sent.store(false, Relaxed),
             }
         };
+        if self.call.takes_stream && events::has_lines(response.headers()) {
+            let (head, body) = response.into_parts();
+            return Ok(Answer {
+                rest: Some(Box::new(Events::new(body, connection))),
+                ..self.answer(head, Bytes::new())
+            });
+        }
         if self.call.takes_stream && events::is_stream(response.headers()) {
             return Box::pin(self.begin_stream(response, connection, progress)).await;
         }
@@ -229,7 +236,12 @@ impl<'a> Attempt<'a> {
         let call = self.call;
         let mut request = http::Request::new(call.body.clone());
         *request.method_mut() = call.method.clone();
-        *request.uri_mut() = call.target.parse().map_err(|error| {
+        let wait = call.waits_until.map(|until| until.saturating_duration_since(Instant::now()));
+        let separator = if call.target.ends_with('?') { "" } else { "&" };
+        let waiting =
+            wait.map(|wait| format!("{}{separator}wait={}ms", call.target, wait.as_millis()));
+        let server_time = server_time.saturating_sub(wait.unwrap_or_default());
+        *request.uri_mut() = waiting.as_ref().unwrap_or(&call.target).parse().map_err(|error| {
             Failure::Invalid(format!("the path of the request is malformed: {error}"))
         })?;
         let headers = request.headers_mut();

@@ -142,8 +142,12 @@ impl OperationRequest {
                 Self { op: "expire", ttl: Some("none".into()), ..base }
             }
             Operation::Expire { .. } => Self { op: "expire", ..base },
+            Operation::Publish { .. } => Self { op: "publish", ..base },
+            Operation::Append { .. } => Self { op: "append", ..base },
             Operation::Check { .. } => base,
-            Operation::DeleteListed { .. } => return Err("a batch cannot delete a range".into()),
+            Operation::DeleteListed { .. } | Operation::Consume { .. } => {
+                return Err("a batch cannot have this operation".into());
+            }
         })
     }
 }
@@ -166,6 +170,8 @@ struct BatchAnswer {
 #[derive(Deserialize)]
 struct ResultAnswer {
     status: u16,
+    /// Or the id of a message.
+    #[serde(alias = "id")]
     version: Option<u64>,
     deleted: Option<bool>,
     value: Option<String>,
@@ -229,7 +235,10 @@ impl generated::OperationResult {
             Operation::Put { .. }
             | Operation::PutKeepingTtl { .. }
             | Operation::Expire { .. }
+            | Operation::Publish { .. }
+            | Operation::Consume { .. }
             | Operation::Check { .. } => Done::Put(needed()?),
+            Operation::Append { .. } => Done::Appended(needed()?.0),
             Operation::Increment { .. } => {
                 Done::Incremented { value: counter(self.value.as_deref())?, version: needed()? }
             }

@@ -48,6 +48,16 @@ impl Op {
         Self(Operation::Expire { key, ttl, condition: Condition::Always })
     }
 
+    /// As [`Client::publish`]. It takes no condition.
+    pub fn publish(channel: Key, value: impl Into<Bytes>) -> Self {
+        Self(Operation::Publish { key: channel, value: value.into() })
+    }
+
+    /// As [`MessageStream::append`](crate::MessageStream::append). It takes no condition.
+    pub fn append(stream: Key, value: impl Into<Bytes>, ttl: Option<Duration>) -> Self {
+        Self(Operation::Append { key: stream, value: value.into(), ttl })
+    }
+
     /// Writes only if the key is at this version. 0: only if it is absent.
     pub fn if_version(self, version: Version) -> Self {
         self.only_if(Condition::version(version))
@@ -77,12 +87,14 @@ impl Op {
 pub enum Effect {
     /// A get. `None` if the key is absent.
     Got(Option<Found>),
-    /// A put or an expire, with the new version.
+    /// A put, an expire or a publish, with the new version.
     Written(Version),
     /// A delete, with the shard's revision. `None` if the key was absent.
     Deleted(Option<Version>),
     /// An increment, with the new number and the new version.
     Incremented(i64, Version),
+    /// An append, with the id of its message.
+    Appended(u64),
 }
 
 impl Client {
@@ -107,6 +119,8 @@ pub(crate) fn effect_of(done: Done) -> Effect {
     match done {
         Done::Got(found) => Effect::Got(found),
         Done::Put(version) => Effect::Written(version),
+        Done::Appended(id) => Effect::Appended(id),
+        Done::Encoded(_) => unreachable!("no answer is read as this"),
         Done::Deleted(version) => Effect::Deleted(version),
         Done::Incremented { value, version } => Effect::Incremented(value, version),
     }

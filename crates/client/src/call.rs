@@ -46,6 +46,8 @@ pub(crate) struct Call {
     pub(crate) checks: usize,
     /// Whether the answer may be a stream.
     pub(crate) takes_stream: bool,
+    /// Each attempt adds the time until then to its query as `wait`, and takes it off its timeout.
+    pub(crate) waits_until: Option<Instant>,
 }
 
 impl Call {
@@ -63,6 +65,7 @@ impl Call {
             has_many_keys: false,
             checks: 0,
             takes_stream: false,
+            waits_until: None,
         }
     }
 

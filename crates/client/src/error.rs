@@ -136,6 +136,16 @@ impl Error {
         self.outcome
     }
 
+    /// Whether a later call may succeed without any action of the caller: no server answers, or the cluster is busy or has no leader.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match &self.failure {
+            Failure::Refused(rejection) => matches!(rejection.status, 429 | 500 | 502..=504),
+            Failure::Invalid(_) | Failure::Malformed(_) => false,
+            _ => !self.connect_error().is_some_and(ConnectError::is_tls_mismatch),
+        }
+    }
+
     /// The code of the refusal, if a server refused the request.
     #[must_use]
     pub fn code(&self) -> Option<Code> {

@@ -1,4 +1,4 @@
-//! The body of an answer that is a stream: messages, each behind its length. What is not read stays in the socket.
+//! The body of an answer that is a stream: messages, each behind its length, or the lines of a watch. What is not read stays in the socket.
 //!
 //! Sources: `docs/formats/gateway.md`.
 
@@ -18,6 +18,7 @@ use crate::arrivals::{self, Arrivals};
 use crate::pool::Connection;
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+stream";
+const LINES: &str = "application/x-ndjson";
 /// The most bytes of a length.
 const VARINT_BYTES_MAX: u32 = 5;
 /// The time for the end of the body after its last message.
@@ -33,6 +34,8 @@ pub(crate) struct Events {
     ahead: Bytes,
     /// The bytes that the present message still lacks.
     missing: usize,
+    /// The beginning of the present line.
+    line: Vec<u8>,
     pub(crate) connection: Connection,
 }
 
@@ -47,9 +50,42 @@ pub(crate) fn is_stream(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|media_type| media_type == MEDIA_TYPE)
 }
 
+/// Whether an answer is a watch.
+pub(crate) fn has_lines(headers: &HeaderMap) -> bool {
+    headers
+        .get(CONTENT_TYPE)
+        .is_some_and(|media_type| media_type.as_bytes().starts_with(LINES.as_bytes()))
+}
+
 impl Events {
+    /// The next line, if it has been received.
+    pub(crate) fn take_line(&mut self) -> Option<Bytes> {
+        let end = self.ahead.iter().position(|byte| *byte == b'\n')?;
+        let last = self.ahead.split_to(end + 1);
+        if self.line.is_empty() {
+            return Some(last);
+        }
+        self.line.extend_from_slice(&last);
+        Some(std::mem::take(&mut self.line).into())
+    }
+
+    /// The bytes of the present line that were received.
+    pub(crate) fn line_bytes(&self) -> usize {
+        self.line.len() + self.ahead.len()
+    }
+
+    /// Receives more of a line, after [`Self::take_line`] has found none. Nothing is lost if the future is dropped.
+    pub(crate) async fn receive(&mut self, bytes_max: usize) -> Result<(), BoxError> {
+        self.line.extend_from_slice(&std::mem::take(&mut self.ahead));
+        if self.line.len() > bytes_max {
+            return Err(format!("a line has more than {bytes_max} bytes").into());
+        }
+        self.ahead = self.body.frame().await.ok_or(CUT_OFF)??.into_data().unwrap_or_default();
+        Ok(())
+    }
+
     pub(crate) fn new(body: Incoming, connection: Connection) -> Self {
-        Self { body, ahead: Bytes::new(), missing: 0, connection }
+        Self { body, ahead: Bytes::new(), missing: 0, line: Vec::new(), connection }
     }
 
     /// Whether the answer has a length, and all of it was taken.

@@ -250,6 +250,8 @@ impl Gateway {
     }
 
     /// As [`Gateway::send`]. With the id of a node, the request goes only to that one, whatever its health.
+    ///
+    /// A [`Duration`] among its extensions replaces the query parameter `wait`, and is shortened for each further attempt.
     pub async fn send_to(
         &self,
         envelope: Envelope<'_>,
@@ -266,6 +268,16 @@ impl Gateway {
         remove_hop_by_hop(&mut head.headers);
         for name in call.headers.iter().map(|(name, _)| name).chain(&[HOST, CONTENT_LENGTH]) {
             head.headers.remove(name);
+        }
+        if let Some(wait) = head.extensions.get::<Duration>() {
+            let pairs = head
+                .uri
+                .query()
+                .unwrap_or_default()
+                .split('&')
+                .filter(|pair| !pair.starts_with("wait="));
+            call.target = format!("{}?{}", head.uri.path(), Vec::from_iter(pairs).join("&"));
+            (call.waits_until, call.bounded) = (Some(tokio::time::Instant::now() + *wait), true);
         }
         call.headers.extend(head.headers.iter().map(|(name, value)| (name.clone(), value.clone())));
         let accepts = |status| status != StatusCode::SERVICE_UNAVAILABLE;

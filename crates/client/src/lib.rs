@@ -49,7 +49,9 @@ mod handshake;
 mod http2;
 mod in_place;
 mod keys;
+mod local_copy;
 mod lock;
+mod messages;
 mod node_address;
 mod pages;
 mod pool;
@@ -67,6 +69,8 @@ mod tls;
 mod trace;
 mod transaction;
 mod txn;
+mod watch;
+mod watch_lines;
 mod wire;
 mod write_wire;
 mod writes;
@@ -90,7 +94,9 @@ pub use keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,
 };
+pub use local_copy::LocalCopy;
 pub use lock::{Lock, LockError, LockOptions};
+pub use messages::{Claimed, Delivery, GroupInfo, Message, MessageStream, Messages, StreamInfo};
 pub use node_address::NodeAddress;
 pub use range_delete::{DeletedPart, RangeDelete};
 pub use ranges::FolderPage;
@@ -102,3 +108,6 @@ pub use tls::Tls;
 pub use trace::TraceContext;
 pub use transaction::Transaction;
 pub use txn::{Committed, Txn, TxnFault};
+pub use watch::{Change, Event, Watch, WatchOptions};
+#[doc(hidden)]
+pub use watch_lines::WatchLines;

@@ -112,11 +112,7 @@ fn operation_of(operation: &Operation) -> Result<generated::Operation, String> {
         Operation::Delete { condition, .. } => {
             Op::Delete(Delete { if_version: version_asked(condition)? })
         }
-        Operation::PutKeepingTtl { .. }
-        | Operation::Increment { .. }
-        | Operation::Expire { .. }
-        | Operation::Check { .. }
-        | Operation::DeleteListed { .. } => {
+        _ => {
             return Err("this operation exists only in JSON".into());
         }
     };

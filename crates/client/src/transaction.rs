@@ -35,6 +35,7 @@ struct State {
     reads: BTreeMap<Key, Option<Found>>,
     /// The last write of each key, and its value.
     writes: BTreeMap<Key, (Op, Option<Bytes>)>,
+    messages: Vec<Op>,
     required: Vec<(Key, Version)>,
 }
 
@@ -108,6 +109,16 @@ impl Transaction<'_> {
         self.state().writes.insert(key.clone(), (Op::delete(key.clone()), None));
     }
 
+    /// Sends a message to a channel at the commit.
+    pub fn publish(&self, channel: &Key, value: impl Into<Bytes>) {
+        self.state().messages.push(Op::publish(channel.clone(), value));
+    }
+
+    /// Adds a message to a stream at the commit.
+    pub fn append(&self, stream: &Key, value: impl Into<Bytes>, ttl: Option<Duration>) {
+        self.state().messages.push(Op::append(stream.clone(), value, ttl));
+    }
+
     /// Lets the commit fail unless a key is at this version. [`Client::transact`] does not run its function again for that.
     pub fn require_version(&self, key: &Key, version: Version) {
         self.state().required.push((key.clone(), version));
@@ -125,18 +136,27 @@ impl Transaction<'_> {
     async fn send(&self, commits: bool) -> Result<(), Failed> {
         let mut state = std::mem::take(&mut *self.state());
         if !commits {
-            (state.writes, state.required) = Default::default();
+            (state.writes, state.messages, state.required) = Default::default();
         }
         let (mut txn, reads) = (state.validation(), state.reads.len());
         // One read is a snapshot.
-        if reads <= 1 && state.writes.is_empty() && state.required.is_empty() {
+        if reads <= 1
+            && state.writes.is_empty()
+            && state.messages.is_empty()
+            && state.required.is_empty()
+        {
             return Ok(());
         }
         txn = state
             .required
             .into_iter()
             .fold(txn, |txn, (key, version)| txn.check_version(key, version));
-        txn = state.writes.into_values().map(|(write, _)| write).fold(txn, Txn::op);
+        txn = state
+            .writes
+            .into_values()
+            .map(|(write, _)| write)
+            .chain(state.messages)
+            .fold(txn, Txn::op);
         if self.client.sessions.is_none() {
             txn = random_idempotency_key().into_iter().fold(txn, Txn::idempotency_key);
         }

@@ -29,7 +29,15 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
         Operation::Expire { .. } => {
             (Method::POST, target("/v1/expire/") + "?ttl=" + ttl.as_deref().unwrap_or("none"))
         }
-        Operation::Get { .. } | Operation::Check { .. } | Operation::DeleteListed { .. } => {
+        Operation::Publish { .. } => (Method::POST, target("/v1/channels/")),
+        Operation::Append { .. } => (
+            Method::POST,
+            format!("/v1/streams/{}{}", wire::encode_segment(key.as_bytes()), parameter("?ttl")),
+        ),
+        Operation::Get { .. }
+        | Operation::Check { .. }
+        | Operation::DeleteListed { .. }
+        | Operation::Consume { .. } => {
             return Err(Error::invalid("it is not a write of one key", true));
         }
     })
@@ -38,6 +46,7 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
 #[derive(Deserialize)]
 struct WriteAnswer {
     deleted: Option<bool>,
+    #[serde(alias = "id")]
     version: Option<u64>,
     value: Option<String>,
 }
@@ -54,6 +63,7 @@ pub(crate) fn done(operation: &Operation, answer: &Answer) -> Result<Done, Strin
             let value = wire::counter(value.as_deref().map(str::as_bytes))?;
             Done::Incremented { value, version: version? }
         }
+        Operation::Append { .. } => Done::Appended(version?.0),
         _ => Done::Put(version?),
     })
 }

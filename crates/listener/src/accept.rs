@@ -67,11 +67,12 @@ pub enum Slot {
     Refused,
 }
 
-/// Accepts connections until `until` ends, no more at once than there are slots, then waits for them to end.
+/// Accepts connections until `until` ends, no more at once than there are slots, then waits for them to end. Watchers take no slot.
 pub async fn accept<F: Future<Output = ()> + 'static>(
     socket: std::net::TcpListener,
     mut handoffs: Handoffs,
     slots: ConnectionSlots,
+    watchers: impl Fn() -> usize,
     until: impl Future<Output = ()>,
     serve_one: impl Fn(TcpStream, Slot) -> F,
 ) {
@@ -91,7 +92,7 @@ pub async fn accept<F: Future<Output = ()> + 'static>(
             accepted = listener.accept() => accepted.map(|(stream, _)| stream),
         };
         match accepted {
-            Ok(stream) if served.len() < slots.served => {
+            Ok(stream) if served.len() < slots.served_with(watchers()) => {
                 served.spawn_local(serve_one(stream, Slot::Served));
             }
             Ok(stream) => {

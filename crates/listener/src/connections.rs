@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use ringfort_api::{Backend, HttpApi, HttpOptions};
+use ringfort_api::{Backend, HttpApi, HttpOptions, Watchers};
 use ringfort_tls::Acceptor;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
@@ -33,12 +33,17 @@ pub enum Stop {
 
 /// Counts the open connections of a worker. Clones share the number.
 #[derive(Clone, Debug, Default)]
-pub struct OpenConnections(Arc<AtomicUsize>);
+pub struct OpenConnections(Arc<AtomicUsize>, Watchers);
 
 impl OpenConnections {
     /// The present number.
     pub fn get(&self) -> usize {
         self.0.load(Ordering::Relaxed)
+    }
+
+    /// The number of watches and waiting reads on them.
+    pub fn watchers(&self) -> usize {
+        self.1.get()
     }
 }
 
@@ -52,13 +57,26 @@ pub fn serve<B: Backend, F: Future<Output = ()> + 'static>(
 ) -> JoinSet<()> {
     let mut serving = JoinSet::new();
     for ClientListener { socket, http, tls, handoffs } in listeners {
-        let apis = Rc::new(Apis::new(backend, http, tls, slots));
+        let watchers = open.1.with_limit(slots.watchers);
+        let apis = Rc::new(Apis::new(
+            backend,
+            HttpOptions { watchers: watchers.clone(), ..http },
+            tls,
+            slots,
+        ));
         let (open, reached, until) = (open.clone(), reached.clone(), reached(Stop::Closing));
         let serve_one = move |stream, slot| {
             let (leaving, closing) = (reached(Stop::Leaving), reached(Stop::Closing));
             serve_one(open.clone(), Rc::clone(&apis), (stream, slot), leaving, closing)
         };
-        serving.spawn_local(accept::accept(socket, handoffs, slots, until, serve_one));
+        serving.spawn_local(accept::accept(
+            socket,
+            handoffs,
+            slots,
+            move || watchers.get(),
+            until,
+            serve_one,
+        ));
     }
     serving
 }

@@ -20,12 +20,42 @@ pub fn raise_open_files() {
 }
 
 /// Connections that one thread holds at once on a listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionSlots {
     /// Connections that are served.
     pub served: usize,
     /// Connections beyond those: each gets one answer, which is a refusal unless the request is about health.
     pub refused: usize,
+    /// Descriptors that are left for watchers.
+    pub spare: usize,
+    /// Watches and waiting reads.
+    pub watchers: usize,
+    /// The descriptors that each of them takes.
+    pub files_each: usize,
+}
+
+impl ConnectionSlots {
+    /// The most connections that are served, so many of which are those of watchers.
+    pub(crate) fn served_with(self, watchers: usize) -> usize {
+        let files = self
+            .served
+            .saturating_add(self.spare)
+            .saturating_sub(watchers * self.files_each.saturating_sub(1));
+        files.min(self.served + watchers)
+    }
+
+    /// Allows watchers that take so many descriptors each: as configured, or as many as leave a quarter for other clients.
+    #[must_use]
+    pub fn with_watchers(self, configured: usize, files_each: usize) -> Self {
+        let all = self.served.saturating_add(self.spare);
+        let watchers = configured.min((all - self.served / 4) / files_each);
+        if watchers < configured {
+            tracing::info!(
+                "limits.watchers is lowered from {configured} to {watchers} by the limit of open files"
+            );
+        }
+        Self { watchers, files_each, ..self }
+    }
 }
 
 /// Connections beyond the limit that get an answer at the same time.
@@ -86,7 +116,14 @@ fn share(configured: usize, acceptors: usize, open_files: Option<u64>) -> Connec
     let (clients, _) = divide(open_files);
     let share = usize::try_from(clients).unwrap_or(usize::MAX) / acceptors.max(1);
     let refused = REFUSED_MAX.min(share / 4).max(1);
-    ConnectionSlots { served: configured.min(share.saturating_sub(refused)).max(1), refused }
+    let served = configured.min(share.saturating_sub(refused)).max(1);
+    ConnectionSlots {
+        files_each: 1,
+        served,
+        refused,
+        spare: share.saturating_sub(served + refused),
+        watchers: 0,
+    }
 }
 
 fn shown(limit: Option<u64>) -> String {
@@ -115,7 +152,7 @@ mod tests {
         ];
         for (configured, acceptors, limit, served, refused) in cases {
             let given = share(configured, acceptors, limit);
-            let expected = ConnectionSlots { served, refused };
+            let expected = ConnectionSlots { served, refused, ..given };
             assert_eq!(
                 given, expected,
                 "{configured} configured, {acceptors} acceptors, {limit:?}"

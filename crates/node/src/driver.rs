@@ -25,7 +25,7 @@ use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use crate::coordinator::{
     Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage,
-    StreamInput, StreamStats, Wait, WaitId, WaitResult, Waiter,
+    StreamInput, StreamStats, Wait, WaitId, WaitResult, Waiter, WatchId,
 };
 use crate::measurement::{AdmissionReport, Measurement};
 use crate::member::{Member, MemberEffect};
@@ -37,6 +37,8 @@ use crate::worker::{Worker, WorkerError};
 
 /// How often the member checks the time and the reports of the workers.
 const MEMBER_TICK: Duration = Duration::from_millis(100);
+
+mod watch;
 
 /// The inputs of a driver, besides the requests of clients: see [`Driver::request`].
 #[derive(Debug)]
@@ -163,6 +165,8 @@ pub enum Output<W> {
     },
     /// Pass this to the reader of a stream. Nothing follows the last item or an end.
     Stream(StreamId, Box<StreamEvent>),
+    /// Call [`Driver::pull_watch`] again.
+    Watch(WatchId),
     /// Pass this to a worker of this node, which may be this one, as [`Input::FromWorker`].
     ToWorker(usize, WorkerMessage),
     /// Pass this to [`Driver::handle_part`] of another worker of this node.
@@ -201,6 +205,7 @@ impl<W> From<Effect<W>> for Output<W> {
                 Self::ToWorker(worker, WorkerMessage::Coordinator(message))
             }
             Effect::Stream(id, event) => Self::Stream(id, event),
+            Effect::Watch(id) => Self::Watch(id),
             Effect::Measure => Self::MeasureForEviction,
             Effect::Evicting(shortage) => Self::Evicting(shortage),
             Effect::WaitEnded(id, result) => Self::WaitEnded(id, result),

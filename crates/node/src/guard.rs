@@ -45,6 +45,16 @@ pub enum NodeGuard {
     SharedLocksLast,
     /// A transaction whose decision may have been logged is not aborted.
     DoubtIsNoAbort,
+    /// A watcher that falls behind its feed reads what it has missed.
+    SlowWatchersCatchUp,
+    /// A watcher gets the changes of a feed in their order.
+    WatchersKeepOrder,
+    /// A watcher that has read beyond its feed does not get those changes again.
+    WatchersSkipRepeats,
+    /// A token does not pass changes that wait for their watcher.
+    TokensWaitForChanges,
+    /// A watcher whose changes were trimmed is told so.
+    TrimmedHistoryIsGone,
 }
 
 /// Which guards are in place.

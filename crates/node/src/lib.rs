@@ -42,6 +42,7 @@
 //! #     fn run(&mut self, job: Job);
 //! #     fn answer(&mut self, waiter: W, result: RequestResult, stages: Stages);
 //! #     fn deliver(&mut self, stream: ringfort_node::StreamId, event: ringfort_request::StreamEvent);
+//! #     fn pull(&mut self, _: ringfort_node::WatchId);
 //! #     fn tell(&mut self, worker: usize, message: WorkerMessage);
 //! #     fn pass(&mut self, worker: usize, part: Box<Part<W>>);
 //! #     fn report(&mut self, report: AdmissionReport);
@@ -82,6 +83,7 @@
 //!             Output::Job(job) => host.run(job),
 //!             Output::Response { waiter, result, stages } => host.answer(waiter, result, stages),
 //!             Output::Stream(stream, event) => host.deliver(stream, *event),
+//!             Output::Watch(watch) => host.pull(watch),
 //!             Output::ToWorker(worker, message) => host.tell(worker, message),
 //!             Output::Part(worker, part) => host.pass(worker, part),
 //!             Output::Admission(report) => host.report(report),
@@ -167,7 +169,7 @@ pub use conversion::{
 };
 pub use coordinator::{
     CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats,
-    TxnStats, Wait, WaitId, WaitResult, Waited, Waiter,
+    TxnStats, Wait, WaitId, WaitResult, Waited, Waiter, WatchId, WatchStats,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
@@ -193,7 +195,8 @@ pub use room::room_of;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use view::WorkerView;
 pub use worker::{
-    LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig, WorkerError, WorkerStats,
+    HistoryLimits, LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig,
+    WorkerError, WorkerStats,
 };
 
 /// What a host runs next to the workers: the log, and the engines that it creates for them.

@@ -35,6 +35,12 @@ pub struct WorkerLimits {
     pub listing_units_per_turn: usize,
     /// Most keys in one `Expire` command, besides keys that other commands touch. Default 256; at least 1.
     pub expire_keys_max: usize,
+    /// With more changes than this in its queue, a watcher leaves the feeds and reads by itself. Default 1,024.
+    pub watch_queue_max: usize,
+    /// The size of a page that a watcher reads by itself, in bytes. A page of a feed has four times as much. Default 64 KiB; at least 1.
+    pub watch_page_bytes: usize,
+    /// A watch token names the positions of at most so many shards. Default 256; at least 1.
+    pub token_positions_max: usize,
 }
 
 impl Default for WorkerLimits {
@@ -49,6 +55,9 @@ impl Default for WorkerLimits {
             wakes_per_tick: 64,
             listing_units_per_turn: 1024,
             expire_keys_max: 256,
+            watch_queue_max: 1024,
+            watch_page_bytes: 64 << 10,
+            token_positions_max: 256,
         }
     }
 }

@@ -158,6 +158,9 @@ fn refusal_of(why: Unsuitable) -> Refusal {
             Code::Conflict,
             "the value is not a 64-bit decimal number without spaces, line end, plus or leading zeros",
         ),
+        Unsuitable::TooManyGroups => {
+            (Code::Conflict, "the stream has 64 groups, as many as it may: delete one")
+        }
         Unsuitable::Overflow => (Code::Conflict, "the result would not fit into 64 bits"),
         Unsuitable::OutOfBounds => {
             (Code::PreconditionFailed, "the result would be below min or above max")

@@ -21,10 +21,10 @@ pub fn room_of(space: &Space, memory: Memory) -> NodeRoom {
     NodeRoom::new(memory, disk)
 }
 
-/// About how much room a replica with this data and so many bytes of remembered answers takes.
-pub(crate) fn room_for(data: StoreSize, retry_bytes: u64) -> u64 {
+/// About how much room a replica with this data and so many bytes of remembered answers and history takes.
+pub(crate) fn room_for(data: StoreSize, other_bytes: u64) -> u64 {
     let overhead = data.keys.saturating_mul(RECORD_OVERHEAD_BYTES);
-    data.bytes.saturating_add(overhead).saturating_add(retry_bytes)
+    data.bytes.saturating_add(overhead).saturating_add(other_bytes)
 }
 
 #[cfg(test)]

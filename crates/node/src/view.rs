@@ -29,6 +29,18 @@ impl<'a, W> WorkerView<'a, W> {
         .collect()
     }
 
+    /// Bytes of history in its replicas.
+    #[must_use]
+    pub fn history_bytes(&self) -> u64 {
+        open_shards(self.0).map(|(_, replica)| replica.history_bytes()).sum()
+    }
+
+    /// How often it has asked a shard to trim its history.
+    #[must_use]
+    pub fn history_trims(&self) -> u64 {
+        crate::worker::trims(self.0)
+    }
+
     /// Whether one of its replicas has a lock, or the record of a commit.
     #[must_use]
     pub fn has_transactions(&self) -> bool {

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{Condition, Identity, ListedKeys, Operation, Step};
+use prost::Message;
+use ringfort_request::{
+    Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, Operation, Step,
+};
 use ringfort_types::limits::{BATCH_OPERATIONS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{Key, SessionId, Version};
 
@@ -27,6 +30,11 @@ impl From<Operation> for peer::Operation {
                 What::Increment(peer::Increment { by, min, max, ttl_ms, condition })
             }
             Operation::Expire { .. } => What::Expire(peer::Expire { ttl_ms, condition }),
+            Operation::Publish { value, .. } => {
+                What::Publish(peer::Put { value, ttl_ms, condition })
+            }
+            Operation::Append { value, .. } => What::Append(peer::Put { value, ttl_ms, condition }),
+            Operation::Consume { consume, .. } => What::Consume(consume.encode_to_vec().into()),
             Operation::Check { .. } => What::Check(peer::Check { condition }),
             Operation::DeleteListed { listed, .. } => What::DeleteListed(peer::DeleteListed {
                 range: listed.range,
@@ -66,6 +74,17 @@ impl TryFrom<peer::Operation> for Operation {
                     condition: condition_of_wire(condition)?,
                 }
             }
+            What::Publish(put) => Self::Publish { key, value: put.value },
+            What::Append(put) => {
+                Self::Append { key, value: put.value, ttl: put.ttl_ms.map(lifetime).transpose()? }
+            }
+            What::Consume(wire) => {
+                let consume: Consume = embedded("operation.consume", wire)?;
+                if consume.group.len() > GROUP_BYTES_MAX {
+                    return Err(DecodeError::invalid("operation.consume.group", "is too long"));
+                }
+                Self::Consume { key, consume: consume.into() }
+            }
             What::Check(check) => {
                 Self::Check { key, condition: condition_of_wire(check.condition)? }
             }
@@ -77,6 +96,15 @@ impl TryFrom<peer::Operation> for Operation {
             },
         })
     }
+}
+
+/// Decodes a small message that travels as bytes. The limit bounds the memory of its lists.
+pub(crate) fn embedded<M: Message + Default>(
+    field: &'static str,
+    wire: Bytes,
+) -> Result<M, DecodeError> {
+    let decoded = (wire.len() <= 32 << 10).then(|| M::decode(wire).ok()).flatten();
+    decoded.ok_or(DecodeError::invalid(field, "is malformed or too long"))
 }
 
 fn listed(

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message;
 use ringfort_request::{Batch, Consistency, Get, Operation, Principal, Request, Trace, Write};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{Epoch, ReplicaId, ShardId};
 
 use crate::error::{DecodeError, key};
 use crate::listing::{list_of_wire, list_to_wire, shards_of_wire};
-use crate::operation::{identity_of_wire, identity_to_wire};
+use crate::operation::{embedded, identity_of_wire, identity_to_wire};
 use crate::peer::{self, request::What};
 use crate::request_id::RequestId;
 
@@ -90,6 +91,7 @@ impl From<Request> for What {
                 identity: identity_to_wire(identity),
             }),
             Request::Txn(txn) => Self::Txn(crate::txn::to_wire(*txn).into()),
+            Request::Follow(follow) => Self::Follow(follow.encode_to_vec().into()),
             Request::List { list, shards } => Self::List(Box::new(list_to_wire(list, &shards))),
         }
     }
@@ -111,6 +113,7 @@ impl TryFrom<What> for Request {
                 identity: identity_of_wire(wire.identity)?,
             }),
             What::Txn(wire) => Self::Txn(Box::new(crate::txn::of_wire(*wire)?)),
+            What::Follow(wire) => Self::Follow(embedded("request.follow", wire)?),
             What::Part(wire) => part(wire)?,
             What::List(mut wire) => {
                 let shards = shards_of_wire("list.shards", std::mem::take(&mut wire.shards))?;
@@ -141,9 +144,10 @@ pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, D
         ));
     }
     let of_batch = |wire: peer::Operation| match wire.try_into()? {
-        Operation::DeleteListed { .. } => {
-            Err(DecodeError::invalid("operations.operations", "contains the delete of a range"))
-        }
+        Operation::DeleteListed { .. } | Operation::Consume { .. } => Err(DecodeError::invalid(
+            "operations.operations",
+            "contains the delete of a range, or a step of a consumer",
+        )),
         operation => Ok(operation),
     };
     wire.into_iter().map(of_batch).collect()

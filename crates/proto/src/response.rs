@@ -155,6 +155,8 @@ impl From<OperationResult> for peer::OperationResult {
             Done::Incremented { value, version } => {
                 Wire::Incremented(peer::Incremented { value, version: version.0 })
             }
+            Done::Appended(id) => Wire::Appended(id),
+            Done::Encoded(bytes) => Wire::Encoded(bytes),
             Done::Deleted(None) => Wire::DeletedNothing(peer::Missing {}),
         };
         Self { done: Some(done), replayed: result.replayed }
@@ -169,6 +171,8 @@ impl TryFrom<peer::OperationResult> for OperationResult {
         let done = match wire.done.ok_or(DecodeError::missing("operation_result.done"))? {
             Wire::Found(found) => Done::Got(Some(found.into())),
             Wire::Missing(peer::Missing {}) => Done::Got(None),
+            Wire::Appended(id) => Done::Appended(id),
+            Wire::Encoded(bytes) => Done::Encoded(bytes),
             Wire::Put(version) => Done::Put(Version(version)),
             Wire::Deleted(revision) => Done::Deleted(Some(Version(revision))),
             Wire::DeletedNothing(peer::Missing {}) => Done::Deleted(None),

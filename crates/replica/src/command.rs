@@ -6,6 +6,8 @@
 //! command    01 operations   flags(1)  identity  count(v)  operation…
 //!            03 expire       count(v)  { data key(v,…)  version(8) }…
 //!            04 step of a transaction, see `txn_command.rs`
+//!            05 record       `Record` in protobuf(v,…), see `recording.rs`
+//!            06 trim         last position(v)  bytes of all records up to it(v)  time stamp of the next(v)
 //! flags      bit 0: atomic
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
@@ -19,6 +21,9 @@
 //!            06 set ttl      ttl
 //!            07 delete listed   range(8)  more(1)  count(v)  data key(v,…)…
 //!            08 check
+//!            09 publish      value(v,…)
+//!            0a append       ttl  value(v,…)
+//!            0b consume      `Consume` in protobuf(v,…)
 //! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
 //!            05 value is     value(v,…)
@@ -34,11 +39,14 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ringfort_request::{Condition, Identity, Operation, Step, TxnStep};
+use prost::Message;
+use ringfort_request::{Condition, Consume, Identity, Operation, Step, TxnStep};
 use ringfort_types::idempotency::written_otherwise;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
+pub use crate::meta::Trimmed;
+pub use crate::recording::Record;
 use crate::txn_command;
 pub use read::{DecodeError, PayloadReader};
 pub(crate) use read::{read_bytes, read_count, read_varint};
@@ -151,6 +159,24 @@ pub enum Action {
     Check,
     /// Removes other keys, for the delete of a range.
     DeleteListed(Box<Listed>),
+    /// The key names a channel or a stream.
+    Message(MessageAction),
+}
+
+/// The effect of an operation on a channel or a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MessageAction {
+    /// Records a message of a channel.
+    Publish(Bytes),
+    /// Stores a message of a stream.
+    Append {
+        /// Time to live in milliseconds.
+        ttl_ms: Option<u64>,
+        /// The message.
+        value: Bytes,
+    },
+    /// Claims, acknowledges or deletes.
+    Consume(Box<Consume>),
 }
 
 /// [`ringfort_request::ListedKeys`] as the log has them.
@@ -209,6 +235,10 @@ pub enum Command {
     Expire(Vec<(Bytes, Version)>),
     /// A step of a transaction that has no operations.
     Release(TxnStep),
+    /// Begins or continues to record changes.
+    Record(Record),
+    /// Removes the oldest records of the history.
+    Trim(Trimmed),
 }
 
 /// Builds payloads, one after another.
@@ -284,6 +314,20 @@ impl PayloadBuilder {
         for (data_key, version) in due {
             put_bytes(out, data_key);
             out.put_u64_le(version.0);
+        }
+    }
+
+    pub(crate) fn record(&mut self, record: &Record) {
+        let out = self.begin_command();
+        out.put_u8(5);
+        put_bytes(out, &record.encode_to_vec());
+    }
+
+    pub(crate) fn trim(&mut self, Trimmed { through, bytes, oldest }: Trimmed) {
+        let out = self.begin_command();
+        out.put_u8(6);
+        for number in [through, bytes, oldest.0] {
+            put_varint(out, number);
         }
     }
 
@@ -370,7 +414,11 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::Expire { .. } => (6, true),
         Operation::DeleteListed { .. } => (7, false),
         Operation::Check { .. } => (8, false),
+        Operation::Publish { .. } => (9, false),
+        Operation::Append { .. } => (10, true),
+        Operation::Consume { .. } => (11, false),
     };
+    let namespace = if kind < 9 { namespace } else { operation.namespace() };
     out.put_u8(kind);
     put_condition(out, operation.condition());
     let put_key = |out: &mut BytesMut, key: &Key| {
@@ -383,6 +431,9 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         out.put_u8(listed.more.into());
         put_varint(out, listed.keys.len() as u64);
         listed.keys.iter().for_each(|key| put_key(out, key));
+    }
+    if let Operation::Consume { consume, .. } = operation {
+        put_bytes(out, &consume.encode_to_vec());
     }
     if has_ttl {
         let ms = |ttl: Duration| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);

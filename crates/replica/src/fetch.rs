@@ -4,12 +4,17 @@
 //! Heads come first: puts, deletes and expiry need nothing else. They also tell the sizes of the values
 //! that other operations read, which are then fetched within a budget in bytes.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::Operation;
+use ringfort_request::{ConsumeStep, MESSAGES_MAX, Operation};
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};
+use crate::command::{
+    Action, Command, CommandIdentity, MessageAction, PayloadReader, SessionWrite,
+};
+use crate::messages::{self, Group, Stream};
 use crate::read::ListQuery;
 use crate::session::Session;
 use crate::{batches, layout};
@@ -36,19 +41,21 @@ pub struct Fetcher<'a> {
     missing: Option<GroupId>,
     /// Keys whose values are needed, in the order of their use.
     values: Vec<(GroupId, Bytes)>,
+    /// By the key of a group of consumers: how many messages the claims so far take.
+    claimed: BTreeMap<Bytes, usize>,
 }
 
 impl<'a> Fetcher<'a> {
     /// Begins without commands.
     pub fn new(engine: &'a mut dyn StorageEngine) -> Self {
-        Self { engine, missing: None, values: Vec::new() }
+        Self { engine, missing: None, values: Vec::new(), claimed: BTreeMap::new() }
     }
 
     /// Adds what the leader reads to execute a command.
     pub fn command(&mut self, group: GroupId, identity: &CommandIdentity, of: &[Operation]) {
         let key = |each: &Operation| {
             let reads_value = each.reveals_value() || matches!(each, Operation::Expire { .. });
-            (layout::data_key(NamespaceId::default(), each.key().as_bytes()), reads_value)
+            (layout::data_key_of(each), reads_value)
         };
         self.operations(group, identity, of.iter().map(key));
         // An idempotency key may be known in its other spelling.
@@ -82,7 +89,7 @@ impl<'a> Fetcher<'a> {
         is_ready
     }
 
-    fn key(&mut self, group: GroupId, key: Bytes, needs_value: bool) {
+    pub(crate) fn key(&mut self, group: GroupId, key: Bytes, needs_value: bool) {
         let is_ready = self.engine.fetch_head(group, &key);
         if self.note(group, is_ready) && needs_value {
             self.values.push((group, key));
@@ -119,6 +126,38 @@ impl<'a> Fetcher<'a> {
             }
             self.key(group, data_key, needs_value);
         }
+    }
+
+    /// A record of a stream, once it is in memory. An error is reported when the entry is applied.
+    fn record<M: prost::Message + Default>(&mut self, group: GroupId, key: &[u8]) -> Option<M> {
+        let is_ready = self.engine.fetch(group, key);
+        self.note(group, is_ready)
+            .then(|| messages::read(self.engine, group, key).ok().flatten().unwrap_or_default())
+    }
+
+    /// Adds a stream, then the group of an operation, and then the messages that it claims or deletes.
+    fn stream(
+        &mut self,
+        group: GroupId,
+        name: &[u8],
+        action: &MessageAction,
+        now: ShardTime,
+    ) -> Option<()> {
+        let stream: Stream = self.record(group, &layout::stream_key(name))?;
+        let MessageAction::Consume(consume) = action else { return None };
+        let key = layout::group_key(stream.generation, &consume.group);
+        let consumers: Group = self.record(group, &key)?;
+        if let Some(ConsumeStep::Claim(claim)) = consume.step {
+            let claimed = self.claimed.entry(key).or_default();
+            let before = std::mem::replace(claimed, *claimed + claim.limit as usize);
+            for id in consumers.claimable(&stream, now).skip(before).take(claim.limit as usize) {
+                self.key(group, stream.message_key(id, name), true);
+            }
+        } else if consume.group.is_empty() {
+            let ids = stream.ids_after(0).take(MESSAGES_MAX as usize);
+            self.neighbours(group, &ids.map(|id| stream.message_key(id, name)).collect::<Vec<_>>());
+        }
+        Some(())
     }
 
     /// Adds the record of a session, and then the answers to this request if they have a record of their own.
@@ -160,6 +199,13 @@ impl<'a> Fetcher<'a> {
             start = layout::after(&last);
         }
         for record in due {
+            if let Some((id, name)) = layout::parse_message_key(&record)
+                && let Some(stream) = self.record::<Stream>(group, &layout::stream_key(name))
+            {
+                for id in [stream.first, id + 1] {
+                    self.key(group, stream.message_key(id, name), false);
+                }
+            }
             let is_session = layout::is_session_key(&record);
             self.key(group, record, is_session);
         }
@@ -188,6 +234,19 @@ pub(crate) fn fetch_entries(
                     if let Action::DeleteListed(listed) = &command.operations[0].action {
                         fetcher.neighbours(group, &listed.data_keys);
                     }
+                    for each in &command.operations {
+                        if let Action::Message(
+                            action @ (MessageAction::Append { .. } | MessageAction::Consume(_)),
+                        ) = &each.action
+                        {
+                            fetcher.stream(
+                                group,
+                                &each.data_key[layout::DATA_PREFIX_BYTES..],
+                                action,
+                                reader.stamp,
+                            );
+                        }
+                    }
                     let operations = command.operations.into_iter();
                     let keys = operations.map(|each| {
                         let reads_value = each.reads_value();
@@ -195,7 +254,7 @@ pub(crate) fn fetch_entries(
                     });
                     fetcher.operations(group, &command.identity, keys);
                 }
-                Command::Release(_) => {}
+                Command::Release(_) | Command::Record(_) | Command::Trim(_) => {}
                 Command::Expire(due) => {
                     due.into_iter().for_each(|(key, _)| fetcher.key(group, key, false));
                 }

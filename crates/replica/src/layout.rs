@@ -3,15 +3,20 @@
 //! ```text
 //!   00                                        meta: revision, shard time, bytes of remembered answers
 //!   00 01                                     the group's configuration at the applied position
+//!   00 02                                     the selectors that are recorded, see `recording.rs`
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
 //!                                             remembered answer to a write with an idempotency key
 //!   04 session(8) principal…                  session: lowest open sequence, deadline, open answers
 //!   05 session(8) principal… sequence(8)      answers that are too long for the record of their session
-//!   06 deadline(8) key of kind 03 or 04…      when to delete that key: empty
+//!   06 deadline(8) key of kind 03, 04 or 0b…  when to delete that key: empty
 //!   07 home(4) term(8) number(8)              the lock of a transaction, see `locks.rs`
 //!   08 home(4) term(8) number(8)              a commit that this shard has decided: the locks in other shards
+//!   09 position(8)                            a record of the history, see `history.rs`
+//!   0a name…                                  a stream, see `messages.rs`
+//!   0b generation(8) id(8) name…              a message of a stream
+//!   0c generation(8) group…                   a group of a stream
 //! ```
 //!
 //! Numbers in keys are big endian, so that their byte order is the numeric order. Numbers in values
@@ -19,13 +24,15 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ringfort_engine::ValueHead;
-use ringfort_request::TxnId;
+use ringfort_request::{Operation, TxnId};
 use ringfort_types::{NamespaceId, SessionId, ShardTime, Version};
 
 /// The key of the meta record.
 pub(crate) const META: &[u8] = &[0];
 /// The key of the configuration.
 pub(crate) const CONFIGURATION: &[u8] = &[0, 1];
+/// The key of the recorded selectors.
+pub(crate) const RECORDING: &[u8] = &[0, 2];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
@@ -37,6 +44,10 @@ const FORGET: u8 = 6;
 pub(crate) const LOCK: u8 = 7;
 /// First byte of the keys of commits.
 pub(crate) const COMMIT: u8 = 8;
+const HISTORY: u8 = 9;
+const STREAM: u8 = 10;
+const MESSAGE: u8 = 11;
+const GROUP: u8 = 12;
 
 /// Length of a data key before the client's key.
 pub(crate) const DATA_PREFIX_BYTES: usize = 5;
@@ -57,6 +68,16 @@ pub(crate) fn data_key(namespace: NamespaceId, key: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(DATA_PREFIX_BYTES + key.len());
     put_data_key(&mut bytes, namespace, key);
     bytes.freeze()
+}
+
+/// The data key of an operation. Under that of a stream or a channel, nothing is stored.
+pub(crate) fn data_key_of(operation: &Operation) -> Bytes {
+    data_key(operation.namespace(), operation.key().as_bytes())
+}
+
+/// The namespace of a data key.
+pub(crate) fn namespace_of(data_key: &[u8]) -> NamespaceId {
+    NamespaceId(u32::from_be_bytes([data_key[1], data_key[2], data_key[3], data_key[4]]))
 }
 
 /// Appends the data key for a client's key.
@@ -212,6 +233,32 @@ pub(crate) fn txn_key(kind: u8, id: TxnId) -> Bytes {
     let mut out = BytesMut::from(&[kind][..]);
     crate::txn_command::put_id(&mut out, id);
     out.freeze()
+}
+
+/// The key of a record of the history.
+pub(crate) fn history_key(position: u64) -> Bytes {
+    [&[HISTORY][..], &position.to_be_bytes()].concat().into()
+}
+
+/// The key of a stream.
+pub(crate) fn stream_key(name: &[u8]) -> Bytes {
+    [&[STREAM], name].concat().into()
+}
+
+/// The key of a message. It has the name of its stream, which is needed when it expires.
+pub(crate) fn message_key(generation: u64, id: u64, name: &[u8]) -> Bytes {
+    [&[MESSAGE][..], &generation.to_be_bytes(), &id.to_be_bytes(), name].concat().into()
+}
+
+/// The id and the name of the stream, if a key is that of a message.
+pub(crate) fn parse_message_key(key: &[u8]) -> Option<(u64, &[u8])> {
+    let (id, name) = key.strip_prefix(&[MESSAGE])?.get(8..)?.split_first_chunk()?;
+    Some((u64::from_be_bytes(*id), name))
+}
+
+/// The key of a group of consumers.
+pub(crate) fn group_key(generation: u64, group: &[u8]) -> Bytes {
+    [&[GROUP][..], &generation.to_be_bytes(), group].concat().into()
 }
 
 fn time_prefix(space: u8, time: ShardTime) -> [u8; 9] {

@@ -41,6 +41,7 @@
 //!   A repeated write of a session gets its first answer or is refused, while the shard knows the session.
 //! - **Locks.** A locked key neither changes nor expires until its lock is resolved. No linearizable read shows a key that a
 //!   transaction may have changed. A decision counts only in an entry of the term of its attempt.
+//! - **History.** A change that is recorded is in the same batch as its data. A reader is told when changes behind its position are missing.
 //! - **Creation and removal.** A node creates or removes a replica only when it is instructed to,
 //!   never because of a message. The new replica has a higher id than all replicas of the group that
 //!   the node had before, and sends nothing until its creation is durable. A replica is removed only
@@ -51,12 +52,15 @@
 mod batches;
 pub mod command;
 mod fetch;
+mod history;
 mod interface;
 mod layout;
 mod locks;
 mod machine;
+mod messages;
 mod meta;
 mod read;
+mod recording;
 mod replica;
 mod retry;
 mod session;
@@ -71,7 +75,7 @@ pub use machine::{
 };
 pub use read::{ListPage, ListQuery, ReadResult};
 pub use replica::{
-    ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts, Milestones,
-    ProbeOutcome, Replica, Submitted,
+    Attempt, Attempted, ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts,
+    Milestones, ProbeOutcome, Replica, Submitted,
 };
 pub use retry::encode_reply;

@@ -3,7 +3,7 @@
 //! ```text
 //! lock     number(v)  stamp(v)  key…
 //! key      data key(v,…)  old head(v,…), empty: absent  old length(v)  change
-//! change   00 none   01 delete   02 put: head(v,…) value(v,…)
+//! change   00 none   01 delete: version(v)   02 put: head(v,…) value(v,…)
 //! ```
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::TxnId;
-use ringfort_types::{Monotonic, ShardTime};
+use ringfort_types::{Monotonic, ShardTime, Version};
 
 use crate::command::{put_bytes, put_varint, read_bytes, read_varint};
 use crate::layout::Head;
@@ -23,7 +23,7 @@ pub(crate) struct Lock {
     /// Unique in the shard, and not 0.
     pub(crate) number: u64,
     pub(crate) stamp: ShardTime,
-    /// Each key once.
+    /// Each key once. A stream or a channel is here with each of its messages.
     pub(crate) keys: Vec<LockedKey>,
 }
 
@@ -38,7 +38,8 @@ pub(crate) struct LockedKey {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    Delete,
+    /// With the version in its answer.
+    Delete(Version),
     Put(Head, Bytes),
 }
 
@@ -53,7 +54,10 @@ impl Lock {
             put_varint(out, old.map_or(0, |(_, len)| len as u64));
             match change {
                 None => out.put_u8(0),
-                Some(Change::Delete) => out.put_u8(1),
+                Some(Change::Delete(version)) => {
+                    out.put_u8(1);
+                    put_varint(out, version.0);
+                }
                 Some(Change::Put(head, value)) => {
                     out.put_u8(2);
                     put_bytes(out, &head.encode());
@@ -75,7 +79,7 @@ impl Lock {
             let old = if head.is_empty() { None } else { Some((Head::decode(&head)?.0, len)) };
             let change = match rest.try_get_u8().ok()? {
                 0 => None,
-                1 => Some(Change::Delete),
+                1 => Some(Change::Delete(Version(read_varint(rest)?))),
                 2 => Some(Change::Put(Head::decode(&read_bytes(rest)?)?.0, read_bytes(rest)?)),
                 _ => return None,
             };

@@ -7,6 +7,8 @@ use ringfort_types::limits::VERSION_MAX;
 const FORMAT: u8 = 1;
 /// The format while the store contains sessions. Versions without sessions refuse it.
 const FORMAT_SESSIONS: u8 = 2;
+/// The format once the shard has recorded something.
+const FORMAT_HISTORY: u8 = 3;
 
 /// Counters that are part of the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,18 +21,48 @@ pub(crate) struct Meta {
     pub(crate) retry_bytes: u64,
     /// Number of keys, including expired ones that are not yet removed.
     pub(crate) keys: u64,
-    /// Bytes of those keys and their values.
+    /// Bytes of those keys and their values, and of the messages of streams.
     pub(crate) bytes: u64,
     /// Bytes of sessions and their answers.
     pub(crate) session_bytes: u64,
+    pub(crate) history: Extent,
+}
+
+/// Which records the history has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// The newest position.
+    pub(crate) end: u64,
+    /// Bytes of all records that there have been.
+    pub(crate) total: u64,
+    pub(crate) trimmed: Trimmed,
+}
+
+/// The part of the history that is gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Trimmed {
+    /// Its last position.
+    pub(crate) through: u64,
+    /// Bytes of its records.
+    pub(crate) bytes: u64,
+    /// No record that is left has an earlier time stamp.
+    pub(crate) oldest: ShardTime,
+}
+
+impl Extent {
+    pub(crate) fn bytes(self) -> u64 {
+        self.total.saturating_sub(self.trimmed.bytes)
+    }
 }
 
 const BYTES: usize = 41;
 const BYTES_SESSIONS: usize = BYTES + 8;
+const BYTES_HISTORY: usize = BYTES_SESSIONS + 40;
 
 impl Meta {
     pub(crate) fn encode(self) -> Bytes {
         let (format, len) = match self.session_bytes {
+            _ if self.history.end > 0 => (FORMAT_HISTORY, BYTES_HISTORY),
             0 => (FORMAT, BYTES),
             _ => (FORMAT_SESSIONS, BYTES_SESSIONS),
         };
@@ -41,24 +73,40 @@ impl Meta {
         out.put_u64_le(self.retry_bytes);
         out.put_u64_le(self.keys);
         out.put_u64_le(self.bytes);
-        if format == FORMAT_SESSIONS {
+        if format >= FORMAT_SESSIONS {
             out.put_u64_le(self.session_bytes);
+        }
+        if format == FORMAT_HISTORY {
+            let Extent { end, total, trimmed: Trimmed { through, bytes, oldest } } = self.history;
+            for number in [end, total, through, bytes, oldest.0] {
+                out.put_u64_le(number);
+            }
         }
         out.freeze()
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (len, format) = (bytes.len(), bytes.try_get_u8().ok()?);
-        if !matches!((format, len), (FORMAT, BYTES) | (FORMAT_SESSIONS, BYTES_SESSIONS)) {
+        if !matches!(
+            (format, len),
+            (FORMAT, BYTES) | (FORMAT_SESSIONS, BYTES_SESSIONS) | (FORMAT_HISTORY, BYTES_HISTORY)
+        ) {
             return None;
         }
+        // What a format lacks is 0.
+        let mut next = || bytes.try_get_u64_le().unwrap_or(0);
         let meta = Self {
-            revision: bytes.get_u64_le(),
-            time: ShardTime(bytes.get_u64_le()),
-            retry_bytes: bytes.get_u64_le(),
-            keys: bytes.get_u64_le(),
-            bytes: bytes.get_u64_le(),
-            session_bytes: if format == FORMAT { 0 } else { bytes.get_u64_le() },
+            revision: next(),
+            time: ShardTime(next()),
+            retry_bytes: next(),
+            keys: next(),
+            bytes: next(),
+            session_bytes: next(),
+            history: Extent {
+                end: next(),
+                total: next(),
+                trimmed: Trimmed { through: next(), bytes: next(), oldest: ShardTime(next()) },
+            },
         };
         (meta.revision <= VERSION_MAX).then_some(meta)
     }

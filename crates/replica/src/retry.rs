@@ -10,6 +10,7 @@
 //!              09 incremented: version(8) value(8)
 //!              0a unsuitable: why(1) current(8) operation(2)
 //!              0b range deleted: keys(8) last key, up to the end; empty if no more follow
+//!              0c appended: id(8)              0d encoded: length(4) bytes
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -107,6 +108,15 @@ fn put_done(out: &mut BytesMut, done: &Done) {
             out.put_u64_le(version.0);
             out.put_i64_le(*value);
         }
+        Done::Appended(id) => {
+            out.put_u8(12);
+            out.put_u64_le(*id);
+        }
+        Done::Encoded(bytes) => {
+            out.put_u8(13);
+            out.put_u32_le(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+            out.put_slice(bytes);
+        }
         Done::Got(None) => out.put_u8(7),
         Done::Got(Some(found)) => {
             out.put_u8(4);
@@ -140,6 +150,7 @@ pub(crate) fn decode_reply(mut rest: Bytes) -> Option<Reply> {
                 2 => Unsuitable::NotANumber,
                 3 => Unsuitable::Overflow,
                 4 => Unsuitable::OutOfBounds,
+                5 => Unsuitable::TooManyGroups,
                 _ => return None,
             };
             let (current, operation) = get_failure(&mut rest)?;
@@ -178,6 +189,11 @@ fn get_done(rest: &mut Bytes) -> Option<Done> {
             Done::Got(Some(Found { version, value, ttl_ms }))
         }
         7 => Done::Got(None),
+        12 => Done::Appended(rest.try_get_u64_le().ok()?),
+        13 => {
+            let len = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;
+            Done::Encoded((len <= rest.len()).then(|| rest.split_to(len))?)
+        }
         9 => {
             let version = Version(rest.try_get_u64_le().ok()?);
             Done::Incremented { version, value: rest.try_get_i64_le().ok()? }

@@ -52,6 +52,8 @@ codes! {
     UnsupportedMediaType = ("unsupported_media_type", 415),
     /// The request to a loopback listener has a foreign `Host` header.
     Misdirected = ("misdirected", 421),
+    /// The changes after a watch token are no longer kept.
+    HistoryGone = ("history_gone", 410),
     /// A condition is not met.
     PreconditionFailed = ("precondition_failed", 412),
     /// A key, value or body exceeds its limit.

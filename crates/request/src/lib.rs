@@ -6,9 +6,13 @@
 //! Types that need no change are the released ones, exported again. The server imports them from here, so that each can get a definition
 //! of its own later.
 //!
-//! Not included: encodings. The crate `ringfort_proto` has those between nodes, and `ringfort_replica` those in the log.
+//! The types of history and messages are protobuf messages, because the log, the store and other nodes all get them as they are. For the
+//! others, `ringfort_proto` has the encodings between nodes, and `ringfort_replica` those in the log.
 
 mod code;
+mod follow;
+mod history;
+mod messages;
 mod operation;
 mod range;
 mod refusal;
@@ -19,8 +23,15 @@ mod stages;
 mod stream;
 mod trace;
 mod txn;
+mod watch;
 
 pub use code::Code;
+pub use follow::{Follow, Followed};
+pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
+pub use messages::{
+    Ack, Claim, Consume, ConsumeStep, GROUP_BYTES_MAX, GROUPS_MAX, GroupInfo, MARKS_STREAM,
+    MESSAGES_MAX, Message, Messages, Receipt, StreamPart, StreamRead,
+};
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use refusal::{AtFault, Refusal};
@@ -34,3 +45,4 @@ pub use stages::{Stage, Stages};
 pub use stream::{Credit, Scan, StreamEvent};
 pub use trace::{Trace, TraceParent};
 pub use txn::{Decision, TXN_KEYS_MAX, TxnId, TxnRequest, TxnStep};
+pub use watch::{FROM_STATE, Note, Watch, WatchBatch, WatchFrom};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_types::{FeatureLevel, Key, Version};
+use ringfort_types::{FeatureLevel, Key, NamespaceId, Version};
 
-use crate::{Found, ListedKeys};
+use crate::{Code, Consume, Found, ListedKeys, Refusal};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,9 +77,48 @@ pub enum Operation {
         /// The keys to remove.
         listed: Arc<ListedKeys>,
     },
+    /// Sends a message to those who listen. Its result is a [`Done::Put`].
+    Publish {
+        /// The name of the channel.
+        key: Key,
+        /// The message.
+        value: Bytes,
+    },
+    /// Adds a message to a stream.
+    Append {
+        /// The name of the stream.
+        key: Key,
+        /// The message.
+        value: Bytes,
+        /// How long it is kept. `None`: until the stream is deleted.
+        ttl: Option<Duration>,
+    },
+    /// Claims, acknowledges or deletes. It is never a part of a batch, and its result is a [`Done::Encoded`].
+    Consume {
+        /// The name of the stream.
+        key: Key,
+        /// What it does.
+        consume: Arc<Consume>,
+    },
 }
 
 impl Operation {
+    /// The namespace of the names of channels.
+    pub const CHANNELS: NamespaceId = NamespaceId(u32::MAX - 1);
+    /// The namespace of the names of streams.
+    pub const STREAMS: NamespaceId = NamespaceId(u32::MAX);
+
+    /// The namespace of its key. Its shard is that of the same name in the default one.
+    #[inline]
+    #[must_use]
+    pub fn namespace(&self) -> NamespaceId {
+        match self {
+            Self::Publish { .. } => Self::CHANNELS,
+            Self::Append { .. } | Self::Consume { .. } => Self::STREAMS,
+            _ => NamespaceId::default(),
+        }
+    }
+
     /// The key.
     #[must_use]
     pub fn key(&self) -> &Key {
@@ -91,7 +130,10 @@ impl Operation {
             | Self::Increment { key, .. }
             | Self::Expire { key, .. }
             | Self::Check { key, .. }
-            | Self::DeleteListed { key, .. } => key,
+            | Self::DeleteListed { key, .. }
+            | Self::Publish { key, .. }
+            | Self::Append { key, .. }
+            | Self::Consume { key, .. } => key,
         }
     }
 
@@ -108,7 +150,11 @@ impl Operation {
     #[must_use]
     pub fn condition(&self) -> &Condition {
         match self {
-            Self::Get { .. } | Self::DeleteListed { .. } => &Condition::Always,
+            Self::Get { .. }
+            | Self::DeleteListed { .. }
+            | Self::Publish { .. }
+            | Self::Append { .. }
+            | Self::Consume { .. } => &Condition::Always,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
             | Self::PutKeepingTtl { condition, .. }
@@ -121,7 +167,11 @@ impl Operation {
     /// The condition of a write, to change it.
     pub fn condition_mut(&mut self) -> Option<&mut Condition> {
         match self {
-            Self::Get { .. } | Self::DeleteListed { .. } => None,
+            Self::Get { .. }
+            | Self::DeleteListed { .. }
+            | Self::Publish { .. }
+            | Self::Append { .. }
+            | Self::Consume { .. } => None,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
             | Self::PutKeepingTtl { condition, .. }
@@ -135,8 +185,12 @@ impl Operation {
     #[must_use]
     pub fn value(&self) -> Option<&Bytes> {
         match self {
-            Self::Put { value, .. } | Self::PutKeepingTtl { value, .. } => Some(value),
+            Self::Put { value, .. }
+            | Self::PutKeepingTtl { value, .. }
+            | Self::Publish { value, .. }
+            | Self::Append { value, .. } => Some(value),
             Self::Get { .. }
+            | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::Increment { .. }
             | Self::Expire { .. }
@@ -149,8 +203,13 @@ impl Operation {
     #[must_use]
     pub fn ttl(&self) -> Option<Duration> {
         match self {
-            Self::Put { ttl, .. } | Self::Increment { ttl, .. } | Self::Expire { ttl, .. } => *ttl,
+            Self::Put { ttl, .. }
+            | Self::Increment { ttl, .. }
+            | Self::Expire { ttl, .. }
+            | Self::Append { ttl, .. } => *ttl,
             Self::Get { .. }
+            | Self::Publish { .. }
+            | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::PutKeepingTtl { .. }
             | Self::Check { .. }
@@ -177,6 +236,7 @@ impl Operation {
     #[must_use]
     pub fn reveals_value(&self) -> bool {
         matches!(self, Self::Get { .. } | Self::Increment { .. })
+            || matches!(self, Self::Consume { consume, .. } if consume.step.is_some())
             || self.condition().value().is_some()
     }
 
@@ -279,6 +339,10 @@ pub enum Done {
         /// The new version.
         version: Version,
     },
+    /// An append, with the id of its message.
+    Appended(u64),
+    /// The protobuf message that answers an [`Operation::Consume`] or a [`Follow`](crate::Follow).
+    Encoded(Bytes),
 }
 
 /// The result of an operation.
@@ -291,12 +355,29 @@ pub struct OperationResult {
 }
 
 impl OperationResult {
+    /// The message in a [`Done::Encoded`].
+    ///
+    /// # Errors
+    /// It is another result.
+    pub fn decode<M: prost::Message + Default>(self) -> Result<M, Refusal> {
+        let decoded =
+            if let Done::Encoded(bytes) = self.done { M::decode(bytes).ok() } else { None };
+        decoded.ok_or_else(|| {
+            Refusal::new(Code::Internal, "a shard has sent an answer of another kind")
+        })
+    }
+
     /// The size of the value that the operation read, in bytes.
     #[must_use]
     pub fn read_bytes(&self) -> usize {
         match &self.done {
             Done::Got(Some(found)) => found.value.len(),
-            Done::Got(None) | Done::Put(_) | Done::Deleted(_) | Done::Incremented { .. } => 0,
+            Done::Encoded(bytes) => bytes.len(),
+            Done::Got(None)
+            | Done::Put(_)
+            | Done::Appended(_)
+            | Done::Deleted(_)
+            | Done::Incremented { .. } => 0,
         }
     }
 }

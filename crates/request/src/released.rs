@@ -72,6 +72,9 @@ impl From<OperationResult> for released::OperationResult {
             Done::Got(found) => released::Done::Got(found),
             Done::Put(version) | Done::Incremented { version, .. } => released::Done::Put(version),
             Done::Deleted(version) => released::Done::Deleted(version),
+            Done::Appended(_) | Done::Encoded(_) => {
+                unreachable!("no released operation has this result")
+            }
         };
         Self { done, replayed }
     }

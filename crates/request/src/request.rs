@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringfort_types::{Key, Monotonic, ShardId};
 
-use crate::{Consistency, Identity, Operation, Principal, Trace, TxnRequest};
+use crate::{Consistency, Follow, Identity, Operation, Principal, Trace, TxnRequest};
 
 /// The context of a request: its sender, its deadline and its trace.
 #[derive(Clone, Debug)]
@@ -88,6 +88,8 @@ pub enum Request {
     },
     /// A transaction, or one of its steps.
     Txn(Box<TxnRequest>),
+    /// A read that may wait.
+    Follow(Box<Follow>),
     /// One page of the keys of some shards.
     List {
         /// The listing.

@@ -18,6 +18,7 @@ mod copy;
 mod doctor;
 pub(crate) mod in_place;
 mod lock;
+pub(crate) mod messages;
 pub(crate) mod txn;
 
 pub(crate) use auth::{
@@ -77,6 +78,13 @@ pub(crate) enum Command {
     /// Read and write keys
     #[command(subcommand, after_help = KV_EXAMPLES)]
     Kv(KvCommand),
+    /// Send a message to those who listen to a channel
+    Publish(messages::PublishArguments),
+    /// Print the messages of channels as they come
+    Subscribe(messages::SubscribeArguments),
+    /// Add to, read and work off durable streams of messages
+    #[command(subcommand, after_help = messages::STREAM_EXAMPLES)]
+    Stream(messages::StreamCommand),
     /// Run a command while holding a lock
     #[command(after_help = lock::EXAMPLES)]
     Lock(LockArguments),
@@ -300,6 +308,9 @@ pub(crate) enum KvCommand {
     /// Execute a transaction from a file; exits 1 if a condition does not hold
     #[command(after_help = txn::HELP)]
     Txn(txn::TxnArguments),
+    /// Print the changes of keys as they happen
+    #[command(after_help = messages::WATCH_HELP)]
+    Watch(messages::WatchArguments),
     /// List keys in order
     #[command(visible_aliases = ["list", "ls"], after_help = SCAN_HELP)]
     Scan(ScanArguments),
@@ -323,6 +334,7 @@ impl KvCommand {
             Self::Incr(arguments) => arguments.connection.output,
             Self::Expire(arguments) => arguments.connection.output,
             Self::Txn(arguments) => arguments.connection.output,
+            Self::Watch(arguments) => arguments.following.connection.output,
             Self::Scan(arguments) => arguments.connection.output,
             Self::Count(arguments) => arguments.connection.output,
             Self::Export(arguments) => arguments.connection.output,

@@ -9,19 +9,19 @@ use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue, Request, Response};
 use ringfort_api::{
     Administration, CLUSTER_FOR_ROUTERS, ClusterReport, Keys, LocalFuture, MetricsFormat,
-    Observation, Resources, Serving, Stream, Upstream,
+    Observation, Resources, Serving, Stream, Upstream, Watching,
 };
 use ringfort_auth::{
     Authenticator, Caller, Change, FORWARDED_ANONYMOUS, Receipt, Token, forwarded_scope,
 };
-use ringfort_client::{Endpoint, Envelope, Gateway, GatewayScan};
+use ringfort_client::{Endpoint, Envelope, Gateway, GatewayScan, WatchLines};
 use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
     Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan, SettingsUpdate,
-    Stage, Stages, Write,
+    Stage, Stages, Watch, WatchBatch, Write,
 };
 use ringfort_types::request::Trace;
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, SessionId, ShardId};
@@ -54,8 +54,19 @@ impl RouterBackend {
         &self.worker().gateway
     }
 
-    /// Admits a request, and makes its call. The context's principal is the proof of its caller.
+    /// Admits a request, and makes its call.
     async fn forward<T, E: Into<Refusal>>(
+        &self,
+        context: &Context,
+        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
+    ) -> Result<T, Refusal> {
+        let place = self.worker().admission.enter(time_left(context.deadline)).await;
+        let _place = place.inspect_err(|_| self.stages.set(Stages::default()))?;
+        self.call(context, call).await
+    }
+
+    /// Makes the call of a request. The context's principal is the proof of its caller.
+    async fn call<T, E: Into<Refusal>>(
         &self,
         context: &Context,
         call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
@@ -70,8 +81,6 @@ impl RouterBackend {
                 )
             })?,
         };
-        let place = self.worker().admission.enter(time_left(context.deadline)).await;
-        let _place = place.inspect_err(|_| self.stages.set(Stages::default()))?;
         let began = clock::now();
         let state =
             context.trace.state.as_deref().and_then(|state| HeaderValue::from_str(state).ok());
@@ -145,6 +154,13 @@ impl Keys for RouterBackend {
         Ok(RangeDeleted { keys: part.deleted, next_after, replayed: part.replayed })
     }
 
+    async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
+        let lines = self
+            .call(context, async |nodes, envelope| nodes.forward_watch(envelope, watch).await)
+            .await?;
+        Ok(Box::new(RouterWatch(lines)))
+    }
+
     fn take_stages(&self) -> Stages {
         self.stages.take()
     }
@@ -156,6 +172,15 @@ impl Keys for RouterBackend {
 
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
         self.forward(context, async |nodes, envelope| nodes.open_session(envelope).await).await
+    }
+}
+
+/// A watch at a node, which checks its permission.
+struct RouterWatch(WatchLines);
+
+impl Watching for RouterWatch {
+    fn next(&mut self) -> LocalFuture<'_, WatchBatch> {
+        Box::pin(self.0.next())
     }
 }
 
@@ -305,14 +330,24 @@ impl Upstream for RouterBackend {
         context: &'a Context,
         node: Option<&'a NodeId>,
         mut request: Request<Bytes>,
+        wait: Duration,
     ) -> LocalFuture<'a, Result<Response<Bytes>, Refusal>> {
-        Box::pin(self.forward(context, async move |nodes, envelope| {
-            let left = time_left(context.deadline);
+        let send = async move |nodes: &Gateway, envelope: Envelope<'_>| {
+            let left = time_left(context.deadline).saturating_sub(wait);
             let timeout_ms = (left - WAY_BACK_MAX.min(left / 10)).as_millis().max(1);
             let timeout_ms = u64::try_from(timeout_ms).unwrap_or(u64::MAX);
             request.headers_mut().insert("ringfort-timeout-ms", timeout_ms.into());
+            if !wait.is_zero() {
+                request.extensions_mut().insert(wait);
+            }
             nodes.send_to(envelope, node.map(NodeId::as_str), request).await
-        }))
+        };
+        // A request that waits counts among the watchers.
+        if wait.is_zero() {
+            Box::pin(self.forward(context, send))
+        } else {
+            Box::pin(self.call(context, send))
+        }
     }
 }
 

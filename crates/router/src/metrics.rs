@@ -22,6 +22,7 @@ use crate::shared::Shared;
 pub(crate) struct RouterMetrics {
     requests: RequestMetrics,
     connections: u64,
+    watchers: u64,
     inflight_bytes: u64,
     pending: u64,
     shed: u64,
@@ -56,6 +57,7 @@ impl RouterMetrics {
         for worker in &shared.workers {
             all.add_health(&worker.gateway.health());
             all.connections += worker.connections.get() as u64;
+            all.watchers += worker.connections.watchers() as u64;
             all.inflight_bytes += worker.inflight.bytes() as u64;
             all.pending += worker.admission.pending() as u64;
             all.shed += worker.admission.shed();
@@ -126,6 +128,7 @@ impl Collector for RouterMetrics {
         self.requests.encode(&mut encoder)?;
         for (name, help, value) in [
             ("ringfort_client_connections", "Client connections open", self.connections),
+            ("ringfort_watchers", "Watches and waiting reads open", self.watchers),
             ("ringfort_request_body_bytes", "Bytes of request bodies held", self.inflight_bytes),
             ("ringfort_requests_pending", "Requests that wait for a node", self.pending),
         ] {

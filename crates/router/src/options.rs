@@ -26,6 +26,8 @@ pub struct RouterOptions {
     pub limits: Limits,
     /// Client connections that one worker holds at once.
     pub connections: usize,
+    /// Watches and waiting reads that one worker holds at once.
+    pub watchers: usize,
     /// Requests that one worker holds at once.
     pub inflight_requests: usize,
     /// Bytes of bodies and large answers that one worker holds at once.

@@ -56,7 +56,9 @@ impl Router {
         let (runtimes, workers): (Vec<_>, Vec<_>) = prepared.collect::<Result<_, _>>()?;
         // Connections to nodes use the descriptors that this leaves for peers.
         let acceptors = workers.len() * listeners.count();
-        let slots = limits::connection_slots(options.connections, acceptors);
+        // A watcher has a second connection, to a node.
+        let slots = limits::connection_slots(options.connections, acceptors)
+            .with_watchers(options.watchers, 2);
         // An error below drops the sender, and the workers end.
         let (stop, stopping) = watch::channel(None);
         let shared = Arc::new(Shared {

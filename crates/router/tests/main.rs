@@ -31,6 +31,7 @@ fn an_exposed_router_does_not_open_a_cluster_without_authentication() {
         node_tls: None,
         limits: Limits::default(),
         connections: 8,
+        watchers: 8,
         inflight_requests: 8,
         inflight_bytes: 1 << 20,
         workers: 1,

@@ -61,8 +61,9 @@ pub use directory::identity::node_id_of;
 pub use fatal::EXIT_DISK_FAILED;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
-    AuthOptions, ClientTlsOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions,
-    NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions, WhenFull,
+    AuthOptions, ClientTlsOptions, ClusterOptions, EngineKind, HistoryLimits, LimitOptions,
+    ListenOptions, NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions,
+    WhenFull,
 };
 pub use peers::{PeerTlsFiles, TlsError};
 pub use ringfort_listener::certificates::Certificates;

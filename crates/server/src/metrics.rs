@@ -18,6 +18,7 @@ mod starting;
 mod streams;
 mod tasks;
 mod transactions;
+pub(crate) mod watches;
 
 pub(crate) use self::cluster::ClusterMetrics;
 pub(crate) use self::gossip::GossipMetrics;

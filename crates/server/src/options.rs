@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ringfort_api::diagnostics::Diagnostics;
 pub use ringfort_listener::options::{AuthOptions, ClientTlsOptions};
+pub use ringfort_node::HistoryLimits;
 use ringfort_node::WORKERS_MAX;
 use ringfort_types::{NodeId, limits};
 
@@ -29,6 +30,8 @@ pub struct ServerOptions {
     pub server: ProcessOptions,
     /// `[limits]`
     pub limits: LimitOptions,
+    /// `[history]`
+    pub history: HistoryLimits,
     /// `[raft]`
     pub raft: RaftOptions,
     /// Mutual TLS between nodes. `None`: nodes talk in plain text, and do not verify who the other one is.
@@ -253,6 +256,8 @@ pub struct LimitOptions {
     pub inflight_requests: usize,
     /// Client connections that one worker holds at once. Requests on further ones get 503, except those for health and metrics.
     pub connections: usize,
+    /// Watches and waiting reads on one worker. Further ones get 429. They do not count as connections or requests.
+    pub watchers: usize,
     /// How long a client connection may stay open without a request; it closes within half a minute after that. Longer than
     /// clients and load balancers keep theirs: otherwise a request may meet a connection that the node is closing.
     pub idle_timeout: Duration,
@@ -270,6 +275,7 @@ impl Default for LimitOptions {
             inflight_bytes: 256 << 20,
             inflight_requests: 4096,
             connections: 10_000,
+            watchers: 16_384,
             idle_timeout: Duration::from_secs(620),
             snapshot_bytes_per_second: 32 << 20,
         }

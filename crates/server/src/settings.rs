@@ -166,6 +166,7 @@ pub(crate) fn worker_config(
             .limits
             .snapshot_bytes_per_second
             .div_ceil(u64::from(workers)),
+        history: options.history,
         limits: WorkerLimits::default(),
         guards: NodeGuards::default(),
     }

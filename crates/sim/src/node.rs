@@ -109,6 +109,7 @@ impl SimNode {
             workers: 1,
             created_groups: options.created_groups,
             worker: WorkerConfig {
+                history: ringfort_node::HistoryLimits::default(),
                 source: SourceId(0),
                 node: options.node,
                 workers: 1,

@@ -190,6 +190,26 @@ impl HttpClient {
         })
     }
 
+    /// Sends a GET on a new connection, and returns the lines of head and body as they come. With HTTP/1.0 the body has no chunks.
+    ///
+    /// # Errors
+    /// The request was not sent.
+    pub fn lines(
+        &self,
+        target: &str,
+    ) -> io::Result<Box<dyn Iterator<Item = io::Result<String>> + Send>> {
+        let mut connection = self.connect()?;
+        let headers = self
+            .headers
+            .iter()
+            .flat_map(|(name, value)| [name, ": ", value, "\r\n"])
+            .collect::<String>();
+        connection.get_mut().write_all(
+            format!("GET {target} HTTP/1.0\r\nHost: {}\r\n{headers}\r\n", self.address).as_bytes(),
+        )?;
+        Ok(Box::new(connection.lines()))
+    }
+
     fn connect(&self) -> io::Result<Connection> {
         let stream = TcpStream::connect_timeout(&self.address, CONNECT_TIMEOUT)?;
         stream.set_nodelay(true)?;

@@ -57,6 +57,8 @@ pub(super) fn operation_of(operation: v1::Operation, limits: Limits) -> Result<O
         Some(Op::PutKeepingTtl(put)) => fields::put_keeping_ttl(put, limits),
         Some(Op::Increment(increment)) => fields::increment(increment),
         Some(Op::Expire(expire)) => fields::expire(expire),
+        Some(Op::Publish(put)) => fields::message(put, false, limits),
+        Some(Op::Append(put)) => fields::message(put, true, limits),
         Some(Op::Conditional(conditional)) => conditional_of(conditional, limits),
         None => {
             Err(fields::invalid("the operation has none of get, put and delete, and no other op"))
@@ -102,13 +104,17 @@ fn limit_values(results: &mut BatchResults, bytes_max: usize) {
 
 pub(super) fn result_of(result: Result<OperationResult, Refusal>) -> v1::OperationResult {
     let status = result.as_ref().err().map_or_else(Status::default, status::of);
-    let response = result.ok().map(|OperationResult { done, replayed }| match done {
-        Done::Got(found) => Response::Get(fields::got(found)),
-        Done::Put(version) => Response::Put(v1::PutResponse { version: version.0, replayed }),
-        Done::Deleted(version) => Response::Delete(fields::deleted(version, replayed)),
-        Done::Incremented { value, version } => {
-            Response::Increment(v1::IncrementResponse { value, version: version.0, replayed })
-        }
+    let response = result.ok().and_then(|OperationResult { done, replayed }| {
+        Some(match done {
+            Done::Appended(id) => Response::Append(v1::AppendResponse { id, replayed }),
+            Done::Encoded(_) => return None,
+            Done::Got(found) => Response::Get(fields::got(found)),
+            Done::Put(version) => Response::Put(v1::PutResponse { version: version.0, replayed }),
+            Done::Deleted(version) => Response::Delete(fields::deleted(version, replayed)),
+            Done::Incremented { value, version } => {
+                Response::Increment(v1::IncrementResponse { value, version: version.0, replayed })
+            }
+        })
     });
     v1::OperationResult { status: Some(status), response }
 }

@@ -9,7 +9,9 @@ use ringfort_types::{Key, SessionId, Version};
 
 use super::v1;
 use crate::rules::identity;
-use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key, step_of};
+use crate::rules::operation::{
+    check_ttl, check_value, condition_of, refuse_key, step_of, stream_name,
+};
 
 const NANOS_PER_MS: u32 = 1_000_000;
 
@@ -34,6 +36,24 @@ pub(super) fn put(put: v1::operation::Put, limits: Limits) -> Result<Operation, 
         value: put.value,
         ttl: put.ttl.map(ttl).transpose()?,
         condition: condition_of(put.if_version)?,
+    })
+}
+
+/// A message to a stream, or else to a channel.
+pub(super) fn message(
+    given: v1::operation::Put,
+    is_stream: bool,
+    limits: Limits,
+) -> Result<Operation, Refusal> {
+    if given.if_version.is_some() || !is_stream && given.ttl.is_some() {
+        return Err(invalid("a message has no if_version, and only that of a stream has a ttl"));
+    }
+    check_value(&given.value, limits.value_bytes_max)?;
+    let (key, value, ttl) = (key(given.key)?, given.value, given.ttl.map(ttl).transpose()?);
+    Ok(if is_stream {
+        Operation::Append { key: stream_name(key)?, value, ttl }
+    } else {
+        Operation::Publish { key, value }
     })
 }
 

@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 25] = [
+pub const METHODS: [MethodInfo; 26] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -26,6 +26,7 @@ pub const METHODS: [MethodInfo; 25] = [
     row("/ringfort.v1.KV/Batch", Keys, Method::Batch),
     row("/ringfort.v1.KV/Txn", Keys, Method::Txn),
     row("/ringfort.v1.KV/Scan", Keys, Method::Scan),
+    row("/ringfort.v1.KV/Watch", Keys, Method::Watch),
     row("/ringfort.v1.KV/List", Keys, Method::List),
     row("/ringfort.v1.KV/Count", Keys, Method::Count),
     row("/ringfort.v1.KV/DeleteRange", Keys, Method::DeleteRange),
@@ -74,6 +75,7 @@ pub(super) enum Method {
     Batch,
     Txn,
     Scan,
+    Watch,
     List,
     Count,
     DeleteRange,
@@ -103,6 +105,7 @@ impl Method {
             Self::Batch => OperationKind::Batch,
             Self::Txn => OperationKind::Txn,
             Self::Scan | Self::List => OperationKind::List,
+            Self::Watch => OperationKind::Watch,
             Self::Count => OperationKind::Count,
             Self::DeleteRange => OperationKind::DeleteRange,
             _ => OperationKind::Other,
@@ -127,6 +130,7 @@ impl Method {
             | Self::UpdateSettings => true,
             Self::Get
             | Self::Scan
+            | Self::Watch
             | Self::List
             | Self::Count
             | Self::GetStatus
@@ -144,7 +148,7 @@ impl Method {
     }
 
     pub(super) fn is_streaming(self) -> bool {
-        matches!(self, Self::Scan | Self::WatchHealth | Self::Reflect)
+        matches!(self, Self::Scan | Self::Watch | Self::WatchHealth | Self::Reflect)
     }
 
     /// Whether its request needs admission. The others are small, and bounded by their number.
@@ -183,7 +187,7 @@ pub(super) fn services() -> Vec<&'static str> {
 /// The refusal of a path that names no method.
 pub(super) fn unknown(path: &str) -> Refusal {
     let detail = match path {
-        "/ringfort.v1.KV/Watch" | "/ringfort.v1.KV/Pipe" => {
+        "/ringfort.v1.KV/Pipe" => {
             format!("{path} is reserved for a later version")
         }
         _ => format!("this listener has no method {path:.100}"),

@@ -44,6 +44,7 @@ mod status;
 mod tally;
 mod txn;
 mod view;
+mod watch;
 
 pub(crate) use generated::gateway;
 pub use generated::v1;

@@ -25,7 +25,7 @@ use crate::http::request::host;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::{Body, Outgoing};
 use crate::http::response::exchange::{Exchange, Outbox};
-use crate::http::{REQUEST_ID, STREAMS_MAX, caught};
+use crate::http::{REQUEST_ID, caught};
 use crate::notes::Notes;
 use crate::recording::{Ending, Recording};
 use crate::rules::admission;
@@ -33,9 +33,6 @@ use crate::rules::outcome::Progress;
 use crate::{Backend, HttpApi, OperationKind, Surface};
 
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
-
-/// Streaming calls that one connection may have open. They last long, and unary calls need the other half.
-const STREAMING_CALLS_MAX: u32 = STREAMS_MAX / 2;
 
 /// Answers one call. A stream goes on as the body of the response.
 pub(crate) async fn serve<B: Backend>(
@@ -175,12 +172,7 @@ impl<B: Backend> Arrival<B> {
         handler: impl Future<Output = Result<(), Refusal>>,
         end: Option<Monotonic>,
     ) -> Result<(), Refusal> {
-        let _open = self.link.open_stream(STREAMING_CALLS_MAX).ok_or_else(|| {
-            let detail = format!(
-                "this connection has {STREAMING_CALLS_MAX} streaming calls, as many as it may: end one, or open another connection"
-            );
-            Refusal::new(Code::Overloaded, detail)
-        })?;
+        let _open = self.link.open_stream()?;
         let Some(end) = end else { return handler.await };
         let time_left = end.since(self.api.backend.now());
         tokio::time::timeout(time_left, handler).await.map_err(|_| too_late())?
@@ -197,6 +189,7 @@ impl<B: Backend> Arrival<B> {
             Method::Batch => batch::serve(call).await,
             Method::Txn => Box::pin(super::txn::serve(call)).await,
             Method::Scan => scan::serve(call).await,
+            Method::Watch => Box::pin(super::watch::serve(call, &self.api.options.watchers)).await,
             Method::List => Box::pin(pages::list(call)).await,
             Method::Count => Box::pin(pages::count(call)).await,
             Method::DeleteRange => Box::pin(pages::delete_range(call)).await,

@@ -61,6 +61,7 @@ fn code_of(code: Code) -> tonic::Code {
         | Code::IdempotencyMismatch => tonic::Code::InvalidArgument,
         Code::RouteNotFound | Code::MethodNotAllowed => tonic::Code::Unimplemented,
         // Only for an unknown service in a health check: `Get` of an absent key is OK.
+        Code::HistoryGone => tonic::Code::OutOfRange,
         Code::KeyNotFound => tonic::Code::NotFound,
         Code::Unauthenticated => tonic::Code::Unauthenticated,
         Code::PermissionDenied => tonic::Code::PermissionDenied,

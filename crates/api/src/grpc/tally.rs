@@ -11,7 +11,7 @@ use ringfort_types::{Monotonic, Outcome};
 
 use crate::recording::CANCELLED;
 use crate::rules::outcome::Progress;
-use crate::{Observation, Serving};
+use crate::{Observation, OperationKind, Serving};
 
 /// Reports its call to the backend when it is dropped.
 pub(super) struct Tally<B: Serving> {
@@ -46,6 +46,8 @@ impl<B: Serving> Drop for Tally<B> {
     fn drop(&mut self) {
         let may_have_written = self.progress.may_write && self.progress.handed_over.get();
         let (status, outcome) = match (self.refused.get(), self.responded.get()) {
+            // A watch has no other end than a refusal.
+            (_, Some(_)) if self.progress.kind.get() == OperationKind::Watch => (200, None),
             (Some((code, outcome)), _) => (code.status(), outcome),
             (None, Some(_)) => (200, None),
             (None, None) => (CANCELLED, may_have_written.then_some(Outcome::Unknown)),

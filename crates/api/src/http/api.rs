@@ -26,8 +26,8 @@ use crate::http::request::request_id::RequestIds;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::{Body, Outgoing};
 use crate::http::response::reply::{Content, Framing, Reply};
-use crate::http::routes::kv;
 use crate::http::routes::route::{self, Route};
+use crate::http::routes::{kv, watch};
 use crate::notes::Notes;
 use crate::recording::{Ending, Recording};
 use crate::rules::admission;
@@ -113,7 +113,8 @@ impl<B: Backend> HttpApi<B> {
         call.progress.complete(&mut refusal);
         notes.note_refusal(&refusal);
         self.log_refusal(call.parts, &call.access, call.request_id, &refusal);
-        Reply::refusal(&refusal, b"")
+        watch::refusal_as_event(call.parts, &refusal)
+            .unwrap_or_else(|| Reply::refusal(&refusal, b""))
     }
 
     /// Writes a refusal to the log, and to the audit log if it belongs there.

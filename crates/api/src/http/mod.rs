@@ -42,7 +42,6 @@ mod routes;
 
 pub use api::HttpApi;
 pub(crate) use api::caught;
-pub(crate) use connection::protocols::STREAMS_MAX;
 pub use connection::serve::ConnectionError;
 pub use options::{BuildInfo, Hosts, HttpOptions, Surface};
 pub(crate) use response::reply::REQUEST_ID;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::Watchers;
 use crate::diagnostics::Diagnostics;
 
 /// Which routes a listener serves.
@@ -56,6 +57,8 @@ pub struct HttpOptions {
     /// The node has so many connections, as many as it may: health is answered, and everything else refused with 503. Each 503
     /// says when to try again, and a connection ends with its first answer. Default `None`.
     pub full: Option<usize>,
+    /// The watches of its worker, and their limit. Default: none.
+    pub watchers: Watchers,
     /// Where this API's request ids begin: 64 random bits, different for every API and start, so that ids of different
     /// workers and starts hardly ever meet.
     pub request_id_seed: u64,
@@ -86,6 +89,7 @@ impl Default for HttpOptions {
             diagnostics: Diagnostics::default(),
             starting: false,
             full: None,
+            watchers: Watchers::default(),
             request_id_seed: 0,
             head_timeout: Duration::from_secs(15),
             idle_timeout: Duration::from_secs(620),

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 use prost::Message;
 use ringfort_request::{BatchResults, Code, Done, Item, Operation, OperationResult, Refusal};
-use ringfort_types::Key;
+use ringfort_types::{Key, Version};
 
 use crate::grpc::gateway::{self, operation::Op};
 use crate::http::response::body::{Body, Pieces};
 use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
+use crate::rules::outcome::mixed_up;
 use crate::rules::{batch, held};
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
@@ -111,7 +112,9 @@ fn result_of(result: Result<OperationResult, Refusal>) -> gateway::OperationResu
             (result.version, result.value, result.ttl_ms) =
                 (Some(found.version.0), Some(found.value), found.ttl_ms);
         }
-        Done::Put(version) => result.version = Some(version.0),
+        // The id of a message takes the place of a version.
+        Done::Put(Version(number)) | Done::Appended(number) => result.version = Some(number),
+        Done::Encoded(_) => return refused(mixed_up()),
         Done::Incremented { value, version } => {
             (result.version, result.value) = (Some(version.0), Some(value.to_string().into()));
         }

@@ -19,6 +19,11 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
+    /// That of a body that is one value.
+    pub(crate) fn of_value(limits: ringfort_request::Limits) -> Self {
+        Self { part: "value", bytes_max: limits.value_bytes_max, setting: "limits.max_value_bytes" }
+    }
+
     /// That of the body of a batch or a transaction.
     pub(crate) fn of_request(limits: ringfort_request::Limits) -> Self {
         Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_request::{Code, Condition, Refusal, Step};
 use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
-use ringfort_types::{KeyError, Version};
+use ringfort_types::{Key, KeyError, Version};
 
 /// The refusal of bytes that cannot be a key.
 pub(crate) fn refuse_key(error: &KeyError) -> Refusal {
@@ -70,4 +70,12 @@ pub(crate) fn condition_of_existence(exists: bool) -> Condition {
 pub(crate) fn condition_of_value(value: &Bytes, bytes_max: usize) -> Result<Condition, Refusal> {
     check_value(value, bytes_max)?;
     Ok(Condition::ValueIs(value[..].into()))
+}
+
+/// Refuses the names of streams that the nodes keep for themselves.
+pub(crate) fn stream_name(name: Key) -> Result<Key, Refusal> {
+    let detail = "the name of a stream must not begin with a zero byte";
+    (name.as_bytes()[0] != 0)
+        .then_some(name)
+        .ok_or_else(|| Refusal::not_applied(Code::InvalidArgument, detail))
 }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use ringfort_request::{
     AtFault, Batch, BatchResults, Code, Context, Identity, Operation, Refusal, TXN_KEYS_MAX,
 };
-use ringfort_types::Outcome;
+use ringfort_types::{NamespaceId, Outcome};
 
 use super::batch::value_bytes;
 use super::held;
@@ -37,12 +37,17 @@ pub(crate) fn join(
     operations: Vec<Operation>,
 ) -> Result<Vec<Operation>, Refusal> {
     let mut keys = HashSet::new();
-    if let Some(position) = operations.iter().position(|operation| !keys.insert(operation.key())) {
+    // A stream or a channel may get several messages.
+    let mut is_second = |operation: &'_ Operation| {
+        !keys.insert((operation.namespace(), operation.key().clone()))
+            && operation.namespace() == NamespaceId::default()
+    };
+    if let Some(position) = operations.iter().position(&mut is_second) {
         let detail =
             "an earlier operation has the same key; a transaction has one operation for each key";
         return Err(invalid(format!("ops[{position}]: {detail}")));
     }
-    keys.extend(checks.iter().map(Operation::key));
+    keys.extend(checks.iter().map(|check| (check.namespace(), check.key().clone())));
     check_counts(0, keys.len())?;
     checks.extend(operations);
     Ok(checks)

@@ -40,7 +40,7 @@ fn reading(prefixes: &[&str]) -> Value {
 /// Calls a method with a valid request. Returns the status after its first answer.
 async fn try_method(stub: &Stub, path: &str) -> Code {
     let stream = match path.rsplit('/').next().unwrap() {
-        "Check" | "Watch" => stub.stream::<()>(path, ()).await,
+        "Check" | "Watch" if path.contains("health") => stub.stream::<()>(path, ()).await,
         "Txn" => {
             let ops = vec![v1::Operation { op: Some(put_op("a", None)) }];
             stub.stream(path, v1::TxnRequest { ops, ..Default::default() }).await
@@ -77,7 +77,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 20),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 21),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

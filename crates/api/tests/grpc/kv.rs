@@ -112,6 +112,7 @@ fn each_code_has_its_status_and_outcome() {
                 404 | 405 => ("Unimplemented", "not_applied"),
                 409 if code == Code::Conflict => ("Aborted", "unknown"),
                 409 => ("FailedPrecondition", "not_applied"),
+                410 => ("OutOfRange", "not_applied"),
                 412 => ("Aborted", "not_applied"),
                 429 | 507 => ("ResourceExhausted", "not_applied"),
                 503 => ("Unavailable", "unknown"),

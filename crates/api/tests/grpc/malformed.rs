@@ -63,7 +63,7 @@ fn fields_out_of_range_are_refused() {
                 "{status}"
             );
         }
-        for method in ["KV/Watch", "KV/get", "Other/Get"] {
+        for method in ["KV/Backup", "KV/get", "Other/Get"] {
             assert_eq!(stub.call::<()>(method, ()).await.unwrap_err().code(), Code::Unimplemented);
         }
         assert!(house.fake.last_context.take().is_none());

@@ -9,6 +9,8 @@ use ringfort_types::{Key, Outcome, Version};
 use super::holder::{Holder, Tenure, is_conflict};
 use super::{LockError, LockOptions, clock, eviction};
 use crate::client::Client;
+use crate::error::Error;
+use crate::watch::{Event, WatchOptions};
 
 /// The pause between two attempts doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -45,7 +47,7 @@ pub(super) async fn acquire(
 ) -> Result<Acquired, LockError> {
     let end = clock::now().saturating_add(wait.unwrap_or(Duration::MAX));
     let mut contender = Contender { client, key, ttl, unsettled: None, is_checked: false };
-    let (mut pause, mut extra, mut was_held) = (PAUSE_MIN, 0, false);
+    let (mut pause, mut extra, mut was_held, mut watches) = (PAUSE_MIN, 0, false, true);
     loop {
         let error = match contender.attempt().await {
             Ok(acquired) => return Ok(acquired),
@@ -57,7 +59,15 @@ pub(super) async fn acquire(
         let is_open =
             contender.unsettled.is_some() || matches!(error, LockError::EvictionUnknown(_));
         if was_held && !left.is_zero() && (is_held || error.is_transient()) {
-            clock::sleep(clock::jittered(pause).min(left)).await;
+            if is_held && watches && contender.unsettled.is_none() {
+                watches = tokio::select! {
+                    released = released(client, key) => released.is_ok(),
+                    // A watch that cannot connect again does not say so.
+                    () = clock::sleep(left.min(Duration::from_secs(10))) => true,
+                };
+            } else {
+                clock::sleep(clock::jittered(pause).min(left)).await;
+            }
         } else if is_open && error.is_transient() && extra < EXTRA_ATTEMPTS {
             extra += 1;
             clock::sleep(pause).await;
@@ -65,6 +75,21 @@ pub(super) async fn acquire(
             return Err(error);
         }
         pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+/// Waits until a key is absent.
+async fn released(client: &Client, key: &Key) -> Result<(), Error> {
+    let (mut watch, mut exists) =
+        (client.watch(WatchOptions::key(key).with_state().keys_only()).await?, false);
+    loop {
+        match watch.next().await? {
+            Event::Put(_) => exists = true,
+            Event::Reset => exists = false,
+            Event::Current if !exists => return Ok(()),
+            Event::Delete(_) | Event::Expire(_) => return Ok(()),
+            _ => {}
+        }
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn sleep_until(end: Duration) {
 }
 
 /// A random time between half of this one and all of it.
-pub(super) fn jittered(time: Duration) -> Duration {
+pub(crate) fn jittered(time: Duration) -> Duration {
     // Without random bits, contenders merely collide more often.
     let share = getrandom::u32().map_or(1.0, |bits| f64::from(bits) / f64::from(u32::MAX));
     time.mul_f64(0.5 + share / 2.0)

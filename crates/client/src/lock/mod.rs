@@ -1,7 +1,7 @@
 //! A lock that is renewed in the background.
 //!
 //! A lock is a key with a time to live, whose value is the random id of its holder. It needs only gets, and puts and deletes with
-//! conditions.
+//! conditions. Contenders wait by a watch, or poll a server that has none.
 //!
 //! # Invariants
 //!
@@ -13,7 +13,7 @@
 //! - **Only the own key changes.** Every renewal and release requires a version at which the key had the holder's id.
 
 mod acquire;
-mod clock;
+pub(crate) mod clock;
 mod error;
 mod eviction;
 mod holder;

@@ -17,3 +17,4 @@ mod routes;
 mod scan;
 mod sessions;
 mod tls;
+mod watch;

@@ -1,6 +1,6 @@
 //! Which worker of a node takes a request.
 
-use ringfort_request::{Batch, DeleteRange, Get, Identity, List, Operation, Write};
+use ringfort_request::{Batch, DeleteRange, Follow, Get, Identity, List, Operation, Write};
 use ringfort_types::{FeatureLevel, Key, NamespaceId, ShardId, shard_of_token};
 
 /// A client's request about keys.
@@ -18,6 +18,8 @@ pub enum KeyRequest {
     List(List),
     /// A part of the delete of a range. It is no dry run.
     DeleteRange(DeleteRange),
+    /// A read that may wait.
+    Follow(Box<Follow>),
 }
 
 impl KeyRequest {
@@ -25,7 +27,7 @@ impl KeyRequest {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Self::Get(_) | Self::List(_) => false,
+            Self::Get(_) | Self::List(_) | Self::Follow(_) => false,
             Self::Write(_) | Self::DeleteRange(_) => true,
             Self::Txn(txn) => txn.operations.iter().any(Operation::is_write),
             Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
@@ -34,7 +36,7 @@ impl KeyRequest {
 
     pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
-            Self::Get(_) | Self::List(_) => None,
+            Self::Get(_) | Self::List(_) | Self::Follow(_) => None,
             Self::Write(Write { identity, .. })
             | Self::Batch(Batch { identity, .. })
             | Self::Txn(Batch { identity, .. })
@@ -45,9 +47,13 @@ impl KeyRequest {
     /// The feature level that all nodes must have for it.
     pub(super) fn level(&self) -> FeatureLevel {
         let own = match (self, self.identity()) {
-            (Self::Txn(_) | Self::DeleteRange(_) | Self::List(List { reverse: true, .. }), _) => {
-                FeatureLevel::OPERATIONS
-            }
+            (
+                Self::Txn(_)
+                | Self::Follow(_)
+                | Self::DeleteRange(_)
+                | Self::List(List { reverse: true, .. }),
+                _,
+            ) => FeatureLevel::OPERATIONS,
             (_, Some(Identity::Session { .. })) => FeatureLevel::SESSIONS,
             _ => FeatureLevel::FIRST,
         };
@@ -56,7 +62,7 @@ impl KeyRequest {
 
     pub(super) fn operations(&self) -> &[Operation] {
         match self {
-            Self::Get(_) | Self::List(_) | Self::DeleteRange(_) => &[],
+            Self::Get(_) | Self::List(_) | Self::DeleteRange(_) | Self::Follow(_) => &[],
             Self::Write(write) => std::slice::from_ref(&write.operation),
             Self::Batch(batch) | Self::Txn(batch) => &batch.operations,
         }
@@ -101,6 +107,9 @@ impl Layout {
             KeyRequest::Write(write) => write.operation.key(),
             KeyRequest::Txn(txn) => {
                 return self.home_of(&txn.operations).map(|home| self.worker_of(home));
+            }
+            KeyRequest::Follow(follow) => {
+                return follow.what.is_some().then(|| self.worker_of(follow.shard_id()));
             }
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
             KeyRequest::Batch(_) | KeyRequest::List(_) | KeyRequest::DeleteRange(_) => return None,

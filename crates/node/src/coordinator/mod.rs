@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | a batch or a listing | the worker that took the request | [`parts`] |
 //! | a stream | the same; its producers also on other nodes | [`streams`] |
+//! | a watch | the worker of the client's connection | [`watches`] |
 //! | a transaction | the worker that leads its home | [`transactions`] |
 //! | the delete of a range | the same | [`range_deletes`] |
 //! | a wait for the feature level, after the check of the [session](sessions) | the same | [`levels`] |
@@ -29,13 +30,14 @@ mod streaming;
 mod streams;
 mod transactions;
 mod waits;
+mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ringfort_proto::StreamId;
 use ringfort_request::{
-    Batch, Code, Context, Refusal, Request, RequestResult, Response, StreamEvent, TxnRequest,
+    Batch, Code, Context, Done, Refusal, Request, RequestResult, Response, StreamEvent, TxnRequest,
     TxnStep,
 };
 use ringfort_types::{ClusterId, Monotonic};
@@ -53,6 +55,8 @@ pub use transactions::TxnStats;
 use transactions::{Sent, Transactions};
 use waits::Waits;
 pub use waits::{Wait, WaitId, WaitResult, Waited};
+use watches::Hub;
+pub use watches::{WatchId, WatchStats};
 
 use crate::eviction::{Candidates, EvictionSurvey};
 use crate::guard::NodeGuard;
@@ -99,6 +103,7 @@ pub(crate) enum Effect<W> {
     Evicting(Box<Shortage>),
     WaitEnded(WaitId, WaitResult),
     Stream(StreamId, Box<StreamEvent>),
+    Watch(WatchId),
 }
 
 /// What the coordinator has made a request for.
@@ -107,6 +112,7 @@ enum Purpose {
     Stream(PageRead),
     RangeDelete(Step),
     Txn(Sent),
+    Watch(watches::Sent),
 }
 
 /// The coordinator of one worker.
@@ -118,6 +124,7 @@ pub(crate) struct Coordinator<W> {
     streams: Streams,
     range_deletes: RangeDeletes<W>,
     transactions: Transactions,
+    pub(crate) hub: Hub,
     /// The split requests of the coordinator itself, by their numbers.
     purposes: BTreeMap<u64, Purpose>,
     cluster: ClusterId,
@@ -144,6 +151,7 @@ impl<W: Waiter> Coordinator<W> {
             streams: Streams::new(config),
             range_deletes: RangeDeletes::new(layout),
             transactions: Transactions::new(layout, config),
+            hub: Hub::new(layout, config, cluster),
             purposes: BTreeMap::new(),
             cluster,
             levels: LevelGate::new(config.requests_max, config.unapplied_bytes_max),
@@ -190,6 +198,7 @@ impl<W: Waiter> Coordinator<W> {
                 self.streams.handle_page(now, read, result.and_then(Response::into_page));
             }
             Some(Purpose::Txn(sent)) => self.transactions.handle_result(sent, result),
+            Some(Purpose::Watch(sent)) => self.hub.handle_result(now, sent, result),
             Some(Purpose::RangeDelete(step)) => {
                 let answer = self.range_deletes.handle_result(now, step, result);
                 self.effects.extend(answer.map(|(waiter, whole)| Effect::Response(waiter, whole)));
@@ -248,6 +257,7 @@ impl<W: Waiter> Coordinator<W> {
             || self.streams.has_work()
             || self.range_deletes.has_requests()
             || self.transactions.has_work()
+            || self.hub.has_work()
     }
 
     /// When a turn is needed although no input arrives.
@@ -279,6 +289,22 @@ impl<W: Waiter> Coordinator<W> {
             self.scatter(now, worker, &context, split, W::internal());
             self.purposes.insert(self.split.last(), Purpose::Txn(sent));
         }
+        for (sent, shard, context, request) in self.hub.poll(now) {
+            self.scatter(
+                now,
+                worker,
+                &context,
+                Split::single(self.layout, shard, request),
+                W::internal(),
+            );
+            self.purposes.insert(self.split.last(), Purpose::Watch(sent));
+        }
+        self.effects.extend(self.hub.take_woken().map(Effect::Watch));
+    }
+
+    /// Whether all nodes are known to keep a history.
+    pub(crate) fn has_history(&self) -> bool {
+        self.levels.is_open_for(&KeyRequest::Follow(Box::default()))
     }
 
     pub(crate) fn txn_stats(&self) -> TxnStats {
@@ -307,6 +333,10 @@ impl<W: Waiter> Coordinator<W> {
         let request = match request {
             KeyRequest::Get(get) => Request::Get(get),
             KeyRequest::Write(write) => Request::Write(write),
+            KeyRequest::Follow(follow) if follow.what.is_none() => {
+                return Some(Ok(Response::done(Done::Encoded(Bytes::new()))));
+            }
+            KeyRequest::Follow(follow) => Request::Follow(follow),
             KeyRequest::Batch(batch) | KeyRequest::Txn(batch) if batch.operations.is_empty() => {
                 let detail = "the batch has no operation";
                 return Some(Err(Refusal::not_applied(Code::InvalidArgument, detail)));

@@ -48,6 +48,7 @@ impl<W: Waiter> Coordinator<W> {
 
     pub(crate) fn handle_tick(&mut self, now: Monotonic) {
         self.streams.handle_tick(now);
+        self.hub.handle_tick(now);
     }
 
     pub(crate) fn stream_stats(&self) -> StreamStats {

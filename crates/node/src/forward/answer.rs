@@ -174,6 +174,7 @@ fn each(
 fn answers(request: &Request, response: &Response) -> bool {
     match (request, response) {
         (Request::Get(_), Response::Read(_))
+        | (Request::Follow(_), Response::Operation(_))
         | (Request::Write(_), Response::Operation(_) | Response::RangeDeleted(_)) => true,
         (Request::Txn(txn), Response::Batch(results)) => results.len() >= txn.operations.len(),
         // An atomic batch that is not executed is refused as a whole.

@@ -17,7 +17,8 @@
 //! - The crate `retry` decides whether an attempt is repeated, and which outcome is reported.
 //! - Requests for a shard without a leader wait as long as an election may take. After that they are refused, because the shard has no
 //!   quorum. New leaders become known without requests.
-//! - Requests under way are limited in number and in bytes.
+//! - Requests under way are limited in number and in bytes. Reads that wait are limited by their senders, who also repeat them: they take
+//!   neither the places nor the retries of other requests.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -157,6 +158,8 @@ pub struct Forwarder<W> {
     retrier: RetryPolicy,
     table: Table<Entry<W>>,
     bytes: usize,
+    /// The number of reads that wait.
+    follows: usize,
     timers: Timers,
     queued: VecDeque<u64>,
     responses: VecDeque<(W, RequestResult)>,
@@ -177,6 +180,7 @@ impl<W> Forwarder<W> {
             retrier: RetryPolicy::new(now, config.seed.rotate_left(32), config.budget),
             table: Table::new(config.worker, config.seed),
             bytes: 0,
+            follows: 0,
             timers: Timers::default(),
             queued: VecDeque::new(),
             responses: VecDeque::new(),
@@ -200,7 +204,7 @@ impl<W> Forwarder<W> {
     /// Number of requests under way.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.table.len() - self.follows
     }
 
     /// Whether no request is under way.
@@ -225,13 +229,15 @@ impl<W> Forwarder<W> {
         }
         let bytes = self.bytes + forwarded.request.bytes();
         let is_full = self.len() >= self.config.requests_max || bytes > self.config.bytes_max;
-        if is_full && !forwarded.request.is_release() {
+        if is_full && !forwarded.request.is_release() && !forwarded.is_follow() {
             self.stats.refused += 1;
             let detail = "too many requests are under way to other nodes";
             return Err(attempts.final_refusal(Refusal::not_applied(Code::Overloaded, detail)));
         }
-        self.stats.begun += 1;
-        self.retrier.handle_request();
+        if !forwarded.is_follow() {
+            self.stats.begun += 1;
+            self.retrier.handle_request();
+        }
         let id = self.insert(Entry::new(forwarded, waiter(), attempts));
         self.queue(id);
         Ok(())

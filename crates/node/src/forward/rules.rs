@@ -22,6 +22,12 @@ pub struct Forwarded {
     pub request: Request,
 }
 
+impl Forwarded {
+    pub(super) fn is_follow(&self) -> bool {
+        matches!(self.request, Request::Follow(_))
+    }
+}
+
 /// The properties of a request that decide how it is forwarded.
 pub(crate) trait Forwardable {
     /// Whether the request may be repeated after an attempt that may have been executed.
@@ -38,7 +44,7 @@ impl Forwardable for Request {
     fn safety(&self) -> RetrySafety {
         let writes = |operation: &Operation| operation.is_write();
         let (identity, writes) = match self {
-            Self::Get(_) | Self::List { .. } => return RetrySafety::Read,
+            Self::Get(_) | Self::List { .. } | Self::Follow(_) => return RetrySafety::Read,
             Self::Write(write) => (&write.identity, true),
             Self::Atomic(batch) => (&batch.identity, batch.operations.iter().any(writes)),
             Self::Txn(txn) => match txn.step {
@@ -63,9 +69,11 @@ impl Forwardable for Request {
         let consistency = match self {
             Self::Get(get) => get.consistency,
             Self::List { list, .. } => list.consistency,
-            Self::Write(_) | Self::Atomic(_) | Self::Operations { .. } | Self::Txn(_) => {
-                Consistency::Linearizable
-            }
+            Self::Write(_)
+            | Self::Atomic(_)
+            | Self::Operations { .. }
+            | Self::Txn(_)
+            | Self::Follow(_) => Consistency::Linearizable,
         };
         match consistency {
             Consistency::Linearizable => Eligible::Leader,
@@ -79,6 +87,7 @@ impl Forwardable for Request {
         };
         match self {
             Self::Get(get) => get.key.as_bytes().len(),
+            Self::Follow(_) => 0,
             Self::Write(write) => of(&write.operation),
             Self::Atomic(batch) => batch.operations.iter().map(of).sum(),
             Self::Txn(txn) => txn.operations.iter().map(of).sum(),

@@ -85,7 +85,10 @@ impl<W> Forwarder<W> {
     }
 
     pub(super) fn decide(&mut self, now: Monotonic, mut request: Entry<W>, failure: &Failure<'_>) {
-        let next = self.retrier.handle_failure(now, &mut request.attempts, failure);
+        let next = match request.forwarded.is_follow() {
+            true => RetryDecision::GiveUp,
+            false => self.retrier.handle_failure(now, &mut request.attempts, failure),
+        };
         match next {
             RetryDecision::Retry { after } if !self.is_leaderless(now, &request) => {
                 let id = self.insert(request);
@@ -105,12 +108,14 @@ impl<W> Forwarder<W> {
     /// Stores a request under a new id. The caller has to queue or park it.
     pub(super) fn insert(&mut self, request: Entry<W>) -> u64 {
         self.bytes += request.bytes;
+        self.follows += usize::from(request.forwarded.is_follow());
         self.table.insert(request)
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Entry<W>> {
         let request = self.table.remove(id)?;
         self.bytes -= request.bytes;
+        self.follows -= usize::from(request.forwarded.is_follow());
         Some(request)
     }
 

@@ -206,7 +206,7 @@ impl<W> Worker<W> {
 /// How far the learners of a group are that this replica leads.
 fn progress_of(replica: &Replica) -> GroupProgress {
     let bytes = replica.size().bytes;
-    let room_bytes = room_for(replica.size(), replica.retry_bytes());
+    let room_bytes = room_for(replica.size(), replica.retry_bytes() + replica.history_bytes());
     if replica.configuration().learners().is_empty() {
         return GroupProgress { bytes, room_bytes, learners: Vec::new() };
     }

@@ -76,8 +76,10 @@ impl<W> Worker<W> {
     /// Why a request must not wait for the disk, if too many do.
     pub(super) fn refuse_fetch(&mut self, request: &Request) -> Option<Refusal> {
         let is_write = !matches!(request, Request::Get(_) | Request::List { .. });
-        (self.fetches.len >= self.config.requests_max && !request.is_release())
-            .then(|| self.overloaded(is_write))
+        (self.fetches.len >= self.config.requests_max
+            && !request.is_release()
+            && !matches!(request, Request::Follow(_)))
+        .then(|| self.overloaded(is_write))
     }
 
     fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting<W>) {
@@ -121,8 +123,8 @@ impl<W> Worker<W> {
                 let own = if txn.step == TxnStep::Run { &own[..1] } else { own };
                 vec![(GroupId::of_shard(txn.shard), identity, own)]
             }
-            // A listing reads ahead while it proceeds.
-            Request::List { .. } => return None,
+            // These read ahead while they proceed.
+            Request::List { .. } | Request::Follow(_) => return None,
         };
         let mut fetcher = Fetcher::new(self.replicas.engine.as_mut());
         for (group, identity, operations) in commands {
@@ -149,6 +151,7 @@ impl<W> Worker<W> {
                 operations.first().map(|(_, operation)| operation.key())
             }
             Request::Txn(txn) => return txn.shard,
+            Request::Follow(follow) => return follow.shard_id(),
             Request::List { shards, .. } => return shards.first().copied().unwrap_or_default(),
         };
         key.map(|key| self.shard_of(key)).unwrap_or_default()

@@ -15,6 +15,8 @@ pub(super) struct Forwarding<W> {
     /// The latest attempt that ended without an answer, or the leader that could not be reached.
     unanswered_by: Option<NodeNumber>,
     attempt: Option<Attempt>,
+    /// It waits for news at the leader, so its time says nothing.
+    waits: bool,
 }
 
 /// The latest attempt.
@@ -44,11 +46,11 @@ impl Search {
 impl<W> Forwarding<W> {
     /// `unreachable`: the shard's last known leader, if it is known not to answer.
     pub(super) fn new(now: Monotonic, waiter: Waiter<W>, unreachable: Option<NodeNumber>) -> Self {
-        Self { waiter, since: now, unanswered_by: unreachable, attempt: None }
+        Self { waiter, since: now, unanswered_by: unreachable, attempt: None, waits: false }
     }
 
-    pub(super) fn handle_sent(&mut self, now: Monotonic, node: NodeNumber) {
-        self.unanswered_by = self.unanswered_by();
+    pub(super) fn handle_sent(&mut self, now: Monotonic, node: NodeNumber, waits: bool) {
+        (self.unanswered_by, self.waits) = (self.unanswered_by(), waits);
         self.attempt = Some(Attempt { node, sent: now, stages: None });
     }
 
@@ -66,6 +68,9 @@ impl<W> Forwarding<W> {
 
     /// The stages of the request, which has ended. `is_final`: the latest attempt has ended it.
     pub(super) fn stages(&self, now: Monotonic, is_final: bool) -> Stages {
+        if self.waits {
+            return Stages::default();
+        }
         let Some(attempt) = self.attempt.filter(|_| is_final) else {
             return self.search(now).before(Stages::default());
         };

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_raft::{Body, Configuration, Message};
-use ringfort_replica::command::{Action, Command, CommandOperation, PayloadReader};
+use ringfort_replica::command::{Action, Command, CommandOperation, MessageAction, PayloadReader};
 use ringfort_request::Code;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
@@ -218,10 +218,18 @@ fn put_bytes(entry: &Entry) -> u64 {
         let Command::Operations(of) = command else { continue };
         for CommandOperation { data_key, action, .. } in &of.operations {
             let value = match action {
-                Action::Put { value, .. } | Action::PutKeepingTtl(value) => value.len(),
+                Action::Put { value, .. }
+                | Action::PutKeepingTtl(value)
+                | Action::Message(
+                    MessageAction::Publish(value) | MessageAction::Append { value, .. },
+                ) => value.len(),
                 Action::Increment { .. } => ringfort_request::Step::TEXT_BYTES_MAX,
                 Action::SetTtl(_) => 0,
-                Action::Get | Action::Check | Action::Delete | Action::DeleteListed(_) => continue,
+                Action::Get
+                | Action::Check
+                | Action::Delete
+                | Action::DeleteListed(_)
+                | Action::Message(MessageAction::Consume(_)) => continue,
             };
             bytes += (data_key.len() + value) as u64;
         }

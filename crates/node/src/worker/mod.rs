@@ -31,6 +31,8 @@ pub(crate) use peer_access::PeerAccess;
 use placement::Placement;
 use replicas::{Replicas, Slot};
 use request_table::RequestTable;
+pub use retention::HistoryLimits;
+pub(crate) use retention::trims;
 use stale::StaleReads;
 pub use status::Reach;
 use submissions::Submissions;
@@ -55,6 +57,7 @@ mod compactions;
 mod eviction;
 mod fetch;
 mod flush;
+mod follows;
 mod forwarding;
 mod full;
 mod hand_over;
@@ -73,6 +76,7 @@ mod removal;
 mod replicas;
 mod request_table;
 mod requests;
+mod retention;
 mod room;
 mod shed;
 mod spread;
@@ -116,6 +120,8 @@ pub struct WorkerConfig {
     pub batching_min: usize,
     /// Rate limit for the snapshots that this worker sends, in bytes per second on average; zero: no limit.
     pub snapshot_bytes_per_second: u64,
+    /// How much history the shards keep.
+    pub history: HistoryLimits,
     /// Limits on the work of one step.
     pub limits: WorkerLimits,
     /// The node's checks. Only tests take one out.

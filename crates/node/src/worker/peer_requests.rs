@@ -58,10 +58,11 @@ impl<W> Worker<W> {
                     trace: trace.clone(),
                     request: request.clone(),
                 };
-                let (node, id) = (attempt.node, attempt.id);
+                let (node, id, waits) =
+                    (attempt.node, attempt.id, matches!(request, Request::Follow(_)));
                 self.outbox.request(node, request.bytes(), forward.into());
                 if let Some(Some(forwarding)) = self.forwarder.waiter_at(node, id) {
-                    forwarding.handle_sent(now, node);
+                    forwarding.handle_sent(now, node, waits);
                 }
             }
             if let Some(returned) = self.forwarder.poll_local() {
@@ -245,6 +246,7 @@ impl<W> Worker<W> {
                 };
                 fits && txn.shard == shard
             }
+            Request::Follow(follow) => follow.shard_id() == shard,
             // A listing names shards, not keys.
             Request::List { .. } => true,
         }
@@ -307,10 +309,14 @@ fn queue_reply(
         ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
     };
     let result = match result {
-        // A read can be repeated safely, and the node that forwarded it does so after a pause.
-        ForwardResult::Served { response: Response::Read(_) | Response::Page(_), .. }
-            if !outbox.fits(to, bytes) =>
-        {
+        // A read can be repeated safely, and the node that forwarded it does so after a pause. What a claim took comes back after its lease.
+        ForwardResult::Served {
+            response:
+                Response::Read(_)
+                | Response::Page(_)
+                | Response::Operation(OperationResult { done: Done::Encoded(_), .. }),
+            ..
+        } if !outbox.fits(to, bytes) => {
             bytes = 0;
             ForwardResult::Refused(Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS))
         }

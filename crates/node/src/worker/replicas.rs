@@ -77,6 +77,8 @@ pub(super) struct Replicas {
     pub(super) settings: ReplicaSettings,
     /// The saved clocks of the shards.
     pub(super) clocks: Clocks,
+    /// How much history they keep.
+    pub(super) retention: super::retention::Retention,
     /// By group; `None` where another worker owns the group or this node has no replica of it.
     slots: Vec<Option<Slot>>,
     /// This worker's groups, in order.
@@ -100,6 +102,7 @@ impl Replicas {
         Self {
             engine,
             settings,
+            retention: super::retention::Retention::default(),
             clocks,
             slots: (0..groups).map(|_| None).collect(),
             own: Vec::new(),
@@ -168,7 +171,7 @@ impl Replicas {
         let open = OpenReplica {
             flushed_bytes: replica.size().bytes,
             garbage: Garbage::estimate(
-                stored.saturating_sub(replica.retry_bytes()),
+                stored.saturating_sub(replica.retry_bytes() + replica.history_bytes()),
                 replica.size(),
             ),
             replica,

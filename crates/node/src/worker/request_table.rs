@@ -7,6 +7,7 @@ use ringfort_request::{Operation, RequestResult, Stages};
 use ringfort_types::{GroupId, Key};
 
 use super::answers::{Gatherings, Waiter};
+use super::follows::Follows;
 use super::transactions::Inbox;
 use crate::pending::Pending;
 
@@ -26,6 +27,7 @@ pub(super) struct RequestTable<W> {
     /// Reads that wait until a replica has confirmed that it still leads.
     pub(super) reads: BTreeMap<Ticket, (GroupId, Wanted)>,
     pub(super) transactions: Inbox,
+    pub(super) follows: Follows<W>,
     /// Answers to proposals to the catalog.
     pub(super) to_catalog: VecDeque<(u64, RequestResult)>,
     /// Each with its part of `to_host_bytes`.
@@ -41,6 +43,7 @@ impl<W> RequestTable<W> {
             gatherings: Gatherings::default(),
             reads: BTreeMap::new(),
             transactions: Inbox::default(),
+            follows: Follows::default(),
             to_catalog: VecDeque::new(),
             to_host: VecDeque::new(),
             to_host_bytes: 0,

@@ -7,8 +7,8 @@ use ringfort_replica::ReadResult;
 use ringfort_replica::Submitted;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_request::{
-    Code, Consistency, Context, Got, Operation, Refusal, Request, RequestResult, Response, Step,
-    TxnStep, Write,
+    Code, Consistency, Context, Got, MARKS_STREAM, Operation, Refusal, Request, RequestResult,
+    Response, Step, TxnStep, Write,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
@@ -17,7 +17,7 @@ use super::admission::Full;
 use super::large::Command;
 use super::replicas::Replicas;
 use super::request_table::Wanted;
-use super::{TxnAccess, Waiter, Worker};
+use super::{TxnAccess, Waiter, Worker, follows};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
 use crate::space::growth;
@@ -77,10 +77,14 @@ impl<W> Worker<W> {
             Request::Get(get) => Some(&get.key),
             Request::Write(write) => Some(write.operation.key()),
             Request::Atomic(batch) => batch.operations.first().map(Operation::key),
-            Request::Operations { .. } | Request::List { .. } | Request::Txn(_) => None,
+            Request::Operations { .. }
+            | Request::List { .. }
+            | Request::Txn(_)
+            | Request::Follow(_) => None,
         };
         let shard = match &request {
             Request::Txn(txn) => Some(txn.shard),
+            Request::Follow(follow) => Some(follow.shard_id()),
             _ => key.map(|key| self.shard_of(key)),
         };
         match (request, shard) {
@@ -143,6 +147,7 @@ impl<W> Worker<W> {
                 None
             }
             Request::Txn(txn) => TxnAccess(self).serve(now, context, *txn, waiter),
+            Request::Follow(follow) => follows::serve(self, now, context, *follow, waiter),
             Request::List { list, shards } => {
                 self.list_here(now, context, list, shards, waiter).err().map(Err)
             }
@@ -366,28 +371,37 @@ pub(super) fn growth_of(
     operations: &[Operation],
     step: Option<&TxnStep>,
 ) -> u64 {
-    let engine = replicas.engine.as_ref();
+    let (engine, replica) =
+        (replicas.engine.as_ref(), replicas.get(group).ok().map(|open| &open.replica));
+    // A prepared value is stored twice: in its lock, and when that ends.
+    let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
     let of = |operation: &Operation| {
+        let is_recorded = replica.is_some_and(|replica| replica.is_recorded(operation));
         let value = match operation {
-            Operation::Put { value, .. } | Operation::PutKeepingTtl { value, .. } => value.len(),
+            // A watch can begin on a full node.
+            Operation::Append { key, .. } if key.as_bytes() == MARKS_STREAM => return 0,
+            Operation::Put { value, .. }
+            | Operation::PutKeepingTtl { value, .. }
+            | Operation::Publish { value, .. }
+            | Operation::Append { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
-            // An engine on disk stores the value again, with its new deadline.
-            Operation::Expire { key, .. } if engine.blocks() => {
-                replicas.get(group).map_or(0, |open| open.replica.value_bytes(engine, key))
+            // An engine on disk stores the value again, with its new deadline. So does the history.
+            Operation::Expire { key, .. } if engine.blocks() || is_recorded => {
+                replica.map_or(0, |replica| replica.value_bytes(engine, key))
             }
             Operation::Expire { .. } => 0,
             Operation::Get { .. }
             | Operation::Check { .. }
             | Operation::Delete { .. }
+            | Operation::Consume { .. }
             | Operation::DeleteListed { .. } => {
                 return 0;
             }
         };
-        growth((operation.key().as_bytes().len() + value) as u64)
+        (copies + u64::from(is_recorded))
+            * growth((operation.key().as_bytes().len() + value) as u64)
     };
-    // A prepared value is stored twice: in its lock, and when that ends.
-    let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
-    copies * operations.iter().map(of).sum::<u64>()
+    operations.iter().map(of).sum()
 }
 
 /// A refusal of a command that was not enqueued.

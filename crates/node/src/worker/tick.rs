@@ -2,9 +2,9 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::Worker;
 use super::replicas::Quiet;
 use super::status::is_led;
+use super::{Worker, follows, retention};
 use crate::guard::NodeGuard;
 
 impl<W> Worker<W> {
@@ -21,6 +21,8 @@ impl<W> Worker<W> {
         self.tick_shed(now);
         self.tick_map();
         self.tick_removal(now);
+        follows::tick(self, now);
+        retention::tick(self, now);
         self.outbox.retry();
         self.forwarder.handle_tick(now);
         self.forwarder.due = true;

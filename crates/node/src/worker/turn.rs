@@ -12,7 +12,7 @@ use ringfort_types::{GroupId, Key, Monotonic};
 use super::flush::Record;
 use super::request_table::Wanted;
 use super::submissions::Writes;
-use super::{TxnAccess, Waiter, Worker, WorkerError};
+use super::{TxnAccess, Waiter, Worker, WorkerError, follows};
 use crate::clocks;
 use crate::pending::{Kind, result_of};
 
@@ -174,6 +174,7 @@ impl<W> Worker<W> {
             }
             self.answer_all(refused);
         }
+        follows::poll(self, now);
         self.work_on_listings(now);
         self.forwarder.due = false;
         self.poll_forwards(now);
@@ -210,6 +211,7 @@ impl<W> Worker<W> {
                 self.forwarder.handle_leader(now, shard, leader, hint.term);
             }
             self.finish_stale(now, group);
+            self.requests.follows.handle_polled(group);
             match polled {
                 Err(error) => drop(self.close(group, &error)),
                 // No other event may follow that would have the rest applied.

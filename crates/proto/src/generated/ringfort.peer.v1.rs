@@ -350,7 +350,7 @@ pub struct Request {
     /// The W3C trace context (`traceparent`). Empty: none.
     #[prost(bytes = "bytes", tag = "7")]
     pub trace: ::prost::bytes::Bytes,
-    #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14, 15, 16")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -372,6 +372,9 @@ pub mod request {
         /// Needs feature level 5.
         #[prost(message, tag = "15")]
         Txn(::prost::alloc::boxed::Box<super::Txn>),
+        /// Needs feature level 5. A `Follow`, see `docs/formats/watch.md`.
+        #[prost(bytes, tag = "16")]
+        Follow(::prost::bytes::Bytes),
     }
 }
 /// A transaction, or one of its steps in the shard of the request.
@@ -469,7 +472,7 @@ pub struct Write {
 pub struct Operation {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub what: ::core::option::Option<operation::What>,
 }
 /// Nested message and enum types in `Operation`.
@@ -495,6 +498,15 @@ pub mod operation {
         /// Only in a transaction.
         #[prost(message, tag = "9")]
         Check(super::Check),
+        /// `key` names a channel. Only `value` is set.
+        #[prost(message, tag = "10")]
+        Publish(super::Put),
+        /// In this and the next, `key` names a stream. There is no condition.
+        #[prost(message, tag = "11")]
+        Append(super::Put),
+        /// A `Consume`, see `docs/formats/watch.md`.
+        #[prost(bytes, tag = "12")]
+        Consume(::prost::bytes::Bytes),
     }
 }
 /// The keys that one shard deletes for the delete of a range.
@@ -769,7 +781,7 @@ pub struct ReadResult {
 pub struct OperationResult {
     #[prost(bool, tag = "6")]
     pub replayed: bool,
-    #[prost(oneof = "operation_result::Done", tags = "1, 2, 3, 4, 5, 7")]
+    #[prost(oneof = "operation_result::Done", tags = "1, 2, 3, 4, 5, 7, 8, 9")]
     pub done: ::core::option::Option<operation_result::Done>,
 }
 /// Nested message and enum types in `OperationResult`.
@@ -793,6 +805,12 @@ pub mod operation_result {
         DeletedNothing(super::Missing),
         #[prost(message, tag = "7")]
         Incremented(super::Incremented),
+        /// An append: the id of the message.
+        #[prost(uint64, tag = "8")]
+        Appended(u64),
+        /// The message that answers a `Consume` or a `Follow`.
+        #[prost(bytes, tag = "9")]
+        Encoded(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

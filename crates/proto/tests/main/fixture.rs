@@ -558,3 +558,58 @@ fn the_encoding_of_the_steps_of_transactions_never_changes() {
     );
     assert_eq!(encoded[1], "0801100220017a1308051002280330043905000000000000004006");
 }
+
+#[test]
+fn the_encoding_of_follows_and_messages_never_changes() {
+    use ringfort_request::{Consume, Follow, Followed, HistoryRead, Selector, Write};
+    let selectors = vec![Selector { is_channel: true, prefix: "p".into(), is_exact: true }];
+    let read = HistoryRead {
+        selectors,
+        is_feed: true,
+        after: Some(4),
+        bytes_max: 5,
+        copied: Some("c".into()),
+        keys_only: true,
+    };
+    let write = |operation| Request::Write(Write { operation, identity: Identity::None });
+    let requests = [
+        Request::Follow(Box::new(Follow {
+            shard: 2,
+            wait_ms: 3,
+            what: Some(Followed::History(read)),
+        })),
+        write(Operation::Publish { key: key("k"), value: "v".into() }),
+        write(Operation::Append {
+            key: key("k"),
+            value: "v".into(),
+            ttl: Some(Duration::from_secs(1)),
+        }),
+        write(Operation::Consume {
+            key: key("k"),
+            consume: Consume { group: "g".into(), step: None }.into(),
+        }),
+    ];
+    let encoded = requests.map(|request| {
+        let (principal, trace, timeout) = Default::default();
+        let request = ForwardedRequest {
+            id: RequestId(1),
+            shard: ShardId(2),
+            replica: None,
+            epoch: Epoch(1),
+            principal,
+            trace,
+            timeout,
+            request,
+        };
+        hex(&ringfort_proto::peer::Request::from(request).encode_to_vec()).replace('\n', "")
+    });
+    assert_eq!(
+        encoded,
+        [
+            "08011002200182011a080210031a140a07080112017018011001180420052a01633001",
+            "0801100220015a0a0a080a016b52030a0176",
+            "0801100220015a0d0a0b0a016b5a060a017610e807",
+            "0801100220015a0a0a080a016b62030a0167"
+        ]
+    );
+}

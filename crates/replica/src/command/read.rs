@@ -1,12 +1,13 @@
 //! Reads the commands of a payload.
 
 use bytes::{Buf, Bytes};
-use ringfort_request::{Condition, Step, TxnStep};
+use prost::Message;
+use ringfort_request::{Condition, Consume, Step, TxnStep};
 use ringfort_types::{FeatureLevel, SessionId, ShardTime, Version};
 
 use super::{
-    Action, Command, CommandIdentity, CommandOperation, FORMAT, HEADER_BYTES, Listed, Operations,
-    SessionWrite,
+    Action, Command, CommandIdentity, CommandOperation, FORMAT, HEADER_BYTES, Listed,
+    MessageAction, Operations, Record, SessionWrite, Trimmed,
 };
 use crate::layout::DATA_PREFIX_BYTES;
 use crate::txn_command;
@@ -94,6 +95,12 @@ fn read_command(rest: &mut Bytes) -> Option<Command> {
             }
             Some(Command::Operations(Operations { step: Some(Box::new(step)), ..command }))
         }
+        5 => Record::decode(read_bytes(rest)?).ok().map(Command::Record),
+        6 => Some(Command::Trim(Trimmed {
+            through: read_varint(rest)?,
+            bytes: read_varint(rest)?,
+            oldest: ShardTime(read_varint(rest)?),
+        })),
         _ => None,
     }
 }
@@ -161,6 +168,14 @@ fn read_operation(rest: &mut Bytes) -> Option<CommandOperation> {
         }
         6 => Action::SetTtl(ttl_of(read_varint(rest)?)),
         8 => Action::Check,
+        9 => Action::Message(MessageAction::Publish(read_bytes(rest)?)),
+        10 => Action::Message(MessageAction::Append {
+            ttl_ms: ttl_of(read_varint(rest)?),
+            value: read_bytes(rest)?,
+        }),
+        11 => Action::Message(MessageAction::Consume(Box::new(
+            Consume::decode(read_bytes(rest)?).ok()?,
+        ))),
         7 => {
             let (range, more) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()? != 0);
             let count = read_count(rest, 1 + DATA_PREFIX_BYTES)?;

@@ -86,7 +86,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Deletes a limited number of remembered answers and sessions whose deadline has passed.
+    /// Deletes a limited number of remembered answers, sessions and messages whose deadline has passed.
     pub(super) fn forget_due(
         &mut self,
         engine: &dyn StorageEngine,
@@ -119,6 +119,10 @@ impl Machine {
                 .ok_or(MachineError::Malformed("forget key"))?;
             let record_key = forget_key.slice_ref(record_key);
             self.staged.delete(forget_key.clone());
+            if let Some((id, name)) = layout::parse_message_key(&record_key) {
+                self.forget_message(engine, id, name)?;
+                continue;
+            }
             match layout::is_session_key(&record_key) {
                 true => self.forget_session(engine, now, record_key)?,
                 false => self.forget_record(engine, record_key)?,

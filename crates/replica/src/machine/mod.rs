@@ -23,14 +23,18 @@ use crate::command::{Command, DecodeError, PayloadReader};
 use crate::layout;
 use crate::locks::Locks;
 use crate::meta::Meta;
+use crate::recording::Recording;
 use crate::staged::StagedWrites;
 pub use due::ExpiredKeys;
+pub(crate) use history::TRIM_MAX;
 pub(crate) use operate::READ_BYTES_MAX;
 pub use recovery::NewHistory;
 
 mod counter;
 mod due;
+mod history;
 mod identity;
+mod messages;
 mod operate;
 mod records;
 mod recovery;
@@ -84,7 +88,7 @@ pub enum Reply {
     SessionExpired,
     /// The session has too many open writes.
     SessionFull,
-    /// Expired keys were removed.
+    /// A command of the leader itself was applied.
     Expired,
 }
 
@@ -99,6 +103,8 @@ pub enum Unsuitable {
     Overflow = 3,
     /// The sum is outside the bounds.
     OutOfBounds = 4,
+    /// The stream has too many groups for another one.
+    TooManyGroups = 5,
 }
 
 /// The answer to one command.
@@ -188,6 +194,11 @@ pub struct Machine {
     pub(crate) prepared_since: Option<Monotonic>,
     /// No key was removed at a higher revision. It is not a part of the state.
     last_removal: Version,
+    pub(crate) recording: Recording,
+    /// The transaction whose changes are being applied.
+    applied_txn: Option<TxnId>,
+    /// Rises when a stream changes. It is not a part of the state.
+    pub(crate) stream_changes: crate::messages::Changes,
 }
 
 /// The time, the feature level and the term of the entry that is being applied.
@@ -252,7 +263,11 @@ impl Machine {
             commits: BTreeMap::new(),
             prepared_since: None,
             last_removal: Version(meta.revision),
+            recording: Recording::default(),
+            applied_txn: None,
+            stream_changes: crate::messages::Changes::default(),
         };
+        machine.load_recording(engine)?;
         machine.load_transactions(engine)?;
         while !machine.find_next_due(engine)? {}
         machine.next_forget = machine.first_forget(engine)?;
@@ -380,6 +395,9 @@ impl Machine {
             }
             self.forget_due(engine, at.stamp, payload.len())?;
         }
+        if !self.recording.is_empty() {
+            self.lapse(at.stamp);
+        }
         while let Some(command) = reader.command().map_err(malformed)? {
             out.answers.push(self.command(engine, at, command)?);
         }
@@ -419,15 +437,20 @@ impl Machine {
         at: EntryContext,
         command: Command,
     ) -> Result<Answer, MachineError> {
+        let mut reply = Reply::Expired;
         match command {
-            Command::Operations(operations) => self.execute_identified(engine, at, operations),
-            Command::Release(step) => Ok(Answer { reply: self.release(step), replayed: false }),
+            Command::Operations(operations) => {
+                return self.execute_identified(engine, at, operations);
+            }
+            Command::Release(step) => reply = self.release(engine, step)?,
             Command::Expire(due) => {
                 for (data_key, version) in due {
                     self.expire(engine, at, &data_key, version)?;
                 }
-                Ok(Answer { reply: Reply::Expired, replayed: false })
             }
+            Command::Record(record) => self.record(at.stamp, &record),
+            Command::Trim(trimmed) => self.trim(trimmed),
         }
+        Ok(Answer { reply, replayed: false })
     }
 }

@@ -1,13 +1,14 @@
 //! Executes operations on the staged state: reads, writes and expiry.
 
 use bytes::Bytes;
+use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Done, Found, Step};
+use ringfort_request::{ChangeKind, Done, Found, Step};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{FeatureLevel, Key, ShardTime, Version};
 
 use super::{EntryContext, Machine, MachineError, Reply, Unsuitable, counter};
-use crate::command::{Action, CommandOperation, Listed, Operations};
+use crate::command::{Action, CommandOperation, Listed, MessageAction, Operations};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 
 impl Machine {
@@ -71,6 +72,9 @@ impl Machine {
         operation: CommandOperation,
     ) -> Result<Result<Done, Rejection>, MachineError> {
         let CommandOperation { data_key, condition, action } = operation;
+        if let Action::Message(action) = action {
+            return self.message_operation(engine, at, &data_key, action);
+        }
         let is_get = action == Action::Get;
         let mut before = self.before(engine, &data_key, is_get)?;
         let current = before.as_ref().map_or(Version::ABSENT, |before| before.head.version);
@@ -98,7 +102,9 @@ impl Machine {
             Action::Put { ttl_ms, value } => {
                 Done::Put(self.put(data_key, value, deadline(at, ttl_ms), before.as_ref()))
             }
-            Action::Delete => Done::Deleted(before.map(|before| self.delete(&data_key, &before))),
+            Action::Delete => Done::Deleted(
+                before.map(|before| self.delete(ChangeKind::Delete, &data_key, &before)),
+            ),
             Action::PutKeepingTtl(value) => {
                 Done::Put(self.put(data_key, value, old_due.flatten(), before.as_ref()))
             }
@@ -122,8 +128,36 @@ impl Machine {
                 Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
             }
             Action::Check => Done::Put(current),
-            Action::DeleteListed(_) => return Err(MachineError::Malformed("atomic batch")),
+            Action::DeleteListed(_) | Action::Message(_) => {
+                return Err(MachineError::Malformed("atomic batch"));
+            }
         }))
+    }
+
+    fn message_operation(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        data_key: &Bytes,
+        action: MessageAction,
+    ) -> Result<Result<Done, Rejection>, MachineError> {
+        let name = &data_key[DATA_PREFIX_BYTES..];
+        Ok(match action {
+            MessageAction::Publish(value) => {
+                let version = self.next_version();
+                self.publish(data_key, version, &value);
+                Ok(Done::Put(version))
+            }
+            MessageAction::Append { ttl_ms, value } => {
+                Ok(Done::Appended(self.append(engine, name, deadline(at, ttl_ms), value)?))
+            }
+            MessageAction::Consume(consume) => {
+                let answer = self
+                    .consume(engine, name, &consume)?
+                    .map(|answer| Done::Encoded(answer.encode_to_vec().into()));
+                answer.ok_or(Rejection::Unsuitable(Unsuitable::TooManyGroups, Version::ABSENT))
+            }
+        })
     }
 
     /// Removes the keys that still exist. One that has expired meanwhile is removed too, but does not count.
@@ -137,7 +171,7 @@ impl Machine {
         for data_key in &listed.data_keys {
             let Some(before) = self.before(engine, data_key, false)? else { continue };
             keys += u64::from(before.head.due.is_none_or(|due| due > at.stamp));
-            self.delete(data_key, &before);
+            self.delete(ChangeKind::Delete, data_key, &before);
         }
         let last = listed.data_keys.last().filter(|_| listed.more);
         let last = last.map(|last| Key::new(Bytes::copy_from_slice(&last[DATA_PREFIX_BYTES..])));
@@ -198,15 +232,31 @@ impl Machine {
             self.staged.put(record, version, Bytes::new());
             self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
         }
+        self.note(ChangeKind::Put, &data_key, head, &value);
         self.staged.put(data_key, head.encode(), value);
     }
 
-    pub(super) fn delete(&mut self, data_key: &Bytes, before: &OldValue) -> Version {
-        let version = self.next_version();
+    pub(super) fn delete(
+        &mut self,
+        kind: ChangeKind,
+        data_key: &Bytes,
+        before: &OldValue,
+    ) -> Version {
+        self.last_removal = self.next_version();
+        self.remove(kind, data_key, before, self.last_removal);
+        self.last_removal
+    }
+
+    pub(super) fn remove(
+        &mut self,
+        kind: ChangeKind,
+        data_key: &Bytes,
+        before: &OldValue,
+        version: Version,
+    ) {
         self.remove_old_value(data_key, Some(before));
         self.staged.delete(data_key.clone());
-        self.last_removal = version;
-        version
+        self.note(kind, data_key, Head { version, due: None }, &Bytes::new());
     }
 
     /// Gives a key the next version if its own is above `above`. Its value and its deadline stay.
@@ -250,7 +300,7 @@ impl Machine {
         if let Some(before) = before.filter(|before| is_meant(before.head)) {
             let is_early = before.head.due.is_some_and(|due| due > self.meta.time);
             self.removed.evicted_keys += u64::from(is_early);
-            self.delete(data_key, &before);
+            self.delete(ChangeKind::Expire, data_key, &before);
         }
         Ok(())
     }
@@ -276,7 +326,7 @@ impl Machine {
     }
 }
 
-fn deadline(at: EntryContext, ttl_ms: Option<u64>) -> Option<ShardTime> {
+pub(super) fn deadline(at: EntryContext, ttl_ms: Option<u64>) -> Option<ShardTime> {
     // Time stamps are rounded down to milliseconds. The additional one prevents early expiry.
     ttl_ms.map(|ttl| ShardTime(at.stamp.0.saturating_add(ttl).saturating_add(1)))
 }

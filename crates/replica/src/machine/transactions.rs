@@ -2,12 +2,13 @@
 
 use bytes::{Bytes, BytesMut};
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::{Decision, Done, TxnId, TxnStep};
+use ringfort_request::{ChangeKind, Decision, Done, Operation, TxnId, TxnStep};
+use ringfort_types::Version;
 
-use super::operate::OldValue;
+use super::operate::{OldValue, deadline};
 use super::{EntryContext, Machine, MachineError, Reply};
-use crate::command::{Action, CommandOperation};
-use crate::layout::{self, COMMIT, LOCK};
+use crate::command::{Action, CommandOperation, MessageAction};
+use crate::layout::{self, COMMIT, DATA_PREFIX_BYTES, Head, LOCK};
 use crate::locks::{Change, Lock, LockedKey};
 use crate::{retry, txn_command};
 
@@ -87,14 +88,21 @@ impl Machine {
         operations: Vec<CommandOperation>,
     ) -> Result<Reply, MachineError> {
         let mut keys: Vec<LockedKey> = Vec::with_capacity(operations.len());
-        for CommandOperation { data_key, .. } in &operations {
-            if keys.iter().all(|known| known.data_key != data_key) {
+        // A message is locked as a put of its name. An append gets the same id again when the lock ends.
+        let mut messages = Vec::new();
+        for (position, CommandOperation { data_key, action, .. }) in operations.iter().enumerate() {
+            if let Action::Message(MessageAction::Publish(value)) = action {
+                messages.push((position, data_key.clone(), None, value.clone()));
+            } else if let Action::Message(MessageAction::Append { ttl_ms, value }) = action {
+                messages.push((position, data_key.clone(), deadline(at, *ttl_ms), value.clone()));
+            } else if keys.iter().all(|known| known.data_key != data_key) {
                 let old =
                     self.before(engine, data_key, false)?.map(|old| (old.head, old.value_len));
                 keys.push(LockedKey { data_key: data_key.clone(), old, change: None });
             }
         }
         let (meta, removed) = (self.meta, self.removed);
+        let names = Vec::from_iter(operations.iter().map(|operation| operation.data_key.clone()));
         let mut results = match self.attempt(engine, at, operations)? {
             Reply::All(results) => results,
             failure => return Ok(failure),
@@ -103,9 +111,22 @@ impl Machine {
             let head = self.before(engine, &key.data_key, false)?.map(|new| new.head);
             if head != key.old.map(|(head, _)| head) {
                 let new = self.before(engine, &key.data_key, true)?;
+                let deleted = names.iter().zip(&results).find_map(|(name, done)| match done {
+                    Done::Deleted(version) if *name == key.data_key => *version,
+                    _ => None,
+                });
                 key.change =
-                    Some(new.map_or(Change::Delete, |new| Change::Put(new.head, new.value)));
+                    new.map(|new| Change::Put(new.head, new.value)).or(deleted.map(Change::Delete));
             }
+        }
+        for (position, data_key, due, value) in messages {
+            let version =
+                if let Done::Put(version) = results[position] { version } else { Version::ABSENT };
+            keys.push(LockedKey {
+                data_key,
+                old: None,
+                change: Some(Change::Put(Head { version, due }, value)),
+            });
         }
         self.staged.rollback();
         let revision = self.meta.revision;
@@ -135,7 +156,9 @@ impl Machine {
         let Some(Reply::All(others)) = retry::decode_reply(decision.others) else {
             return Err(MachineError::Malformed("decision"));
         };
+        self.applied_txn = Some(decision.id);
         let mut reply = self.attempt(engine, at, operations)?;
+        self.applied_txn = None;
         self.staged.close_savepoint();
         let Reply::All(results) = &mut reply else { return Ok(reply) };
         results.extend(others);
@@ -149,10 +172,14 @@ impl Machine {
     }
 
     /// Executes a step without operations.
-    pub(super) fn release(&mut self, step: TxnStep) -> Reply {
+    pub(super) fn release(
+        &mut self,
+        engine: &dyn StorageEngine,
+        step: TxnStep,
+    ) -> Result<Reply, MachineError> {
         match step {
-            TxnStep::Resolve { id, commit } => self.resolve(id, commit),
-            TxnStep::Inquire(id) if self.commits.contains_key(&id) => return Reply::Undecided,
+            TxnStep::Resolve { id, commit } => self.resolve(engine, id, commit)?,
+            TxnStep::Inquire(id) if self.commits.contains_key(&id) => return Ok(Reply::Undecided),
             TxnStep::Forget(ids) => {
                 for id in ids.into_iter().filter(|id| self.commits.remove(id).is_some()) {
                     self.staged.delete(layout::txn_key(COMMIT, id));
@@ -160,35 +187,53 @@ impl Machine {
             }
             _ => {}
         }
-        Reply::All(Vec::new())
+        Ok(Reply::All(Vec::new()))
     }
 
-    fn resolve(&mut self, id: TxnId, commit: Option<u64>) {
-        let Some(lock) = self.locks.remove(id) else { return };
+    fn resolve(
+        &mut self,
+        engine: &dyn StorageEngine,
+        id: TxnId,
+        commit: Option<u64>,
+    ) -> Result<(), MachineError> {
+        let Some(lock) = self.locks.remove(id) else { return Ok(()) };
         self.staged.delete(layout::txn_key(LOCK, id));
         if commit != Some(lock.number) {
-            return;
+            return Ok(());
         }
+        self.applied_txn = Some(id);
         for LockedKey { data_key, old, change } in lock.keys {
             let old =
                 old.map(|(head, value_len)| OldValue { head, value_len, value: Bytes::new() });
             match (change, old) {
-                (Some(Change::Put(head, value)), old) => {
-                    self.store(data_key, head, value, old.as_ref());
+                (Some(Change::Put(head, value)), old) => match layout::namespace_of(&data_key) {
+                    Operation::CHANNELS => self.publish(&data_key, head.version, &value),
+                    Operation::STREAMS => {
+                        _ = self.append(engine, &data_key[DATA_PREFIX_BYTES..], head.due, value)?;
+                    }
+                    _ => self.store(data_key, head, value, old.as_ref()),
+                },
+                (Some(Change::Delete(version)), Some(old)) => {
+                    // A snapshot that was read before must see that something was removed since.
+                    self.last_removal = self.next_version();
+                    self.remove(ChangeKind::Delete, &data_key, &old, version);
                 }
-                (Some(Change::Delete), Some(old)) => _ = self.delete(&data_key, &old),
                 _ => {}
             }
         }
+        self.applied_txn = None;
+        Ok(())
     }
 
-    /// Gives the puts of all locks new versions, for a new history.
+    /// Gives the changes of all locks new versions, for a new history.
     pub(super) fn renew_locks(&mut self) {
         for id in Vec::from_iter(self.locks.all().keys().copied()) {
             let Some(mut lock) = self.locks.remove(id) else { continue };
             for key in &mut lock.keys {
-                if let Some(Change::Put(head, _)) = &mut key.change {
-                    head.version = self.next_version();
+                if let Some(Change::Put(Head { version, .. }, _) | Change::Delete(version)) =
+                    &mut key.change
+                {
+                    *version = self.next_version();
                 }
             }
             self.add_lock(id, &lock);

@@ -9,12 +9,13 @@
 use std::collections::BTreeMap;
 
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Operation, TxnStep};
+use ringfort_request::{ConsumeStep, Operation, TxnStep};
 use ringfort_types::Key;
 use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
 
 use super::{Replica, Submitted};
 use crate::command::CommandIdentity;
+use crate::messages::ANSWER_BYTES;
 
 /// Approximate bytes of a remembered answer, without its scope and the values read.
 const RECORD_BYTES: usize = 256;
@@ -96,6 +97,11 @@ impl Replica {
     ) -> CommandMemory {
         let is_remembered = *identity != CommandIdentity::None;
         let mut memory = CommandMemory::default();
+        if let [Operation::Consume { consume, .. }] = operations
+            && matches!(consume.step, Some(ConsumeStep::Claim(_)))
+        {
+            memory.read = ANSWER_BYTES;
+        }
         let reads = operations.iter().any(reads_whole_value);
         if !is_remembered && !reads {
             return memory;

@@ -260,7 +260,9 @@ impl Replica {
             return Ok(());
         }
         let mut due = Vec::new();
-        for operation in operations {
+        for operation in
+            operations.iter().filter(|operation| operation.namespace() == NamespaceId::default())
+        {
             let found =
                 read::due(engine, self.group, NamespaceId::default(), operation.key(), shard_now)?;
             due.extend(found);

@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::Operation;
-use ringfort_types::NamespaceId;
 
 use super::Replica;
 use crate::command::CommandIdentity;
@@ -58,7 +57,7 @@ fn scopes<'a>(
 ) -> impl Iterator<Item = Bytes> + 'a {
     (0..).zip(operations).filter_map(move |(offset, operation): (u16, _)| match identity {
         CommandIdentity::Key { principal, key, position } => {
-            let data_key = layout::data_key(NamespaceId::default(), operation.key().as_bytes());
+            let data_key = layout::data_key_of(operation);
             let position = position.wrapping_add(offset);
             Some(layout::idempotency_key(principal, key, position, &data_key))
         }

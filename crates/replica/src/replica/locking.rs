@@ -207,8 +207,8 @@ impl Replica {
         if matches!(command.step, Some(TxnStep::Decide(Decision { locks: None, .. }))) {
             return Ok(None);
         }
-        let namespace = NamespaceId::default();
         for (position, operation) in command.operations.iter().enumerate() {
+            let namespace = operation.namespace();
             for key in operation.keys() {
                 let pending = self.locking.pending.get(key).map(|(_, is_write)| *is_write);
                 let applied =

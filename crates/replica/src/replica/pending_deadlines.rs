@@ -19,7 +19,11 @@ pub(super) struct PendingDeadlines {
 
 impl PendingDeadlines {
     pub(super) fn handle_queued(&mut self, operations: &[Operation]) {
-        for ttl in operations.iter().filter_map(Operation::ttl) {
+        for ttl in operations
+            .iter()
+            .filter(|operation| operation.namespace() != Operation::STREAMS)
+            .filter_map(Operation::ttl)
+        {
             self.queued = Some(self.queued.map_or(ttl, |queued| queued.min(ttl)));
         }
     }

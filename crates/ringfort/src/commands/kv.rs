@@ -40,6 +40,7 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
         KvCommand::Incr(arguments) => increment(arguments).await,
         KvCommand::Expire(arguments) => expire(arguments).await,
         KvCommand::Txn(arguments) => super::txn::run(&arguments).await,
+        KvCommand::Watch(arguments) => super::watch::keys(arguments).await,
         KvCommand::Scan(arguments) => scan(arguments).await,
         KvCommand::Count(arguments) => count(arguments).await,
         KvCommand::Export(arguments) => super::copy::export(arguments).await,
@@ -48,7 +49,7 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
     ended.map_err(|failure| failure.in_format(format))
 }
 
-fn key(text: OsString) -> Result<Key, Failure> {
+pub(super) fn key(text: OsString) -> Result<Key, Failure> {
     Key::new(text.into_vec()).map_err(Failure::usage)
 }
 
@@ -79,7 +80,7 @@ async fn put(arguments: PutArguments) -> Result<Exit, Failure> {
     Ok(say_version(written.version, format))
 }
 
-fn say_version(version: Version, format: Format) -> Exit {
+pub(super) fn say_version(version: Version, format: Format) -> Exit {
     match format {
         Format::Table => output::say(&format!("version {version}")),
         Format::Json => output::print_answer(&json!({ "version": version.0 })),
@@ -87,7 +88,7 @@ fn say_version(version: Version, format: Format) -> Exit {
     Exit::Done
 }
 
-fn positive(ttl: Option<Duration>, name: &str) -> Result<Option<Duration>, Failure> {
+pub(super) fn positive(ttl: Option<Duration>, name: &str) -> Result<Option<Duration>, Failure> {
     match ttl {
         Some(Duration::ZERO) => Err(Failure::usage(format_args!("{name}: at least 1ms"))),
         ttl => Ok(ttl),
@@ -132,7 +133,7 @@ async fn expire(arguments: ExpireArguments) -> Result<Exit, Failure> {
 }
 
 /// The value as it was given, or all of standard input for `-`.
-fn value(argument: OsString) -> Result<Bytes, Failure> {
+pub(super) fn value(argument: OsString) -> Result<Bytes, Failure> {
     if argument != "-" {
         return Ok(argument.into_vec().into());
     }

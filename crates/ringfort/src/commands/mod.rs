@@ -7,6 +7,7 @@ mod check_config;
 mod cluster;
 mod completions;
 mod confirm;
+mod consume;
 mod copy;
 mod delete_range;
 mod dev;
@@ -18,7 +19,9 @@ mod lock;
 mod node_process;
 mod progress;
 mod server;
+mod stream;
 mod txn;
+mod watch;
 
 use std::future::Future;
 use std::process::ExitCode;
@@ -33,6 +36,9 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Router(arguments) => server::run_router(&arguments),
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Kv(command) => block_on(kv::run(command))?,
+        Command::Publish(arguments) => block_on(watch::publish(arguments))?,
+        Command::Subscribe(arguments) => block_on(watch::subscribe(arguments))?,
+        Command::Stream(command) => block_on(stream::run(&command))?,
         Command::Lock(arguments) => return block_on(lock::run(arguments))?,
         Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,

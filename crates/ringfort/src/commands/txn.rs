@@ -85,6 +85,7 @@ impl<'a> Outcome<'a> {
                 ttl_ms: found.ttl_ms,
             },
             Effect::Written(version) => Self { result: "written", version: version.0, ..absent },
+            Effect::Appended(id) => Self { result: "appended", version: id, ..absent },
             Effect::Incremented(value, version) => {
                 let value = Some(value.to_string().into());
                 Self { result: "written", version: version.0, value, ..absent }
@@ -106,7 +107,10 @@ impl<'a> Outcome<'a> {
         let mut members = Map::new();
         output::put_bytes(&mut members, "key", self.key.as_bytes());
         members.insert("result".into(), self.result.into());
-        members.insert("version".into(), self.version.into());
+        members.insert(
+            if self.result == "appended" { "id" } else { "version" }.into(),
+            self.version.into(),
+        );
         if let Some(value) = self.value {
             output::put_bytes(&mut members, "value", &value);
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use ringfort_client::{Endpoint, NodeAddress};
 use ringfort_otlp::Protocol;
 use ringfort_server::{
-    AuthOptions, ClusterOptions, EngineKind, LimitOptions, ListenOptions, NodeOptions,
-    ProcessOptions, RaftOptions, Reads, StorageOptions, WhenFull,
+    AuthOptions, ClusterOptions, EngineKind, HistoryLimits, LimitOptions, ListenOptions,
+    NodeOptions, ProcessOptions, RaftOptions, Reads, StorageOptions, WhenFull,
 };
 
 use super::role::Role;
@@ -23,6 +23,7 @@ pub(crate) struct Settings {
     pub(crate) storage: StorageOptions,
     pub(crate) server: ProcessOptions,
     pub(crate) limits: LimitOptions,
+    pub(crate) history: HistoryLimits,
     pub(crate) raft: RaftOptions,
     pub(crate) security: Security,
     /// The part of `[security]` about credentials.

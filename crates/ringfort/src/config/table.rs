@@ -223,6 +223,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.limits.connections),
     },
     Setting {
+        key: "limits.watchers",
+        set: set!(limits.watchers, |value| value.whole(0..=1_000_000)?),
+        show: |s| json!(s.limits.watchers),
+    },
+    Setting {
         key: "limits.idle_timeout",
         set: set!(limits.idle_timeout, |value| {
             value.duration(Duration::from_secs(15)..=Duration::from_secs(7 * 24 * 60 * 60))?
@@ -233,6 +238,17 @@ pub(crate) static SETTINGS: &[Setting] = &[
         key: "limits.snapshot_bytes_per_second",
         set: set!(limits.snapshot_bytes_per_second, |value| value.size(0..=1024 * GIB)?),
         show: |s| json!(format_size(s.limits.snapshot_bytes_per_second)),
+    },
+    Setting {
+        key: "history.max_age",
+        set: set!(history.age_max, |value| value
+            .duration(Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 60 * 60))?),
+        show: |s| json!(format_duration(s.history.age_max)),
+    },
+    Setting {
+        key: "history.max_bytes",
+        set: set!(history.bytes_max, |value| value.size(64 * KIB..=1024 * GIB)?),
+        show: |s| json!(format_size(s.history.bytes_max)),
     },
     Setting {
         key: "raft.heartbeat",

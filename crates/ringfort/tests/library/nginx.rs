@@ -7,7 +7,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use bytes::Bytes;
-use ringfort_client::{Client, Endpoint, ListQuery, Protocol, PutOptions, Security, Tls};
+use ringfort_client::{
+    Client, Endpoint, Event, ListQuery, Protocol, PutOptions, Security, Tls, WatchOptions,
+};
 use ringfort_testkit::certificates::{Authority, CertificateFiles};
 use ringfort_testkit::{Process, Router, Server, ServerOptions, free_ports, wait_until};
 use ringfort_types::request::{Condition, Done, Operation};
@@ -158,6 +160,21 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
             calls.iter().filter_map(|call| call.split(' ').nth(3)).collect();
         assert_eq!(statuses, ["200"].into(), "{listen} {location}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_watch_passes_the_default_buffering_of_nginx() -> Result {
+    let Some(proxied) = Proxied::start("", "")? else { return Ok(()) };
+    let client =
+        Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT).build()?;
+    let mut watch = client.watch(WatchOptions::prefix("")).await?;
+    let version = client.put(&Key::new("a")?, "v".into(), &PutOptions::default()).await?.version;
+    while !matches!(tokio::time::timeout(TIMEOUT, watch.next()).await??, Event::Put(change) if change.version == version)
+    {
+    }
+    // nginx logs a request at its end.
+    assert_eq!(proxied.calls("GET /v1/watch"), [""; 0]);
     Ok(())
 }
 

@@ -187,15 +187,18 @@ fn a_signal_that_the_caller_ignores_stays_ignored() {
 
 #[test]
 fn the_manual_shows_what_happens() {
-    let target = Target::start();
-    let port = target.server.port();
-    let steps = transcript::steps(&manual::read("develop/locks.md").unwrap()).unwrap();
-    assert!(steps.len() >= 9, "{steps:?}");
-    let exports =
-        environment(port).map(|(name, value)| format!("export {name}='{value}'\n")).concat();
-    let names = [("127.0.0.1:7400".to_owned(), format!("127.0.0.1:{port}"))];
-    for mut step in steps {
-        step.command.insert_str(0, &exports);
-        transcript::run(&step, &names, target.server.home()).unwrap();
+    for (page, least) in [("locks", 9), ("recipes", 18), ("watch", 4), ("streams", 10)] {
+        let target = Target::start();
+        let port = target.server.port();
+        let steps =
+            transcript::steps(&manual::read(&format!("develop/{page}.md")).unwrap()).unwrap();
+        assert!(steps.len() >= least, "{steps:?}");
+        let exports =
+            environment(port).map(|(name, value)| format!("export {name}='{value}'\n")).concat();
+        let names = [("127.0.0.1:7400".to_owned(), format!("127.0.0.1:{port}"))];
+        for mut step in steps {
+            step.command.insert_str(0, &exports);
+            transcript::run(&step, &names, target.server.home()).unwrap();
+        }
     }
 }

@@ -19,15 +19,16 @@ use super::log::LogFigures;
 use super::peers::PeerMetrics;
 use super::raft::RaftTotals;
 use super::stages::StageMetrics;
-use super::{disk, forwards, log, memory, streams, tasks, transactions};
+use super::{disk, forwards, log, memory, streams, tasks, transactions, watches};
 use crate::storage::disk_space::DiskFigures;
 use crate::storage::memory::MemoryFigures;
 
-/// Streams and transactions, by worker, and the locks of all.
+/// Streams, transactions and watches, by worker, and the locks of all.
 #[derive(Debug, Default)]
 pub(crate) struct CoordinatorMetrics {
     pub(crate) streams: Vec<StreamStats>,
     pub(crate) transactions: Vec<TxnStats>,
+    pub(crate) watches: Vec<watches::WatchMetrics>,
     pub(crate) locks: ringfort_api::diagnostics::LocksView,
 }
 
@@ -62,6 +63,7 @@ impl Collector for NodeMetrics {
         self.encode_workers(&mut encoder)?;
         forwards::encode(&self.forwards, &mut encoder)?;
         streams::encode(&self.coordinators.streams, &mut encoder)?;
+        watches::encode(&self.coordinators.watches, &mut encoder)?;
         transactions::encode(
             &self.coordinators.transactions,
             &self.coordinators.locks,

@@ -123,7 +123,7 @@ impl StartupResponder {
                 serve_one(stream, api, tls, handoffs.clone(), timeout, phases.clone())
             };
             let accept =
-                accept::accept(listener.socket, no_handoffs(), self.slots, until, serve_one);
+                accept::accept(listener.socket, no_handoffs(), self.slots, || 0, until, serve_one);
             responding.spawn_local(accept);
         }
         let finished = async { while responding.join_next().await.is_some() {} };

@@ -52,7 +52,8 @@ impl WorkerSpawner<'_> {
         let mut handoffs = handoffs.into_iter();
         // Each worker accepts from each listener.
         let acceptors = parts.len() * listeners.clients.count();
-        let slots = limits::connection_slots(options.limits.connections, acceptors);
+        let slots = limits::connection_slots(options.limits.connections, acceptors)
+            .with_watchers(options.limits.watchers, 1);
         // Clones share what was logged about other nodes: no line comes once for each worker.
         let peer_options = PeerOptions {
             connections_max: limits::peer_connections(),

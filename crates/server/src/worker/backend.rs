@@ -2,20 +2,21 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use ringfort_api::diagnostics::LocksView;
 use ringfort_api::{
     Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Resources,
-    Room, Serving, Stream,
+    Room, Serving, Stream, Watching,
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Get, Got, Limits,
-    List, Operation, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, RequestResult,
-    Response, Scan, SettingsUpdate, Stages, Write,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow, Followed, Get,
+    Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted, ReadyCheck,
+    Refusal, RequestResult, Response, Scan, SettingsUpdate, Stages, StreamRead, Watch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -23,6 +24,7 @@ use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, 
 use crate::worker::host::Host;
 use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
+use crate::worker::watches::NodeWatch;
 use crate::worker::{locks, readiness, scrape};
 
 /// The backend of the client connections of one worker's thread.
@@ -126,6 +128,28 @@ impl Keys for NodeBackend {
         deleted
             .and_then(Response::into_range_deleted)
             .map_err(|refusal| explained_listing(&self.host, refusal))
+    }
+
+    async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
+        // An empty read waits for the feature level.
+        self.execute_many(context, KeyRequest::Follow(Box::default())).await?;
+        Ok(Box::new(NodeWatch::open(&self.host, watch)?))
+    }
+
+    async fn read_stream(
+        &self,
+        context: &Context,
+        name: &Key,
+        read: StreamRead,
+        wait: Duration,
+    ) -> Result<Messages, Refusal> {
+        let (shard, wait_ms) =
+            (self.host.shard_of(name), u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
+        let follow = Follow { shard: shard.0, wait_ms, what: Some(Followed::Stream(read)) };
+        let read = self.execute_many(context, KeyRequest::Follow(Box::new(follow))).await;
+        read.and_then(Response::into_operation)
+            .map_err(|refusal| explained(&self.host, shard, refusal))?
+            .decode()
     }
 
     fn take_stages(&self) -> Stages {

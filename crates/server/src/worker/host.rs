@@ -4,11 +4,13 @@
 //! reaches other workers through their inboxes.
 
 use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::task::Waker;
 
 use ringfort_api::diagnostics::Diagnostics;
 use ringfort_cluster::control::{ClusterMap, Configured};
@@ -17,7 +19,9 @@ use ringfort_listener::clock;
 use ringfort_listener::connections::OpenConnections;
 use ringfort_listener::inflight::InFlight;
 use ringfort_node::host::TableStore;
-use ringfort_node::{CatchUp, Driver, Input, KeyRequest, Laggards, Layout, Part, WorkerView};
+use ringfort_node::{
+    CatchUp, Driver, Input, KeyRequest, Laggards, Layout, Part, WatchId, WorkerView,
+};
 use ringfort_request::{Code, Context, Limits, Refusal};
 use ringfort_types::{ClusterId, Key, Lagging, Monotonic, NodeId, NodeNumber, ShardId};
 use tokio::sync::{oneshot, watch};
@@ -168,6 +172,8 @@ pub(crate) struct Host {
     /// Commands and waits that have not ended, on the first worker.
     pub(crate) changes: WaitingChanges,
     pub(crate) streams: Queues,
+    /// The tasks that wait for lines of their watches.
+    pub(crate) watches: RefCell<BTreeMap<WatchId, Waker>>,
     /// Whether the node is stopping.
     pub(crate) is_stopping: Cell<bool>,
 }
@@ -191,6 +197,7 @@ impl Host {
             inflight: InFlight::new(shared.inflight_bytes),
             changes: WaitingChanges::default(),
             streams: Queues::default(),
+            watches: RefCell::default(),
             is_stopping: Cell::default(),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringfort_cluster::control::{ClusterMap, MapMember};
+use ringfort_cluster::control::{ClusterMap, MapMember, RecoveryId};
 use ringfort_node::Untaken;
 use ringfort_proto::peer::{Channel as WireChannel, Frame};
 use ringfort_types::NodeNumber;
@@ -41,6 +41,11 @@ impl PeerConnections {
 
     pub(crate) fn directory(&self) -> Arc<Directory> {
         Arc::clone(&self.directory.borrow())
+    }
+
+    /// The latest recovery that this node has taken part in.
+    pub(crate) fn recovery(&self) -> RecoveryId {
+        self.directory.borrow().own.recovery
     }
 
     /// Takes a newer map: addresses of other nodes may have changed.

@@ -11,6 +11,7 @@ use ringfort_node::{ForwardStats, StreamStats, TxnStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::cluster::{recovery, view};
+use crate::metrics::watches::WatchMetrics;
 use crate::metrics::{
     self, ClusterMetrics, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
 };
@@ -31,6 +32,7 @@ struct WorkerMetrics {
     forwards: ForwardStats,
     streams: StreamStats,
     transactions: TxnStats,
+    watches: WatchMetrics,
     peers: PeerStats,
 }
 
@@ -51,6 +53,12 @@ impl WorkerMetrics {
             forwards,
             streams: host.with_driver(|driver| driver.stream_stats()),
             transactions: host.with_driver(|driver| driver.txn_stats()),
+            watches: WatchMetrics {
+                watchers: host.connections.watchers() as u64,
+                hub: host.with_driver(|driver| driver.watch_stats()),
+                history_bytes: host.with_worker(|worker| worker.history_bytes()),
+                trims: host.with_worker(|worker| worker.history_trims()),
+            },
             peers: host.peers.stats(),
         }
     }
@@ -72,6 +80,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.workers.push(worker.stats);
         all.engine.workers.push(worker.engine);
         all.forwards.push(worker.forwards);
+        all.coordinators.watches.push(worker.watches);
         all.coordinators.streams.push(worker.streams);
         all.coordinators.transactions.push(worker.transactions);
     }

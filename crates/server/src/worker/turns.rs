@@ -248,6 +248,9 @@ impl Turns {
                 }
             }
             Output::Stream(id, event) => host.streams.deliver(&host.inflight, id, *event),
+            Output::Watch(id) => {
+                host.watches.borrow_mut().remove(&id).into_iter().for_each(std::task::Waker::wake);
+            }
             Output::Part(worker, part) => host.shared.workers[worker].push(WorkerInput::Part(part)),
             Output::Admission(report) => measurements::report(host, &driver.view(), &report),
             Output::MeasureForEviction => {

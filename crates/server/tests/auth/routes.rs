@@ -20,8 +20,22 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "auth/token" => "password",
         "/metrics" => "metrics",
         "kv" | "kv/{key}" | "count" if matches!(method, "GET" | "HEAD") => "read",
-        "kv/{key}" | "expire/{key}" | "batch" | "txn" | "delete" => "write",
-        "increment/{key}" => "read+write",
+        "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"
+            if matches!(method, "GET" | "HEAD") =>
+        {
+            "read"
+        }
+        "kv/{key}"
+        | "expire/{key}"
+        | "batch"
+        | "txn"
+        | "delete"
+        | "channels/{name}"
+        | "streams/{name}"
+        | "streams/{name}/groups/{group}" => "write",
+        "increment/{key}"
+        | "streams/{name}/groups/{group}/claim"
+        | "streams/{name}/groups/{group}/ack" => "read+write",
         "cluster"
         | "diagnostics"
         | "cluster/settings"
@@ -39,11 +53,26 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
 
 /// A request that takes nothing from later ones, and its status if it is allowed.
 pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
-    let target = path.replace("{key}", "a").replace("{name}", "spare").replace("{id}", "999");
+    let target = path
+        .replace("{key}", "a")
+        .replace("{name}", "spare")
+        .replace("{id}", "999")
+        .replace("{group}", "g");
     let (body, status) = match (path, method) {
         ("/v1/cluster/route", _) => return (target + "?key=a", Value::Null, 200),
         ("/v1/increment/{key}", _) => return (target + "?by=-1&min=0", Value::Null, 412),
         ("/v1/expire/{key}", _) => return (target + "?ttl=1s", Value::Null, 404),
+        ("/v1/watch" | "/v1/channels" | "/v1/channels/{name}", "GET") => {
+            return (target + "?from=wrong", Value::Null, 400);
+        }
+        ("/v1/streams/{name}/info", _) => {
+            return (target.replace("spare", "absent"), Value::Null, 404);
+        }
+        ("/v1/streams/{name}/groups/{group}/claim", _) => {
+            return (target.replace("spare", "absent"), Value::Null, 200);
+        }
+        ("/v1/streams/{name}/groups/{group}/ack", _) => (json!({"receipts": ["1-1"]}), 200),
+        ("/v1/streams/{name}", "GET") => (Value::Null, 200),
         ("/v1/delete", _) => (json!({"prefix": "a"}), 200),
         ("/v1/batch" | "/v1/txn", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),

@@ -127,7 +127,7 @@ impl Writer {
     }
 }
 
-fn metric(server: &Server, name: &str) -> Result<u64> {
+pub(crate) fn metric(server: &Server, name: &str) -> Result<u64> {
     let text = server.client().get("/metrics")?.text();
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no metric {name}"))?.parse()?)

@@ -29,7 +29,6 @@ fn the_guide_shows_what_happens() -> Result<()> {
     check("docs/develop/retries.md", 3)?;
     check("docs/develop/batches.md", 6)?;
     check("docs/develop/transactions.md", 8)?;
-    check("docs/develop/recipes.md", 12)?;
     check("docs/operate/monitor.md", 2)
 }
 

@@ -41,11 +41,11 @@ fn put(key: &str, value: &str) -> Value {
     json!({"op": "put", "key": key, "value": value})
 }
 
-fn key(text: &str) -> Key {
+pub(crate) fn key(text: &str) -> Key {
     Key::new(text.to_owned()).unwrap()
 }
 
-fn library(ports: &[u16]) -> Result<Client> {
+pub(crate) fn library(ports: &[u16]) -> Result<Client> {
     library_with(ports, PATIENCE)
 }
 
@@ -54,11 +54,11 @@ fn library_with(ports: &[u16], timeout: std::time::Duration) -> Result<Client> {
     Ok(Client::builder(&endpoints).timeout(timeout).build()?)
 }
 
-fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future)
 }
 
-fn mixed_cluster() -> Result<Cluster> {
+pub(crate) fn mixed_cluster() -> Result<Cluster> {
     let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
     let cluster =
         Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;

@@ -18,7 +18,7 @@ use ringfort_check::{Event as Asking, Member, Operation, Outcome};
 use super::Run;
 use super::calls;
 pub(super) use super::calls::shard_of;
-use super::clock::nanos;
+use super::consumers::Consumers;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
 use super::mutants::Mutant;
@@ -28,6 +28,7 @@ use super::queue::Event;
 use super::report::{Count, Violation};
 use super::session::Session;
 use super::sweeper::{self, Sweeper};
+use super::watchers::Watchers;
 use crate::Random;
 
 /// How long a client waits for an answer after the request's timeout.
@@ -117,6 +118,8 @@ pub(super) struct Clients {
     pub(super) script_only: bool,
     probe: Option<Probe>,
     pub(super) sweeper: Sweeper,
+    pub(super) watchers: Watchers,
+    pub(super) consumers: Consumers,
 }
 
 impl Clients {
@@ -139,6 +142,8 @@ impl Clients {
             script_only: false,
             probe: None,
             sweeper: Sweeper::default(),
+            watchers: Watchers::default(),
+            consumers: Consumers::default(),
         }
     }
 
@@ -582,16 +587,5 @@ impl Run {
                 staleness_us,
             });
         }
-    }
-
-    /// How late a key may expire: the contract's bound, the time during which some shard had no leader, and drift. Where nodes
-    /// evict, the history has the least time to live for each key, so the longest one is added.
-    pub(super) fn expiry_late_us(&self) -> u64 {
-        let drift = calls::TTL_MAX_MS * 1_000 * 3 * self.mix.drift / 1_000_000;
-        1_000_000
-            + u64::from(self.sizes.evicts) * calls::TTL_MAX_MS * 1_000
-            + drift
-            + self.leaderless / 1_000
-            + nanos(self.mix.settings.election_timeout) / 500
     }
 }

@@ -33,6 +33,8 @@ impl Run {
             false => run.all_up(),
         })?;
         self.serve_all(deadline)?;
+        self.run_until(deadline, |run| run.clients.consumers.are_done())?;
+        self.finish_watchers(deadline)?;
         self.run_until(deadline, |run| {
             run.opinions_agree()?;
             run.replicas_agree()?;

@@ -189,7 +189,20 @@ impl Run {
             Verdict::Undecided => self.totals.add(Count::Undecided, 1),
             Verdict::Passed => {}
         }
+        self.check_watchers()?;
+        self.check_consumers()?;
         self.versions_are_used_once()
+    }
+
+    /// How late a key may expire: the contract's bound, the time during which some shard had no leader, and drift. Where nodes
+    /// evict, the history has the least time to live for each key, so the longest one is added.
+    pub(super) fn expiry_late_us(&self) -> u64 {
+        let drift = super::calls::TTL_MAX_MS * 1_000 * 3 * self.mix.drift / 1_000_000;
+        1_000_000
+            + u64::from(self.sizes.evicts) * super::calls::TTL_MAX_MS * 1_000
+            + drift
+            + self.leaderless / 1_000
+            + super::clock::nanos(self.mix.settings.election_timeout) / 500
     }
 
     /// Two writes to one shard never get the same version.

@@ -53,6 +53,7 @@ mod changes;
 mod clients;
 mod clock;
 mod clones;
+mod consumers;
 mod copies;
 mod counters;
 mod disk_engines;
@@ -106,6 +107,9 @@ mod transactions;
 mod txn_scenarios;
 #[cfg(test)]
 mod wait_scenarios;
+#[cfg(test)]
+mod watch_scenarios;
+mod watchers;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -150,7 +154,7 @@ pub struct RunOptions {
     pub on_disk: bool,
     /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
     pub outages: bool,
-    /// Clients also use counters and transactions, list in reverse, and delete ranges.
+    /// Clients also use counters and transactions, list in reverse, delete ranges, watch, and consume a stream.
     pub counters: bool,
     /// Prints the events to standard output.
     pub trace: bool,
@@ -290,6 +294,11 @@ impl Run {
 
     fn run(&mut self) -> Result<(), Violation> {
         self.plan_start();
+        if self.options.counters {
+            self.choose_watch_limits();
+            self.start_watchers();
+            self.start_consumers();
+        }
         for fault in Fault::ALL {
             self.plan(fault);
         }
@@ -351,6 +360,14 @@ impl Run {
             Event::Connect(link) => self.connect(link),
             Event::Request { node, inbound } => {
                 self.arrive_request(node, inbound);
+                Ok(())
+            }
+            Event::Watcher(watcher) => self.wake_watcher(watcher),
+            Event::Reply { client, request, reply } if client >= consumers::FIRST => {
+                self.answer_consumer(client, request, reply)
+            }
+            Event::Client { client, wake } if client >= consumers::FIRST => {
+                self.wake_consumer(client, wake);
                 Ok(())
             }
             Event::Reply { client, request, reply } => self.handle_reply(client, request, &reply),

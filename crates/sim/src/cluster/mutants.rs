@@ -52,12 +52,20 @@ impl Mutant {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
     }
 
-    /// Whether the mutant changes only transactions.
-    fn needs_transactions(self) -> bool {
-        use NodeGuard::{CommitsOutlastLocks, ListingsWaitForLocks, LocksAskTheirHome};
+    /// Whether the mutant changes only transactions or watches.
+    fn needs_counters(self) -> bool {
+        use NodeGuard as G;
+        let Self::WithoutNode(guard) = self else { return false };
         matches!(
-            self,
-            Self::WithoutNode(ListingsWaitForLocks | LocksAskTheirHome | CommitsOutlastLocks)
+            guard,
+            G::ListingsWaitForLocks
+                | G::LocksAskTheirHome
+                | G::CommitsOutlastLocks
+                | G::SlowWatchersCatchUp
+                | G::WatchersKeepOrder
+                | G::WatchersSkipRepeats
+                | G::TokensWaitForChanges
+                | G::TrimmedHistoryIsGone
         )
     }
 
@@ -127,6 +135,11 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a listing ignores locks", Mutant::WithoutNode(NodeGuard::ListingsWaitForLocks)),
         ("an old lock times out", Mutant::WithoutNode(NodeGuard::LocksAskTheirHome)),
         ("a commit is forgotten early", Mutant::WithoutNode(NodeGuard::CommitsOutlastLocks)),
+        ("a slow watcher loses changes", Mutant::WithoutNode(NodeGuard::SlowWatchersCatchUp)),
+        ("changes overtake each other", Mutant::WithoutNode(NodeGuard::WatchersKeepOrder)),
+        ("a change is sent twice", Mutant::WithoutNode(NodeGuard::WatchersSkipRepeats)),
+        ("a token overtakes changes", Mutant::WithoutNode(NodeGuard::TokensWaitForChanges)),
+        ("trimmed history is skipped", Mutant::WithoutNode(NodeGuard::TrimmedHistoryIsGone)),
     ]
 }
 
@@ -175,7 +188,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             mutant: Some(mutant),
             on_disk: false,
             outages: false,
-            counters: mutant.needs_transactions(),
+            counters: mutant.needs_counters(),
             trace: false,
         });
         if let Some(violation) = outcome.violation {

@@ -12,9 +12,10 @@ mod inputs;
 mod intake;
 mod streams;
 mod turns;
+mod watches;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,9 +28,10 @@ use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::Job;
 use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, reopen};
 use ringfort_node::{
-    DiskOwner, Driver, ForwardStats, Input, KeyRequest, Layout, Member, NodeGuards, OpenOptions,
-    Opened, Part, PartId, ShardSummary, WaitResult, WorkerConfig, WorkerLimits, WorkerStats,
-    WorkerView, creation_submission, expected_groups, open, split_by_worker,
+    DiskOwner, Driver, ForwardStats, HistoryLimits, Input, KeyRequest, Layout, Member, NodeGuards,
+    OpenOptions, Opened, Part, PartId, ShardSummary, WaitResult, WatchId, WorkerConfig,
+    WorkerLimits, WorkerStats, WorkerView, creation_submission, expected_groups, open,
+    split_by_worker,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
@@ -84,6 +86,7 @@ pub(super) struct NodeOptions {
     pub(super) requests_max: usize,
     pub(super) unapplied_bytes_max: usize,
     pub(super) limits: WorkerLimits,
+    pub(super) history: HistoryLimits,
     pub(super) payload_bytes_target: usize,
     pub(super) snapshot_bytes_per_second: u64,
     /// Different at each start.
@@ -205,6 +208,8 @@ pub(super) struct ClusterNode {
     commands: BTreeMap<CommandId, u64>,
     /// By client.
     streams: BTreeMap<usize, streams::ClientStream>,
+    /// The watches that have something to pull, with their workers.
+    woken: BTreeSet<(usize, WatchId)>,
     /// The result of the latest wait.
     pub(super) waited: Option<WaitResult>,
     has_groups: bool,
@@ -287,6 +292,7 @@ impl ClusterNode {
             last_operation: 0,
             commands: BTreeMap::new(),
             streams: BTreeMap::new(),
+            woken: BTreeSet::new(),
             waited: None,
             has_groups,
             has_written: false,
@@ -485,6 +491,7 @@ fn open_options(options: &NodeOptions, levels: Levels) -> OpenOptions {
         created_groups: options.created_groups,
         initial_groups: Arc::clone(&options.initial_groups),
         worker: WorkerConfig {
+            history: options.history,
             source: ringfort_log::SourceId(0),
             node: options.number,
             workers: options.workers,

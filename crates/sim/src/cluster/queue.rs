@@ -43,6 +43,8 @@ pub(super) enum Event {
     Broken { client: usize, request: u64, sent: bool },
     /// A client acts on its own timer.
     Client { client: usize, wake: Wake },
+    /// A watcher acts.
+    Watcher(usize),
     /// A process starts.
     Start { node: usize },
     /// A fault begins.
@@ -81,6 +83,7 @@ impl Event {
             Self::Check => mark(14, 0, 0),
             Self::Operator(_) => mark(16, 0, 0),
             Self::Outage(_) => mark(19, 0, 0),
+            Self::Watcher(watcher) => mark(51, *watcher, 0),
             Self::Cloning(_) => mark(50, 0, 0),
             Self::Late { node, lane, .. } => mark(15, *node, usize::from(*lane == Lane::Log)),
         }

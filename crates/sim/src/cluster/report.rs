@@ -21,6 +21,12 @@ pub struct Violation {
     pub what: String,
 }
 
+impl From<ringfort_check::Breach> for Violation {
+    fn from(breach: ringfort_check::Breach) -> Self {
+        Self { name: breach.guarantee.name(), what: breach.what }
+    }
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.name, self.what)
@@ -76,6 +82,16 @@ counts! {
     Listings = "listings",
     /// Ranges that were deleted and checked.
     RangesDeleted = "ranges_deleted",
+    /// Changes that watchers got.
+    ChangesWatched = "changes_watched",
+    /// Watches that were resumed with a token.
+    WatchesResumed = "watches_resumed",
+    /// Watches whose history was gone.
+    WatchesGone = "watches_gone",
+    /// Messages that consumers got.
+    Deliveries = "deliveries",
+    /// Those of them that had been claimed before.
+    Redeliveries = "redeliveries",
     /// Pages of listings.
     Pages = "pages_listed",
     /// Histories that the checker could not decide.

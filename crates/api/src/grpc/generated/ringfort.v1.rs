@@ -160,7 +160,7 @@ pub struct BatchRequest {
 /// One operation of a batch. The fields have the same meaning as in the single requests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub op: ::core::option::Option<operation::Op>,
 }
 /// Nested message and enum types in `Operation`.
@@ -261,6 +261,12 @@ pub mod operation {
         Expire(Expire),
         #[prost(message, tag = "7")]
         Conditional(Conditional),
+        /// `key` names a channel. It has neither `ttl` nor `if_version`.
+        #[prost(message, tag = "8")]
+        Publish(Put),
+        /// `key` names a stream. It has no `if_version`.
+        #[prost(message, tag = "9")]
+        Append(Put),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -275,7 +281,7 @@ pub struct OperationResult {
     #[prost(message, optional, tag = "1")]
     pub status: ::core::option::Option<::tonic_types::pb::Status>,
     /// Set if the status is OK.
-    #[prost(oneof = "operation_result::Response", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "operation_result::Response", tags = "2, 3, 4, 5, 6")]
     pub response: ::core::option::Option<operation_result::Response>,
 }
 /// Nested message and enum types in `OperationResult`.
@@ -285,14 +291,24 @@ pub mod operation_result {
     pub enum Response {
         #[prost(message, tag = "2")]
         Get(super::GetResponse),
-        /// Also of `put_keeping_ttl` and `expire`.
+        /// Also of `put_keeping_ttl`, `expire` and `publish`.
         #[prost(message, tag = "3")]
         Put(super::PutResponse),
         #[prost(message, tag = "4")]
         Delete(super::DeleteResponse),
         #[prost(message, tag = "5")]
         Increment(super::IncrementResponse),
+        #[prost(message, tag = "6")]
+        Append(super::AppendResponse),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendResponse {
+    /// The id of the message in its stream.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(bool, tag = "2")]
+    pub replayed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnRequest {
@@ -496,6 +512,112 @@ pub struct OpenSessionResponse {
     /// How long the session lives after its last use.
     #[prost(message, optional, tag = "2")]
     pub expires_in: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchRequest {
+    /// All keys that begin with this. Empty: all keys, unless `key` is set.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Only this key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// Empty or `now`: from the next change. `state`: all existing items first. Otherwise the token of a response.
+    #[prost(string, tag = "3")]
+    pub start: ::prost::alloc::string::String,
+    /// Leaves out the values.
+    #[prost(bool, tag = "4")]
+    pub keys_only: bool,
+    /// `prefix` and `key` name channels.
+    #[prost(bool, tag = "5")]
+    pub channels: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchResponse {
+    #[prost(enumeration = "watch_response::Type", tag = "1")]
+    pub r#type: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+    /// What is left of the key's time to live.
+    #[prost(message, optional, tag = "5")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    /// The transaction that made the change.
+    #[prost(string, tag = "6")]
+    pub txn: ::prost::alloc::string::String,
+    /// Of a progress: all changes that were acknowledged this long ago have been sent.
+    #[prost(message, optional, tag = "7")]
+    pub behind: ::core::option::Option<::prost_types::Duration>,
+    /// Of an end: why, such as `unavailable` or `history_gone`.
+    #[prost(string, tag = "8")]
+    pub code: ::prost::alloc::string::String,
+    /// A new call from this token misses nothing.
+    #[prost(string, tag = "9")]
+    pub token: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `WatchResponse`.
+pub mod watch_response {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Type {
+        Unspecified = 0,
+        Put = 1,
+        Delete = 2,
+        /// The key has expired, or was evicted.
+        Expire = 3,
+        /// `key` names the channel.
+        Message = 4,
+        /// All existing items have been sent.
+        Current = 5,
+        /// Nothing is missing up to this point.
+        Progress = 6,
+        /// The status of the call follows.
+        End = 7,
+    }
+    impl Type {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "TYPE_UNSPECIFIED",
+                Self::Put => "TYPE_PUT",
+                Self::Delete => "TYPE_DELETE",
+                Self::Expire => "TYPE_EXPIRE",
+                Self::Message => "TYPE_MESSAGE",
+                Self::Current => "TYPE_CURRENT",
+                Self::Progress => "TYPE_PROGRESS",
+                Self::End => "TYPE_END",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+                "TYPE_PUT" => Some(Self::Put),
+                "TYPE_DELETE" => Some(Self::Delete),
+                "TYPE_EXPIRE" => Some(Self::Expire),
+                "TYPE_MESSAGE" => Some(Self::Message),
+                "TYPE_CURRENT" => Some(Self::Current),
+                "TYPE_PROGRESS" => Some(Self::Progress),
+                "TYPE_END" => Some(Self::End),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

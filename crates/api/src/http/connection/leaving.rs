@@ -47,7 +47,10 @@ pub(crate) async fn leave(link: &Link, now: Monotonic) {
     }
     link.ends.set(true);
     // Over HTTP/1 a connection without a request ends by itself.
-    while !(is_still(link).await && link.is_http2.get() && !link.has_untaken()) {}
+    // A watch that is still open has a client that takes nothing.
+    while !(is_still(link).await
+        && (link.watches.get() > 0 || link.is_http2.get() && !link.has_untaken()))
+    {}
 }
 
 /// Waits. Returns whether no request is open and no byte has moved meanwhile.
@@ -61,5 +64,7 @@ async fn is_still(link: &Link) -> bool {
 fn is_at_work(link: &Link) -> bool {
     // Over HTTP/2 what comes may be a ping.
     let head_begun = link.head_begun.get() && !link.is_http2.get();
-    link.open_requests.get() > 0 || head_begun || link.write_blocked.get()
+    link.open_requests.get() > link.watches.get()
+        || head_begun
+        || link.write_blocked.get() && link.watches.get() == 0
 }

@@ -11,6 +11,8 @@ use ringfort_types::Monotonic;
 use tokio::sync::Notify;
 
 use super::heads::Heads;
+use super::lookout::Lookout;
+use super::protocols::STREAMS_MAX;
 use super::turn::Turn;
 
 /// Shared by a connection's stream, its driver and its requests.
@@ -22,10 +24,14 @@ pub(crate) struct Link {
     pub(crate) requests: Cell<u64>,
     /// Requests that have no answer yet.
     pub(crate) open_requests: Cell<u32>,
-    /// Those among them that are streaming gRPC calls.
-    open_streams: Cell<u32>,
+    /// Those among them that are streaming gRPC calls, watches, or waiting.
+    pub(crate) open_streams: Cell<u32>,
     /// The answer under way is a gateway's stream, which continues elsewhere if it is cut off.
     pub(crate) carries_stream: Cell<bool>,
+    /// The open requests that are watches. They end only with the connection.
+    pub(crate) watches: Cell<u32>,
+    /// Over HTTP/1, the watch has changes in memory until its client has taken what is being sent.
+    pub(crate) holds_changes: Cell<bool>,
     /// Bytes were read since the last head was complete (over HTTP/1: of the next head).
     pub(crate) head_begun: Cell<bool>,
     /// Bytes written; over HTTP/2 those of bodies alone, since pings and windows are written whatever the client takes.
@@ -38,6 +44,7 @@ pub(crate) struct Link {
     tick: Cell<u64>,
     /// The client does not take what there is to write.
     pub(crate) write_blocked: Cell<bool>,
+    pub(crate) lookout: Lookout,
     /// Where requests begin in what was read.
     heads: RefCell<Heads>,
     /// The frames that were read since the connection was last polled.
@@ -65,6 +72,14 @@ pub(crate) struct Link {
 
 /// Counts a request as open for as long as it lives.
 pub(crate) struct OpenRequest<'a>(&'a Cell<u32>);
+
+impl<'a> OpenRequest<'a> {
+    /// Adds one to a count of a link.
+    pub(crate) fn among(count: &'a Cell<u32>) -> Self {
+        count.set(count.get() + 1);
+        Self(count)
+    }
+}
 
 impl Link {
     pub(crate) fn new(peer: Peer) -> Self {
@@ -137,11 +152,11 @@ impl Link {
         OpenRequest(&self.open_requests)
     }
 
-    /// Notes that an open request is a stream. `None` if so many are open already.
-    pub(crate) fn open_stream(&self, streams_max: u32) -> Option<OpenRequest<'_>> {
-        (self.open_streams.get() < streams_max).then(|| {
-            self.open_streams.set(self.open_streams.get() + 1);
-            OpenRequest(&self.open_streams)
+    /// Notes that an open request is a stream. Half of a connection's requests are kept for others.
+    pub(crate) fn open_stream(&self) -> Result<OpenRequest<'_>, Refusal> {
+        let open = self.open_streams.get();
+        (open < STREAMS_MAX / 2).then(|| OpenRequest::among(&self.open_streams)).ok_or_else(|| {
+            Refusal::new(Code::Overloaded, format!("this connection has {open} streaming calls, as many as it may: end one, or open another connection"))
         })
     }
 

@@ -11,6 +11,8 @@
 //!                       else ───────────► keep, for `idle_ticks_max` such ticks, then close
 //! ```
 //!
+//! A watch is an open request, except while it holds changes in memory for its client.
+//!
 //! What moves are requests and answers. HTTP/2's pings, settings and windows are neither: we ping a silent client ourselves.
 //!
 //! A tick costs one timer per connection and tick, nothing per request. The price is that a bound is kept to one tick
@@ -62,7 +64,7 @@ impl Monitor {
         if link.next_tick() {
             return Verdict::Close;
         }
-        if moved || link.open_requests.get() > 0 {
+        if moved || link.open_requests.get() > u32::from(link.holds_changes.get()) {
             self.idle_ticks = 0;
             return Verdict::Keep;
         }

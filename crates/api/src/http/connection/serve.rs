@@ -64,7 +64,7 @@ impl<B: Backend> HttpApi<B> {
         let stream = TokioIo::new(Stream::new(io.clone(), link.clone()));
         let connection = self.protocols.builder.serve_connection(stream, service);
         let mut shutdown = pin!(shutdown);
-        let result = self.drive(connection, &link, shutdown.as_mut()).await;
+        let result = self.drive(connection, (&link, &io), shutdown.as_mut()).await;
         let no_http = match &result {
             Err(ConnectionError::TooSlow) => return result,
             Err(ConnectionError::Broken(error)) => error.downcast_ref::<hyper::Error>(),
@@ -107,7 +107,7 @@ impl<B: Backend> HttpApi<B> {
     async fn drive<I, S>(
         &self,
         connection: auto::Connection<'_, I, S, TokioLocalExecutor>,
-        link: &Link,
+        (link, io): (&Link, &RefCell<impl AsyncRead + Unpin>),
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ConnectionError>
     where
@@ -160,6 +160,12 @@ impl<B: Backend> HttpApi<B> {
                 closing = true;
                 connection.as_mut().graceful_shutdown();
                 polled = connection.as_mut().poll(cx);
+            }
+            if polled.is_pending()
+                && !link.is_http2.get()
+                && link.lookout.poll(&mut *io.borrow_mut(), cx)
+            {
+                link.begin_closing();
             }
             while polled.is_pending() && link.release() {
                 polled = connection.as_mut().poll(cx);

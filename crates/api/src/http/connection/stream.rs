@@ -80,7 +80,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for Stream<I> {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut *self.inner.borrow_mut()).poll_read(cx, buffer))?;
+        match self.link.lookout.byte.take() {
+            Some(byte) => buffer.put_slice(&[byte]),
+            None => ready!(Pin::new(&mut *self.inner.borrow_mut()).poll_read(cx, buffer))?,
+        }
         let read = &buffer.filled()[before..];
         if !read.is_empty() {
             self.link.note_read(read);

@@ -22,7 +22,7 @@ use super::object::{Object, refuse_text};
 use crate::http::routes::kv;
 use crate::rules::operation::{
     check_ttl, check_value, condition_of, condition_of_existence, condition_of_value, refuse_key,
-    step_of,
+    step_of, stream_name,
 };
 use crate::rules::{batch, txn};
 
@@ -176,6 +176,8 @@ enum Kind {
     Delete,
     Increment,
     Expire,
+    Publish,
+    Append,
     Check,
 }
 
@@ -210,6 +212,8 @@ impl<'a> OperationRequest<'a> {
             ("delete", Kind::Delete),
             ("increment", Kind::Increment),
             ("expire", Kind::Expire),
+            ("publish", Kind::Publish),
+            ("append", Kind::Append),
         ];
         let whole = |member: &str, given: Option<Member<'a>>| {
             given.map(|given| given.whole(format_args!("{list}[{position}].{member}"))).transpose()
@@ -251,11 +255,11 @@ impl OperationRequest<'_> {
         let key = Key::new(key).map_err(|error| refuse_key(&error))?;
         let value = one_of("value", self.value, self.value_b64, body)?;
         let if_value = one_of("if_value", self.if_value, self.if_value_b64, body)?;
-        let has_condition = !matches!(self.op, Kind::Get);
-        let has_ttl = matches!(self.op, Kind::Put | Kind::Increment | Kind::Expire);
+        let has_condition = !matches!(self.op, Kind::Get | Kind::Publish | Kind::Append);
+        let has_ttl = matches!(self.op, Kind::Put | Kind::Increment | Kind::Expire | Kind::Append);
         let has_step = matches!(self.op, Kind::Increment);
         for (member, is_given, has_meaning) in [
-            ("value", value.is_some(), matches!(self.op, Kind::Put)),
+            ("value", value.is_some(), matches!(self.op, Kind::Put | Kind::Publish | Kind::Append)),
             ("ttl", self.ttl.is_some(), has_ttl),
             ("ttl_ms", self.ttl_ms.is_some(), has_ttl),
             ("if_version", self.if_version.is_some(), has_condition),
@@ -271,7 +275,18 @@ impl OperationRequest<'_> {
         }
         let condition = one_condition(self.if_version, self.if_exists, if_value, value_bytes_max)?;
         let ttl = (self.ttl.as_deref(), self.ttl_ms);
+        let needed = |by: &str| {
+            let value =
+                value.ok_or_else(|| invalid(format!("{by} needs a value (value or value_b64)")))?;
+            check_value(&value, value_bytes_max).map(|()| value)
+        };
         Ok(match self.op {
+            Kind::Publish => Operation::Publish { key, value: needed("publish")? },
+            Kind::Append => Operation::Append {
+                key: stream_name(key)?,
+                value: needed("append")?,
+                ttl: ttl_of(ttl)?,
+            },
             Kind::Get => Operation::Get { key },
             Kind::Check if condition == Condition::Always => {
                 return Err(invalid("it needs if_version, if_exists or if_value".to_owned()));
@@ -279,10 +294,7 @@ impl OperationRequest<'_> {
             Kind::Check => Operation::Check { key, condition },
             Kind::Delete => Operation::Delete { key, condition },
             Kind::Put => {
-                let value = value.ok_or_else(|| {
-                    invalid("a put needs a value (value or value_b64)".to_owned())
-                })?;
-                check_value(&value, value_bytes_max)?;
+                let value = needed("a put")?;
                 match ttl {
                     (Some("keep"), None) => Operation::PutKeepingTtl { key, value, condition },
                     _ => Operation::Put { key, value, ttl: ttl_of(ttl)?, condition },

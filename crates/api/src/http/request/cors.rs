@@ -14,7 +14,7 @@ use super::query::shown;
 
 const METHODS: &str = "GET, HEAD, PUT, POST, PATCH, DELETE";
 const REQUEST_HEADERS: &str = "authorization, content-type, idempotency-key, if-match, if-none-match, \
-    ringfort-session, ringfort-timeout-ms, traceparent, tracestate";
+    last-event-id, ringfort-session, ringfort-timeout-ms, traceparent, tracestate";
 const RESPONSE_HEADERS: &str = "etag, location, retry-after, ringfort-code, ringfort-replayed, \
     ringfort-request-id, ringfort-staleness-ms, ringfort-ttl-ms, www-authenticate";
 

@@ -186,15 +186,30 @@ impl<'a> Head<'a> {
 
     /// Refuses a body whose type is not JSON: a web page can send only other types to another site without asking.
     pub(crate) fn require_json(&self) -> Result<(), Refusal> {
-        let is_json = self.content_type.is_some_and(|value| {
-            let essence = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
-            essence.trim_ascii().eq_ignore_ascii_case(b"application/json")
-        });
-        if is_json {
+        if self.has_type("application/json") {
             return Ok(());
         }
         let detail = "this request needs the header Content-Type: application/json";
         Err(Refusal::new(Code::UnsupportedMediaType, detail))
+    }
+
+    /// Refuses a POST of raw bytes that a web page can send to any origin without asking.
+    pub(crate) fn refuse_form(&self) -> Result<(), Refusal> {
+        if !self.has_origin
+            || self.has_type("application/octet-stream")
+            || self.has_type("application/json")
+        {
+            return Ok(());
+        }
+        let detail = "from a web page, this request needs the Content-Type application/octet-stream or application/json";
+        Err(Refusal::new(Code::UnsupportedMediaType, detail))
+    }
+
+    fn has_type(&self, wanted: &str) -> bool {
+        self.content_type.is_some_and(|value| {
+            let essence = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
+            essence.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes())
+        })
     }
 }
 

@@ -54,6 +54,8 @@ pub(crate) struct Outgoing {
 impl Outgoing {
     /// Sends a body. `link` is that of an HTTP/2 connection.
     pub(crate) fn new(body: Body, link: Option<Rc<Link>>) -> Self {
+        // Frames may pause, so each is monitored by itself.
+        let link = link.filter(|_| !matches!(body, Body::Frames(_)));
         Self { body, untaken: link.map(|link| Rc::new(Untaken::new(link))) }
     }
 }
@@ -100,6 +102,11 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
+    /// A piece for which the client may take any time.
+    pub(crate) fn unmonitored(bytes: Bytes) -> Self {
+        Self { bytes, untaken: None }
+    }
+
     /// A piece that counts as an answer of its own for the monitor of slow clients: a pause between two is not the client's fault.
     pub(crate) fn monitored(bytes: Bytes, link: Rc<Link>) -> Self {
         Self { bytes, untaken: Some(Rc::new(Untaken::new(link))) }

@@ -20,6 +20,8 @@ use crate::rules::held;
 pub(crate) struct Outbox {
     message: Cell<Option<Bytes>>,
     is_open: Cell<bool>,
+    /// The client may take any time for the message.
+    is_patient: Cell<bool>,
 }
 
 impl Outbox {
@@ -46,6 +48,14 @@ impl Outbox {
         let (mut sent, on_its_way) = oneshot::channel::<()>();
         self.put(held::with_reservation(message, Some((reservation, on_its_way))));
         sent.closed().await;
+    }
+
+    /// Sends a piece of a watch. A client may take any time for it, unless changes stay in memory meanwhile.
+    pub(crate) async fn send_of_watch(&self, link: &Link, piece: Bytes, holds_changes: bool) {
+        self.is_patient.set(!holds_changes);
+        link.holds_changes.set(holds_changes && !link.is_http2.get());
+        self.send(piece, None::<()>).await;
+        link.holds_changes.set(false);
     }
 }
 
@@ -88,6 +98,9 @@ impl Frames for Exchange {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Piece>>> {
         self.advance(cx);
         match (self.outbox.message.take(), &self.call) {
+            (Some(message), _) if self.outbox.is_patient.get() => {
+                Poll::Ready(Some(Frame::data(Piece::unmonitored(message))))
+            }
             (Some(message), _) => {
                 Poll::Ready(Some(Frame::data(Piece::monitored(message, Rc::clone(&self.link)))))
             }

@@ -4,6 +4,7 @@ pub(crate) mod auth_json;
 pub(crate) mod body;
 pub(crate) mod exchange;
 pub(crate) mod json;
+pub(crate) mod lines;
 pub(crate) mod pieces;
 pub(crate) mod problem;
 pub(crate) mod reply;

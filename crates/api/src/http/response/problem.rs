@@ -1,7 +1,7 @@
 //! Refusals as `application/problem+json` (RFC 9457).
 
 use bytes::Bytes;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Code, FROM_STATE, Refusal};
 
 use super::json;
 use crate::OperationKind;
@@ -19,6 +19,7 @@ pub(crate) fn title(code: Code) -> &'static str {
         Code::UnsupportedMediaType => "The body is of a type that the route does not take",
         Code::Misdirected => "The request is meant for another host",
         Code::PreconditionFailed => "The condition does not hold",
+        Code::HistoryGone => "The changes after this token are no longer kept",
         Code::TooLarge => "Larger than the limit",
         Code::SessionExpired => "The session is no longer known",
         Code::Conflict => "The present state forbids it",
@@ -51,6 +52,10 @@ pub(crate) fn render(refusal: &Refusal, extra: &[u8]) -> Vec<u8> {
     out.extend_from_slice(b",\"detail\":");
     json::write_text(&mut out, &refusal.detail);
     write_members(&mut out, refusal);
+    if refusal.code == Code::HistoryGone {
+        out.extend_from_slice(b",\"token\":");
+        json::write_text(&mut out, FROM_STATE);
+    }
     if let Some(operation) = refusal.failed_op {
         out.extend_from_slice(format!(",\"{}\":{operation}", refusal.position_name()).as_bytes());
     }

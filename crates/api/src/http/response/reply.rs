@@ -46,6 +46,10 @@ pub(crate) enum Content {
     Protobuf,
     /// A stream for a gateway.
     Stream,
+    /// The lines of a watch.
+    Lines,
+    /// The same as server-sent events.
+    Events,
     /// A refusal.
     Problem,
     /// Metrics.
@@ -60,6 +64,8 @@ impl Content {
             Self::Json => Some("application/json"),
             Self::Protobuf => Some(protobuf::MEDIA_TYPE),
             Self::Stream => Some(protobuf::STREAM_MEDIA_TYPE),
+            Self::Lines => Some("application/x-ndjson"),
+            Self::Events => Some("text/event-stream"),
             Self::Problem => Some("application/problem+json"),
             Self::Metrics(MetricsFormat::Prometheus) => {
                 Some("text/plain; version=0.0.4; charset=utf-8")
@@ -150,7 +156,10 @@ impl Reply {
         if let Some(media_type) = self.content.media_type() {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
-        if self.is_secret {
+        if matches!(self.content, Content::Lines | Content::Events) {
+            // A cache would make a second watch of the same target wait for the first.
+            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
+        } else if self.is_secret {
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         } else if frame.is_read {
             // Caches keep answers without it, 404 included (RFC 9111, section 4.2.2), and do not hear of writes. With it they ask
@@ -160,8 +169,8 @@ impl Reply {
         if let Content::Metrics(_) | Content::Protobuf = self.content {
             headers.insert(VARY, HeaderValue::from_static("accept"));
         }
-        if self.content == Content::Stream {
-            // nginx would read the whole stream into a file.
+        if let Content::Stream | Content::Lines | Content::Events = self.content {
+            // nginx would hold lines back, and read a whole stream into a file.
             headers.insert(PROXY_BUFFERING, HeaderValue::from_static("no"));
         }
         if let Some(version) = self.etag {

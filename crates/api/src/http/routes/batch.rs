@@ -16,6 +16,7 @@ use crate::http::response::problem;
 use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::batch::{admit_values, execute};
+use crate::rules::outcome::mixed_up;
 
 /// Answers a batch.
 pub(crate) async fn serve<B: Keys>(
@@ -101,6 +102,14 @@ impl ResultsDocument {
             Done::Deleted(Some(version)) => {
                 out.extend_from_slice(b"\"status\":200,\"deleted\":true,\"version\":");
                 json::write_number(out, version.0);
+            }
+            Done::Appended(id) => {
+                out.extend_from_slice(b"\"status\":200,\"id\":");
+                json::write_number(out, id);
+            }
+            Done::Encoded(_) => {
+                write_refusal(out, &mixed_up());
+                return Step::More;
             }
             Done::Deleted(None) => out.extend_from_slice(b"\"status\":200,\"deleted\":false"),
         }

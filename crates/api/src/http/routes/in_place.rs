@@ -39,7 +39,7 @@ pub(super) async fn serve<B: Keys>(
             (format!(r#"{{"value":"{value}","version":{version}}}"#), version)
         }
         Done::Put(version) => (format!(r#"{{"version":{version}}}"#), version),
-        Done::Got(_) | Done::Deleted(_) => return Err(mixed_up()),
+        _ => return Err(mixed_up()),
     };
     let reply = Reply::json(document.into_bytes());
     Ok(Reply { etag: Some(version), replayed: answered.replayed, ..reply })

@@ -93,12 +93,8 @@ async fn put<B: Keys>(
     let ttl = text.map(|text| parse_ttl(text, "the query parameter ttl")).transpose()?;
     let condition = head.condition();
     let identity = head.identity()?;
-    let limit = Limit {
-        part: "value",
-        bytes_max: backend.limits().value_bytes_max,
-        setting: "limits.max_value_bytes",
-    };
-    let upload = body.read(backend, limit, call.deadline(&head)).await?;
+    let upload =
+        body.read(backend, Limit::of_value(backend.limits()), call.deadline(&head)).await?;
     let value = upload.bytes.clone();
     let operation = match keeps_ttl {
         true => Operation::PutKeepingTtl { key, value, condition },
@@ -144,7 +140,7 @@ async fn delete<B: Keys>(
             version_document(b"{\"deleted\":true,\"version\":", version)
         }
         Done::Deleted(None) => b"{\"deleted\":false}".to_vec(),
-        Done::Got(_) | Done::Put(_) | Done::Incremented { .. } => return Err(mixed_up()),
+        _ => return Err(mixed_up()),
     };
     Ok(Reply { replayed: answered.replayed, ..Reply::json(document) })
 }

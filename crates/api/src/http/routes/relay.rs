@@ -1,5 +1,7 @@
 //! The routes of cluster and users on a router. A node checks their bodies and answers them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::header::{
     CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, LOCATION, ORIGIN,
@@ -11,6 +13,7 @@ use ringfort_types::{NodeId, Version};
 
 use super::route::{AuthRoute, Route};
 use crate::Serving;
+use crate::http::connection::link::closing;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
 use crate::http::request::query::without_plus;
@@ -21,7 +24,7 @@ use crate::rules::admission::Limit;
 use crate::upstream::{Upstream, refusal_of};
 
 /// The largest body that any of these routes takes.
-const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
+pub(super) const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
 
 /// The only headers of a client that a node gets. None of them concerns framing or identity.
 const PASSED_ON: [HeaderName; 5] =
@@ -38,8 +41,9 @@ pub(crate) async fn serve<B: Serving>(
 ) -> Result<Reply, Refusal> {
     let upload = body.read(backend, LIMIT, call.deadline(head)).await?;
     let context = call.hand_over(backend, head).await?;
-    let response =
-        upstream.relay(&context, None, request(call.parts, upload.bytes.clone())).await?;
+    let response = upstream
+        .relay(&context, None, request(call.parts, upload.bytes.clone()), Duration::ZERO)
+        .await?;
     Ok(Reply { is_secret: route == Route::Auth(AuthRoute::Token), ..reply(response)? })
 }
 
@@ -50,8 +54,31 @@ pub(super) async fn to_node(
     context: &Context,
     node: &NodeId,
 ) -> Result<Reply, Refusal> {
-    let response = upstream.relay(context, Some(node), request(call.parts, Bytes::new())).await?;
+    let response = upstream
+        .relay(context, Some(node), request(call.parts, Bytes::new()), Duration::ZERO)
+        .await?;
     reply(response)
+}
+
+/// Answers a request for a stream, which may wait for so long, with the answer of a node.
+pub(super) async fn of_stream<B: Serving>(
+    backend: &B,
+    upstream: &dyn Upstream,
+    call: &Call<'_>,
+    head: &Head<'_>,
+    (body, wait): (&mut Arriving, Duration),
+) -> Result<Reply, Refusal> {
+    let upload = body.read(backend, LIMIT, call.deadline(head)).await?;
+    let mut context = call.hand_over(backend, head).await?;
+    context.deadline = context.deadline + wait;
+    let _lookout = (!wait.is_zero()).then(|| call.link.lookout.begin());
+    let relay = async |context: &Context| {
+        reply(upstream.relay(context, None, request(call.parts, upload.bytes.clone()), wait).await?)
+    };
+    tokio::select! {
+        reply = call.access.forward(backend, &context, relay) => reply,
+        () = call.link.until_closing(), if !wait.is_zero() => Err(closing()),
+    }
 }
 
 fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {

@@ -6,8 +6,8 @@ use ringfort_request::{Code, ReadyCheck, Refusal};
 use serde::Serialize;
 
 use super::in_place;
-use super::route::Route;
-use super::{auth, batch, change, cluster, diagnostics, list, relay, session, update};
+use super::route::{Route, StreamRoute};
+use super::{auth, batch, change, cluster, diagnostics, list, messages, relay, session, update};
 use crate::Backend;
 use crate::http::HttpApi;
 use crate::http::options::BuildInfo;
@@ -48,6 +48,23 @@ impl<B: Backend> HttpApi<B> {
             Route::Batch => return batch::serve(backend, call, parameters, body).await,
             Route::Txn => {
                 return Box::pin(super::txn::serve(backend, call, parameters, body)).await;
+            }
+            Route::Watch | Route::Channels => {
+                return Box::pin(super::watch::serve(self, call, route, parameters, body)).await;
+            }
+            Route::Channel(_) if call.parts.method == Method::GET => {
+                return Box::pin(super::watch::serve(self, call, route, parameters, body)).await;
+            }
+            Route::Channel(name) => {
+                return Box::pin(messages::send(backend, call, (name, false), parameters, body))
+                    .await;
+            }
+            Route::Stream(StreamRoute::Messages(name)) if call.parts.method == Method::POST => {
+                return Box::pin(messages::send(backend, call, (name, true), parameters, body))
+                    .await;
+            }
+            Route::Stream(route) => {
+                return Box::pin(messages::serve(self, call, route, parameters, body)).await;
             }
             Route::Increment(key) => {
                 return in_place::serve(backend, call, key, parameters, body, in_place::increment)

@@ -29,6 +29,14 @@ pub(crate) enum Route<'a> {
     Batch,
     /// `/v1/txn`.
     Txn,
+    /// `/v1/watch`.
+    Watch,
+    /// `/v1/channels`.
+    Channels,
+    /// `/v1/channels/{name}`.
+    Channel(&'a str),
+    /// A route under `/v1/streams`.
+    Stream(StreamRoute<'a>),
     /// `/v1/sessions`.
     Sessions,
     /// `/v1/cluster`.
@@ -71,6 +79,16 @@ pub(crate) enum Route<'a> {
     AccountsForRouters,
     /// [`CLUSTER_FOR_ROUTERS`].
     ClusterForRouters,
+}
+
+/// A route under `/v1/streams`, with the names of the stream and the group as they stand in the path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StreamRoute<'a> {
+    Messages(&'a str),
+    Info(&'a str),
+    Group(&'a str, &'a str),
+    Claim(&'a str, &'a str),
+    Ack(&'a str, &'a str),
 }
 
 /// A route under `/v1/auth`. Names are as they stand in the path.
@@ -153,6 +171,52 @@ const BATCH: RouteInfo = RouteInfo {
 };
 
 const TXN: RouteInfo = RouteInfo { path: "/v1/txn", ..BATCH };
+
+const WATCH: RouteInfo = RouteInfo {
+    path: "/v1/watch",
+    permission: Permission::Keys,
+    allow: "GET",
+    methods: &[("GET", &["prefix", "key", "from", "keys_only", "encoding"])],
+};
+
+const CHANNELS: RouteInfo = RouteInfo {
+    path: "/v1/channels",
+    methods: &[("GET", &["prefix", "from", "encoding"])],
+    ..WATCH
+};
+
+const CHANNEL: RouteInfo = RouteInfo {
+    path: "/v1/channels/{name}",
+    allow: "GET, POST",
+    methods: &[("GET", &["from", "encoding"]), ("POST", &[])],
+    ..WATCH
+};
+
+const STREAM: RouteInfo = RouteInfo {
+    path: "/v1/streams/{name}",
+    permission: Permission::Keys,
+    allow: "GET, POST, DELETE",
+    methods: &[
+        ("GET", &["after", "limit", "wait", "encoding"]),
+        ("POST", &["ttl"]),
+        ("DELETE", &[]),
+    ],
+};
+
+const STREAM_INFO: RouteInfo = get("/v1/streams/{name}/info", Permission::Keys, PLAIN);
+const GROUP: RouteInfo = RouteInfo {
+    path: "/v1/streams/{name}/groups/{group}",
+    allow: "DELETE",
+    methods: &[("DELETE", &[])],
+    ..STREAM
+};
+const ACK: RouteInfo = post("/v1/streams/{name}/groups/{group}/ack", Permission::Keys);
+
+const CLAIM: RouteInfo = RouteInfo {
+    path: "/v1/streams/{name}/groups/{group}/claim",
+    methods: &[("POST", &["limit", "lease", "wait", "encoding"])],
+    ..ACK
+};
 
 const SHARDS: RouteInfo =
     get("/v1/cluster/shards", Permission::Identity, &[("GET", &["node"]), ("HEAD", &["node"])]);
@@ -255,7 +319,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 36] = [
+pub const ROUTES: [&RouteInfo; 44] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -264,6 +328,14 @@ pub const ROUTES: [&RouteInfo; 36] = [
     &DELETE_RANGE,
     &BATCH,
     &TXN,
+    &WATCH,
+    &CHANNELS,
+    &CHANNEL,
+    &STREAM,
+    &STREAM_INFO,
+    &GROUP,
+    &CLAIM,
+    &ACK,
     &SESSIONS,
     &CLUSTER,
     &NODES,
@@ -295,7 +367,7 @@ pub const ROUTES: [&RouteInfo; 36] = [
 ];
 
 /// Paths that are reserved for later versions.
-const RESERVED: [&str; 3] = ["/v1/ns", "/v1/watch", "/v1/backup"];
+const RESERVED: [&str; 2] = ["/v1/ns", "/v1/backup"];
 
 impl<'a> Route<'a> {
     /// The route that a path names.
@@ -309,7 +381,15 @@ impl<'a> Route<'a> {
         if let Some(key) = path.strip_prefix("/v1/expire/") {
             return Ok(Self::Expire(key));
         }
+        if let Some(name) = path.strip_prefix("/v1/channels/") {
+            return Ok(Self::Channel(name));
+        }
+        if let Some(rest) = path.strip_prefix("/v1/streams/") {
+            return StreamRoute::find(rest).map(Self::Stream);
+        }
         Ok(match path {
+            "/v1/watch" => Self::Watch,
+            "/v1/channels" => Self::Channels,
             "/v1/kv" => Self::List,
             "/v1/count" => Self::Count,
             "/v1/delete" => Self::DeleteRange,
@@ -374,6 +454,10 @@ impl<'a> Route<'a> {
             (Self::DeleteRange, _) => OperationKind::DeleteRange,
             (Self::Batch, _) => OperationKind::Batch,
             (Self::Txn, _) => OperationKind::Txn,
+            (Self::Channel(_), &Method::POST) => OperationKind::Publish,
+            (Self::Watch | Self::Channels | Self::Channel(_), _) => OperationKind::Watch,
+            (Self::Stream(StreamRoute::Messages(_)), &Method::POST) => OperationKind::Append,
+            (Self::Stream(_), _) => OperationKind::Stream,
             _ => OperationKind::Other,
         }
     }
@@ -394,6 +478,14 @@ impl<'a> Route<'a> {
             Self::DeleteRange => &DELETE_RANGE,
             Self::Batch => &BATCH,
             Self::Txn => &TXN,
+            Self::Watch => &WATCH,
+            Self::Channels => &CHANNELS,
+            Self::Channel(_) => &CHANNEL,
+            Self::Stream(StreamRoute::Messages(_)) => &STREAM,
+            Self::Stream(StreamRoute::Info(_)) => &STREAM_INFO,
+            Self::Stream(StreamRoute::Group(..)) => &GROUP,
+            Self::Stream(StreamRoute::Claim(..)) => &CLAIM,
+            Self::Stream(StreamRoute::Ack(..)) => &ACK,
             Self::Sessions => &SESSIONS,
             Self::Cluster => &CLUSTER,
             Self::Nodes => &NODES,
@@ -415,6 +507,24 @@ impl<'a> Route<'a> {
             Self::Version => &VERSION,
             Self::AccountsForRouters | Self::ClusterForRouters => &INTERNAL,
         }
+    }
+}
+
+impl<'a> StreamRoute<'a> {
+    fn find(rest: &'a str) -> Result<Self, Refusal> {
+        Ok(match Vec::from_iter(rest.splitn(5, '/'))[..] {
+            [name] => Self::Messages(name),
+            [name, "info"] => Self::Info(name),
+            [name, "groups", group] => Self::Group(name, group),
+            [name, "groups", group, "claim"] => Self::Claim(name, group),
+            [name, "groups", group, "ack"] => Self::Ack(name, group),
+            _ => {
+                return Err(Refusal::new(
+                    Code::RouteNotFound,
+                    "a stream has no such route; a / in a name is written %2F",
+                ));
+            }
+        })
     }
 }
 

@@ -128,6 +128,7 @@ impl ClusterNode {
                 }
                 Output::Part(worker, part) => self.inboxes[worker].push(WorkerInput::Part(part)),
                 Output::Stream(id, event) => self.handle_stream_event(id, *event, out),
+                Output::Watch(id) => _ = self.woken.insert((number, id)),
                 Output::MeasureForEviction => out.wants_measurement = true,
                 Output::Evicting(shortage) => out.messages.push(format!("evicts: {shortage:?}")),
                 Output::WaitEnded(_, result) => self.waited = Some(result),

@@ -1,0 +1,105 @@
+//! Reads a watch for a caller, for every protocol. The caller and its permission are checked before each batch of lines.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_auth::Verb;
+use ringfort_request::{Code, Context, Note, Refusal, Selector, Watch, WatchBatch};
+
+use crate::access::Access;
+use crate::http::connection::link::{Link, closing};
+use crate::notes::Subject;
+use crate::rules::listing::bound;
+use crate::rules::operation::refuse_key;
+use crate::watchers::Place;
+use crate::{Keys, Serving, Watchers, Watching};
+
+/// A batch with more than this is sent in several pieces.
+pub(crate) const PIECE_BYTES: usize = 32 << 10;
+const CONFIRM_TIME: Duration = Duration::from_secs(5);
+
+pub(crate) struct Watcher {
+    source: Box<dyn Watching>,
+    prefix: Bytes,
+    _place: Place,
+}
+
+/// The selector of a request that has a whole name, or else a prefix.
+pub(crate) fn selector(
+    is_channel: bool,
+    name: Option<Bytes>,
+    prefix: Option<Bytes>,
+) -> Result<Selector, Refusal> {
+    let is_exact = name.is_some();
+    let prefix = match (name, prefix) {
+        (Some(_), Some(_)) => {
+            return Err(Refusal::new(Code::InvalidArgument, "key and prefix exclude each other"));
+        }
+        (Some(name), None) => {
+            ringfort_types::Key::new(name).map_err(|error| refuse_key(&error))?.to_bytes()
+        }
+        (None, prefix) => bound(prefix.unwrap_or_default(), "prefix")?,
+    };
+    Ok(Selector { is_channel, prefix, is_exact })
+}
+
+/// A router leaves this to the node.
+fn check(backend: &impl Serving, access: &Access<'_>, prefix: &[u8]) -> Result<(), Refusal> {
+    if backend.upstream().is_some() { Ok(()) } else { access.caller()?.check(Verb::Read, prefix) }
+}
+
+impl Watcher {
+    /// Opens a watch, and waits for its first lines until the deadline.
+    pub(crate) async fn open<B: Keys>(
+        backend: &B,
+        access: &Access<'_>,
+        context: &Context,
+        watchers: &Watchers,
+        watch: &Watch,
+    ) -> Result<(Self, WatchBatch), Refusal> {
+        let prefix = Bytes::copy_from_slice(&watch.selector.prefix);
+        access.note_subject(Subject::Prefix(prefix.clone()));
+        check(backend, access, &prefix)?;
+        let place = watchers.enter()?;
+        let mut source = access
+            .forward(backend, context, async |context: &Context| {
+                backend.watch(context, watch).await
+            })
+            .await?;
+        let late = |_| {
+            Refusal::new(
+                Code::Timeout,
+                "a shard of the watch has no leader, or has not answered in time",
+            )
+        };
+        let first = tokio::time::timeout(context.deadline.since(backend.now()), source.next())
+            .await
+            .map_err(late)?;
+        if let (Some(Note::End(why)), true) = (&first.note, first.changes.is_empty()) {
+            return Err(why.clone());
+        }
+        let watcher = Self { source, prefix, _place: place };
+        watcher.confirm(backend, access).await?;
+        Ok((watcher, first))
+    }
+
+    /// The next lines. It must not be called after an end.
+    pub(crate) async fn next<B: Keys>(
+        &mut self,
+        backend: &B,
+        access: &Access<'_>,
+        link: &Link,
+    ) -> WatchBatch {
+        let batch = tokio::select! {
+            biased;
+            () = link.until_closing() => return WatchBatch::end(closing()),
+            batch = self.source.next() => batch,
+        };
+        self.confirm(backend, access).await.map_or_else(WatchBatch::end, |()| batch)
+    }
+
+    async fn confirm(&self, backend: &impl Serving, access: &Access<'_>) -> Result<(), Refusal> {
+        access.confirm(backend, backend.now() + CONFIRM_TIME).await?;
+        check(backend, access, &self.prefix)
+    }
+}

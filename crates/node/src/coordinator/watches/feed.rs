@@ -1,0 +1,54 @@
+//! The feed of one shard: one read that waits at its leader, for all watchers of a worker.
+
+use ringfort_request::{HistoryRead, Selector};
+use ringfort_types::Monotonic;
+
+/// Beyond so many selectors, the closest two are joined.
+const FILTER_MAX: usize = 16;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Feed {
+    /// The number of watchers that cover its shard.
+    pub(super) watchers: usize,
+    /// `None` until the first read of a watcher has found one.
+    pub(super) position: Option<u64>,
+    /// Covers the selectors of all watchers.
+    pub(super) filter: Vec<Selector>,
+    /// The number of the read whose result counts.
+    pub(super) read: Option<u64>,
+    /// When the leader last answered.
+    pub(super) heard: Monotonic,
+    /// It has passed on all that was acknowledged at this time.
+    pub(super) confirmed: Monotonic,
+}
+
+impl Feed {
+    /// Makes the filter cover a selector. Returns whether it has changed, so that the read under way may miss something.
+    pub(super) fn widen(&mut self, selector: &Selector) -> bool {
+        if self.filter.iter().any(|known| known.covers(selector)) {
+            return false;
+        }
+        let selector = selector.shortened();
+        self.filter.retain(|known| !selector.covers(known));
+        self.filter.insert(self.filter.partition_point(|known| *known < selector), selector);
+        if self.filter.len() > FILTER_MAX {
+            let joined = self.filter.windows(2).filter_map(|pair| pair[0].joined(&pair[1]));
+            if let Some(closest) = joined.max_by_key(|joined| joined.prefix.len()) {
+                self.widen(&closest);
+            }
+        }
+        true
+    }
+
+    /// The next read, if it needs one.
+    pub(super) fn next_read(&self, bytes_max: u64) -> Option<HistoryRead> {
+        let after = Some(self.position.filter(|_| self.read.is_none())?);
+        Some(HistoryRead {
+            selectors: self.filter.clone(),
+            is_feed: true,
+            after,
+            bytes_max,
+            ..HistoryRead::default()
+        })
+    }
+}

@@ -1,0 +1,194 @@
+//! Handles the answers of leaders to a hub.
+
+use std::sync::Arc;
+
+use ringfort_request::{
+    Change, ChangeKind, Done, HistoryPage, Messages, OperationResult, Refusal, RequestResult,
+    Response,
+};
+use ringfort_types::Monotonic;
+
+use super::{Hub, Sent, WatchId, gone, marks};
+use crate::guard::NodeGuard;
+
+fn decode<M: prost::Message + Default>(result: RequestResult) -> Result<M, Refusal> {
+    result.and_then(Response::into_operation)?.decode()
+}
+
+/// A page, and the time at which a reader at its `end` lacked nothing.
+fn page_of(sent: Monotonic, result: RequestResult) -> Option<(HistoryPage, Monotonic)> {
+    let page: HistoryPage = decode(result).ok()?;
+    let [waited, age] = [page.waited_ms, page.age_ms].map(|ms| ms.saturating_mul(1_000_000));
+    Some((page, Monotonic(sent.0.saturating_add(waited).saturating_sub(age))))
+}
+
+impl Hub {
+    /// A read that has failed is repeated. If that goes on, the silence of its feed or the deadline of the host ends the watch.
+    pub(in crate::coordinator) fn handle_result(
+        &mut self,
+        now: Monotonic,
+        sent: Sent,
+        result: RequestResult,
+    ) {
+        if let Sent::Feed { weight, .. } | Sent::Own { weight, .. } = sent {
+            self.reads -= weight;
+        }
+        match sent {
+            Sent::Feed { shard, number, at, .. } if self.feeds[shard].read == Some(number) => {
+                self.feeds[shard].read = None;
+                match page_of(at, result) {
+                    Some((page, confirmed)) => self.handle_feed(now, shard, &page, confirmed),
+                    None => _ = self.paused.0.feeds.insert(shard),
+                }
+            }
+            Sent::Feed { .. } => {}
+            Sent::Own { id, shard, at, .. } => self.handle_own(now, id, shard, page_of(at, result)),
+            Sent::ReadMark(id) => match decode(result) {
+                Ok(read) => self.handle_mark(now, id, read),
+                Err(_) => _ = self.paused.0.marks.insert(id),
+            },
+            Sent::WriteMark => {
+                let Ok(Response::Operation(OperationResult { done: Done::Appended(mark), .. })) =
+                    result
+                else {
+                    self.paused.0.readers.extend(&self.unmarked);
+                    return self.marks.handle_written(None);
+                };
+                self.marks.handle_written(Some(mark));
+                std::mem::take(&mut self.unmarked).into_iter().for_each(|id| self.attend(id));
+            }
+        }
+    }
+
+    fn handle_feed(
+        &mut self,
+        now: Monotonic,
+        shard: usize,
+        page: &HistoryPage,
+        confirmed: Monotonic,
+    ) {
+        let feed = &mut self.feeds[shard];
+        let (before, was_confirmed) =
+            (feed.position.replace(page.through).unwrap_or(0), feed.confirmed);
+        feed.heard = now;
+        if page.through == page.end {
+            feed.confirmed = confirmed.max(was_confirmed);
+        }
+        let due =
+            if page.through < page.end { &mut self.agenda.behind } else { &mut self.agenda.feeds };
+        due.insert(shard);
+        if page.is_gone && self.guards.has(NodeGuard::TrimmedHistoryIsGone) {
+            self.handle_gap(shard, before, was_confirmed, None);
+        }
+        let mut ids = Vec::new();
+        for change in &page.changes {
+            if change.kind() == ChangeKind::Lapsed {
+                self.handle_gap(shard, change.position - 1, was_confirmed, Some(change));
+                continue;
+            }
+            let mut shared = None;
+            ids.extend(self.index.of(&change.key));
+            for id in ids.drain(..) {
+                let Some(watcher) = self.watchers.get_mut(&id) else { continue };
+                if change.concerns(&watcher.selector)
+                    && watcher.follows(shard, change.position, self.guards)
+                {
+                    let (is_first, shared) = (
+                        !watcher.has_changes(),
+                        shared.get_or_insert_with(|| self.held.share(change)),
+                    );
+                    watcher.handle_change(
+                        now,
+                        (shard, was_confirmed),
+                        Arc::clone(shared),
+                        self.limits.watch_queue_max,
+                        self.guards,
+                    );
+                    if is_first || !watcher.has_changes() {
+                        self.attend(id);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Has the watchers leave a feed that has missed something behind a position: all, or those that a lapse concerns.
+    fn handle_gap(
+        &mut self,
+        shard: usize,
+        position: u64,
+        confirmed: Monotonic,
+        lapse: Option<&Change>,
+    ) {
+        let mut left = Vec::new();
+        for (id, watcher) in &mut self.watchers {
+            let next = lapse.map_or(u64::MAX, |lapse| lapse.position);
+            if watcher.follows(shard, next, self.guards)
+                && lapse.is_none_or(|lapse| lapse.concerns(&watcher.selector))
+            {
+                watcher.handle_gap(shard, position, confirmed, self.guards);
+                left.push(*id);
+            }
+        }
+        left.into_iter().for_each(|id| self.attend(id));
+    }
+
+    fn handle_own(
+        &mut self,
+        now: Monotonic,
+        id: WatchId,
+        shard: usize,
+        page: Option<(HistoryPage, Monotonic)>,
+    ) {
+        let Some(watcher) = self.watchers.get_mut(&id) else { return };
+        let feed = &mut self.feeds[shard];
+        match page {
+            None => {
+                watcher.handle_failure(shard);
+                self.paused.0.readers.insert(id);
+            }
+            Some((page, _)) if page.is_gone && self.guards.has(NodeGuard::TrimmedHistoryIsGone) => {
+                self.stats.gone += u64::from(watcher.end.replace(gone()).is_none());
+            }
+            Some((page, confirmed)) => {
+                if feed.position.is_none() {
+                    (feed.position, feed.heard, feed.confirmed) = (Some(page.end), now, confirmed);
+                    self.agenda.feeds.insert(shard);
+                }
+                // The feed may not have looked at the locks of this watcher.
+                if page.age_ms > 0 {
+                    feed.confirmed = feed.confirmed.min(confirmed);
+                }
+                watcher.handle_page(
+                    now,
+                    (shard, feed.position.unwrap_or(0)),
+                    &page,
+                    confirmed,
+                    &self.held,
+                );
+            }
+        }
+        self.attend(id);
+    }
+
+    fn handle_mark(&mut self, now: Monotonic, id: WatchId, read: Messages) {
+        let Some(watcher) = self.watchers.get_mut(&id) else { return };
+        let Some(token) = watcher.marked.take() else { return };
+        let mark = read
+            .items
+            .into_iter()
+            .find(|mark| mark.id == token.mark)
+            .and_then(|mark| marks::decode(mark.value));
+        if let Some(mut positions) = mark.filter(|positions| positions.len() == self.feeds.len()) {
+            token
+                .shards
+                .iter()
+                .zip(token.positions())
+                .for_each(|(shard, position)| positions[*shard as usize] = position);
+            watcher.begin(now, &positions);
+        } else {
+            (watcher.end, self.stats.gone) = (Some(gone()), self.stats.gone + 1);
+        }
+        self.attend(id);
+    }
+}

@@ -1,0 +1,373 @@
+//! One watcher: where it is in each shard, and the changes that wait for it.
+//!
+//! In a shard it either follows the feed, or has a lane with a position of its own:
+//!
+//! ```text
+//!   open ─▶ behind: reads by itself ── reaches the feed ─▶ ahead: skips what it has ─▶ follows the feed
+//!              ▲                                                                          │
+//!              └──── its queue is full, or the feed has passed a gap ─────────────────────┘
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringfort_request::{Change, HistoryPage, HistoryRead, Refusal, Selector};
+use ringfort_types::Monotonic;
+
+use super::feed::Feed;
+use super::held::Held;
+use super::token::Token;
+use crate::guard::{NodeGuard, NodeGuards};
+
+/// A batch of changes from feeds ends at this size.
+const BATCH_BYTES: usize = 16 << 10;
+/// The most reads of one watcher at a time: while it opens, and later.
+const CHECKS_MAX: usize = 64;
+const READS_MAX: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// So many shards have not confirmed its position.
+    Opening(usize),
+    /// So many shards have items left for it. With none, it gets its first token.
+    Copying(usize),
+    Live,
+}
+
+/// Whether the host waits for a watcher's next lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Host {
+    Waits,
+    IsWoken,
+    Sends,
+}
+
+/// Nothing is missing that was acknowledged at this time. `None`: it has resumed, and has not caught up since. The age of a record does not tell:
+/// a transaction is acknowledged before it is recorded, and a shard's time stands still without a leader.
+type Confirmed = Option<Monotonic>;
+
+#[derive(Debug)]
+enum Lane {
+    Behind { after: Option<u64>, copied: Option<Bytes>, confirmed: Confirmed },
+    Ahead(u64),
+}
+
+#[derive(Debug)]
+struct Queued {
+    shard: usize,
+    is_from_feed: bool,
+    change: Arc<Change>,
+    /// Without this change.
+    confirmed: Confirmed,
+}
+
+#[derive(Debug)]
+pub(super) struct Watcher {
+    pub(super) selector: Selector,
+    keys_only: bool,
+    pub(super) copies: bool,
+    /// One shard, or all.
+    pub(super) shards: Range<usize>,
+    pub(super) phase: Phase,
+    pub(super) host: Host,
+    lanes: BTreeMap<usize, Lane>,
+    /// Lanes that need a read, those whose read has failed a moment ago, and those that wait until the watcher has opened.
+    unread: VecDeque<usize>,
+    failed: Vec<usize>,
+    checked: Vec<usize>,
+    reads: usize,
+    queue: VecDeque<Queued>,
+    /// When the queue last began to fill.
+    pub(super) queued_since: Monotonic,
+    pub(super) is_progress_due: bool,
+    pub(super) end: Option<Refusal>,
+    /// Its token, until the mark that it names is read.
+    pub(super) marked: Option<Box<Token>>,
+    /// Its first positions, if its tokens need marks.
+    pub(super) floor: Option<Vec<u64>>,
+}
+
+impl Watcher {
+    pub(super) fn new(
+        selector: Selector,
+        keys_only: bool,
+        copies: bool,
+        shards: Range<usize>,
+    ) -> Self {
+        let (lanes, unread, failed, checked, queue) = Default::default();
+        Self {
+            selector,
+            keys_only,
+            copies,
+            phase: Phase::Opening(shards.len()),
+            shards,
+            host: Host::Sends,
+            lanes,
+            unread,
+            failed,
+            checked,
+            reads: 0,
+            queue,
+            queued_since: Monotonic::default(),
+            is_progress_due: false,
+            end: None,
+            marked: None,
+            floor: None,
+        }
+    }
+
+    /// Begins behind these positions, or else at the present ones.
+    pub(super) fn begin(&mut self, now: Monotonic, positions: &[u64]) {
+        for (number, shard) in self.shards.clone().enumerate() {
+            let (after, copied) = (positions.get(number).copied(), self.copies.then(Bytes::new));
+            self.lanes.insert(
+                shard,
+                Lane::Behind { after, copied, confirmed: after.is_none().then_some(now) },
+            );
+            self.unread.push_back(shard);
+        }
+    }
+
+    pub(super) fn is_opening(&self) -> bool {
+        matches!(self.phase, Phase::Opening(_))
+    }
+
+    /// Whether it would read. It takes changes only while its host waits for them, so that a slow client holds none.
+    pub(super) fn wants_read(&self) -> bool {
+        let may = if self.is_opening() {
+            self.reads < CHECKS_MAX
+        } else {
+            self.host == Host::Waits && self.reads < READS_MAX
+        };
+        may && !self.unread.is_empty() && self.end.is_none()
+    }
+
+    pub(super) fn next_read(&mut self, page_bytes: u64) -> Option<(usize, HistoryRead)> {
+        let shard = self.wants_read().then(|| self.unread.pop_front())??;
+        let Some(Lane::Behind { after, copied, .. }) = self.lanes.get(&shard) else { return None };
+        let bytes_max = if self.is_opening() { 0 } else { page_bytes };
+        self.reads += 1;
+        let selectors = vec![self.selector.clone()];
+        Some((
+            shard,
+            HistoryRead {
+                selectors,
+                is_feed: false,
+                after: *after,
+                bytes_max,
+                copied: copied.clone(),
+                keys_only: self.keys_only,
+            },
+        ))
+    }
+
+    pub(super) fn handle_failure(&mut self, shard: usize) {
+        self.reads -= 1;
+        self.failed.push(shard);
+    }
+
+    /// Repeats the reads that have failed.
+    pub(super) fn repeat(&mut self) {
+        self.unread.extend(self.failed.drain(..));
+    }
+
+    /// Handles the result of its own read. `feed` is the position of the shard's feed.
+    pub(super) fn handle_page(
+        &mut self,
+        now: Monotonic,
+        (shard, feed): (usize, u64),
+        page: &HistoryPage,
+        confirmed: Monotonic,
+        held: &Held,
+    ) {
+        self.reads -= 1;
+        // A slow client holds what it has read by itself: about one page, or one large value.
+        let own = self
+            .queue
+            .iter()
+            .filter(|queued| !queued.is_from_feed)
+            .map(|queued| queued.change.bytes());
+        if !page.changes.is_empty()
+            && (self.host == Host::Sends || own.sum::<usize>() > 4 * BATCH_BYTES)
+        {
+            return self.unread.push_back(shard);
+        }
+        let Some(Lane::Behind { copied: was_copied, confirmed: before, .. }) =
+            self.lanes.remove(&shard)
+        else {
+            return;
+        };
+        for change in &page.changes {
+            self.push(
+                now,
+                Queued {
+                    shard,
+                    is_from_feed: false,
+                    change: held.share(change),
+                    confirmed: before,
+                },
+            );
+        }
+        let confirmed = if page.through == page.end { Some(confirmed) } else { before };
+        let copied = page.copied.as_deref().map(Bytes::copy_from_slice);
+
+        self.phase = match self.phase {
+            Phase::Opening(1) => Phase::Copying(if self.copies { self.shards.len() } else { 0 }),
+            Phase::Opening(left) => Phase::Opening(left - 1),
+            Phase::Copying(left) if was_copied.is_some() && copied.is_none() => {
+                Phase::Copying(left - 1)
+            }
+            phase => phase,
+        };
+        if copied.is_some() || page.through < feed {
+            self.lanes.insert(shard, Lane::Behind { after: Some(page.through), copied, confirmed });
+            self.read_later(shard);
+        } else if page.through > feed {
+            self.lanes.insert(shard, Lane::Ahead(page.through));
+        }
+        if !self.is_opening() {
+            self.unread.extend(std::mem::take(&mut self.checked));
+        }
+    }
+
+    fn read_later(&mut self, shard: usize) {
+        if self.is_opening() { self.checked.push(shard) } else { self.unread.push_back(shard) }
+    }
+
+    fn push(&mut self, now: Monotonic, queued: Queued) {
+        if self.queue.is_empty() {
+            self.queued_since = now;
+        }
+        self.queue.push_back(queued);
+    }
+
+    /// Whether it takes the record at a position from a feed.
+    pub(super) fn follows(&self, shard: usize, position: u64, guards: NodeGuards) -> bool {
+        match self.lanes.get(&shard) {
+            None => self.marked.is_none() && self.end.is_none() && self.shards.contains(&shard),
+            Some(Lane::Ahead(own)) => {
+                position > *own || !guards.has(NodeGuard::WatchersSkipRepeats)
+            }
+            Some(Lane::Behind { .. }) => false,
+        }
+    }
+
+    /// Takes a change of a feed that it follows.
+    pub(super) fn handle_change(
+        &mut self,
+        now: Monotonic,
+        (shard, confirmed): (usize, Monotonic),
+        change: Arc<Change>,
+        queue_max: usize,
+        guards: NodeGuards,
+    ) {
+        self.push(now, Queued { shard, is_from_feed: true, change, confirmed: Some(confirmed) });
+        if !guards.has(NodeGuard::WatchersKeepOrder) {
+            self.queue.rotate_right(1);
+        }
+        if self.queue.len() > queue_max {
+            self.shed(guards);
+        }
+    }
+
+    /// Drops the changes that feeds have queued. It will read them by itself.
+    pub(super) fn shed(&mut self, guards: NodeGuards) {
+        let (of_feeds, own): (VecDeque<_>, _) =
+            std::mem::take(&mut self.queue).into_iter().partition(|queued| queued.is_from_feed);
+        self.queue = own;
+        for Queued { shard, change, confirmed, .. } in
+            of_feeds.iter().filter(|_| guards.has(NodeGuard::SlowWatchersCatchUp))
+        {
+            self.leave(*shard, change.position - 1, *confirmed);
+        }
+    }
+
+    /// Leaves a feed that has a gap behind this position. Its next read finds out whether that concerns it.
+    pub(super) fn handle_gap(
+        &mut self,
+        shard: usize,
+        position: u64,
+        confirmed: Monotonic,
+        guards: NodeGuards,
+    ) {
+        self.shed(guards);
+        self.leave(shard, position, Some(confirmed));
+    }
+
+    /// Leaves a feed, from which it has everything up to a position.
+    fn leave(&mut self, shard: usize, position: u64, confirmed: Confirmed) {
+        let after = match self.lanes.get(&shard) {
+            None => position,
+            Some(Lane::Ahead(own)) => position.max(*own),
+            Some(Lane::Behind { .. }) => return,
+        };
+        self.lanes.insert(shard, Lane::Behind { after: Some(after), copied: None, confirmed });
+        self.read_later(shard);
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Whether the host would get something.
+    pub(super) fn has_lines(&self) -> bool {
+        let is_due = self.has_changes() || self.is_progress_due || self.phase == Phase::Copying(0);
+        self.end.is_some() || is_due && !self.is_opening()
+    }
+
+    /// Takes the next changes: all that it has read by itself, because they cannot be shed.
+    pub(super) fn take_changes(&mut self) -> Vec<Arc<Change>> {
+        let own =
+            self.queue.iter().rposition(|queued| !queued.is_from_feed).map_or(0, |last| last + 1);
+        let mut bytes = 0;
+        let fitting = self.queue.iter().take_while(|queued| {
+            bytes += queued.change.bytes();
+            bytes <= BATCH_BYTES
+        });
+        let count = fitting.count().max(own).max(1).min(self.queue.len());
+        let changes = self.queue.drain(..count).map(|queued| queued.change).collect();
+        if self.queue.is_empty() {
+            self.queue.shrink_to(16);
+            self.unread.shrink_to(4);
+        }
+        changes
+    }
+
+    /// For each of its shards, the position up to which the host has got everything.
+    pub(super) fn positions(&mut self, feeds: &[Feed], guards: NodeGuards) -> Vec<u64> {
+        let mut positions: Vec<_> =
+            feeds[self.shards.clone()].iter().map(|feed| feed.position.unwrap_or(0)).collect();
+        let first = self.shards.start;
+        self.lanes.retain(|shard, lane| match *lane {
+            Lane::Ahead(own) if own <= positions[shard - first] => false,
+            Lane::Ahead(own) | Lane::Behind { after: Some(own), .. } => {
+                positions[shard - first] = own;
+                true
+            }
+            Lane::Behind { after: None, .. } => true,
+        });
+        for Queued { shard, change, .. } in
+            self.queue.iter().filter(|_| guards.has(NodeGuard::TokensWaitForChanges))
+        {
+            positions[shard - first] =
+                positions[shard - first].min(change.position.saturating_sub(1));
+        }
+        positions
+    }
+
+    /// Of what the host has got.
+    pub(super) fn confirmed(&self, feeds: &[Feed]) -> Confirmed {
+        let of_shard = |shard: usize| match self.lanes.get(&shard) {
+            Some(Lane::Behind { confirmed, .. }) => *confirmed,
+            _ => Some(feeds[shard].confirmed),
+        };
+        self.shards
+            .clone()
+            .map(of_shard)
+            .chain(self.queue.iter().map(|queued| queued.confirmed))
+            .min()
+            .flatten()
+    }
+}

@@ -1,0 +1,46 @@
+//! The watches of a driver's clients.
+
+use ringfort_cluster::control::RecoveryId;
+use ringfort_request::{Code, Refusal, Watch, WatchBatch};
+use ringfort_types::Monotonic;
+
+use super::Driver;
+use crate::coordinator::{Waiter, WatchId, WatchStats};
+
+impl<W: Waiter> Driver<W> {
+    /// Opens a watch on any driver of a node whose latest recovery is this one. The host has to close it, also after its end.
+    ///
+    /// # Errors
+    /// The token is malformed or outdated, or too much is watched. `conflict`: the feature level is not known to allow it. An empty
+    /// [`Follow`](ringfort_request::Follow) waits for that.
+    pub fn open_watch(
+        &mut self,
+        now: Monotonic,
+        recovery: RecoveryId,
+        watch: &Watch,
+    ) -> Result<WatchId, Refusal> {
+        if !self.coordinator.has_history() {
+            return Err(Refusal::new(
+                Code::Conflict,
+                "a watch needs feature level 5: finish the upgrade",
+            ));
+        }
+        self.coordinator.hub.open(now, recovery, watch)
+    }
+
+    /// The next lines of a watch. The host asks when it has sent the previous ones. `None`: [`Output::Watch`](super::Output::Watch) follows.
+    pub fn pull_watch(&mut self, now: Monotonic, id: WatchId) -> Option<WatchBatch> {
+        self.coordinator.hub.pull(now, id)
+    }
+
+    /// Closes a watch.
+    pub fn close_watch(&mut self, id: WatchId) {
+        self.coordinator.hub.close(id);
+    }
+
+    /// The state of the worker's watches, and their counters.
+    #[must_use]
+    pub fn watch_stats(&self) -> WatchStats {
+        self.coordinator.hub.stats()
+    }
+}

@@ -1,0 +1,106 @@
+//! Writes and trims the history.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_engine::StorageEngine;
+use ringfort_request::{Change, ChangeKind};
+use ringfort_types::ShardTime;
+
+use super::{Machine, MachineError};
+use crate::history;
+use crate::layout::{self, DATA_PREFIX_BYTES, Head};
+use crate::meta::{Extent, Trimmed};
+use crate::recording::{Record, Recording};
+
+/// The most records that one command removes.
+pub(crate) const TRIM_MAX: usize = 4096;
+
+impl Machine {
+    pub(super) fn load_recording(
+        &mut self,
+        engine: &dyn StorageEngine,
+    ) -> Result<(), MachineError> {
+        let Some(stored) = engine.get(self.group, layout::RECORDING)? else { return Ok(()) };
+        self.recording = Recording::decode(&stored[..])
+            .map_err(|_| MachineError::Malformed("list of selectors"))?;
+        Ok(())
+    }
+
+    pub(crate) fn history(&self) -> Extent {
+        self.meta.history
+    }
+
+    /// Records a change, if its name is recorded.
+    #[inline]
+    pub(super) fn note(&mut self, kind: ChangeKind, data_key: &Bytes, head: Head, value: &Bytes) {
+        if self.recording.is_empty()
+            || !self.recording.has(kind == ChangeKind::Message, &data_key[DATA_PREFIX_BYTES..])
+        {
+            return;
+        }
+        let change = Change {
+            kind: kind.into(),
+            key: data_key.slice(DATA_PREFIX_BYTES..),
+            version: head.version.0,
+            // A deadline has one millisecond more than its time to live.
+            ttl_ms: head.due.map(|due| due.millis_since(self.meta.time).saturating_sub(1)),
+            txn: self.applied_txn.map(|id| id.to_string()).unwrap_or_default(),
+            ..Change::default()
+        };
+        self.add_record(&change, value.clone());
+    }
+
+    /// Returns the position of the record.
+    fn add_record(&mut self, change: &Change, value: Bytes) -> u64 {
+        let (extent, now) = (&mut self.meta.history, self.meta.time);
+        if extent.end == extent.trimmed.through {
+            extent.trimmed.oldest = now;
+        }
+        extent.end += 1;
+        let head = history::encode(now, &mut extent.total, change, value.len());
+        self.staged.put(layout::history_key(extent.end), head, value);
+        extent.end
+    }
+
+    pub(super) fn record(&mut self, now: ShardTime, record: &Record) {
+        let mut recording = std::mem::take(&mut self.recording);
+        let began = Change { kind: ChangeKind::Began.into(), ..Change::default() };
+        recording.apply(record, now, || self.add_record(&began, Bytes::new()));
+        self.recording = recording;
+        self.store_recording();
+    }
+
+    /// Stops recording what has had no reader, and says so in the history.
+    pub(super) fn lapse(&mut self, now: ShardTime) {
+        for selector in self.recording.take_lapsed(now) {
+            let lapsed = Change {
+                kind: ChangeKind::Lapsed.into(),
+                key: selector.encode_to_vec().into(),
+                ..Change::default()
+            };
+            self.add_record(&lapsed, Bytes::new());
+            self.store_recording();
+        }
+    }
+
+    fn store_recording(&mut self) {
+        self.staged.put(
+            Bytes::from_static(layout::RECORDING),
+            self.recording.encode_to_vec().into(),
+            Bytes::new(),
+        );
+    }
+
+    pub(super) fn trim(&mut self, trimmed: Trimmed) {
+        let Extent { end, trimmed: before, .. } = self.meta.history;
+        if !(before.through..=end.min(before.through + TRIM_MAX as u64)).contains(&trimmed.through)
+        {
+            return;
+        }
+        for position in before.through..trimmed.through {
+            self.staged.delete(layout::history_key(position + 1));
+        }
+        self.removed.bytes += trimmed.bytes.saturating_sub(before.bytes);
+        self.meta.history.trimmed = trimmed;
+    }
+}

@@ -1,0 +1,178 @@
+//! Which keys and channels a shard records. It is a part of the state.
+//!
+//! No selector is replaced, because a token is valid only since its selector was added. If there are many, new ones get wider instead.
+
+use bytes::Bytes;
+use ringfort_request::Selector;
+use ringfort_types::ShardTime;
+
+/// From this number on, a new selector is joined with its closest neighbour.
+const NARROW_MAX: usize = 128;
+/// From this number on, it covers all keys or all channels.
+const JOINED_MAX: usize = 192;
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Recording {
+    #[prost(message, repeated, tag = 1)]
+    entries: Vec<Recorded>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+struct Recorded {
+    #[prost(message, required, tag = 1)]
+    selector: Selector,
+    /// All its changes behind this position were recorded.
+    #[prost(uint64, tag = 2)]
+    since: u64,
+    /// It lapses with the first entry of this time stamp or a later one.
+    #[prost(uint64, tag = 3)]
+    until: u64,
+}
+
+/// The command that adds selectors, or keeps them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Record {
+    #[prost(message, repeated, tag = 1)]
+    pub(crate) selectors: Vec<Selector>,
+    /// It adds nothing, and keeps all that these selectors touch.
+    #[prost(bool, tag = 2)]
+    pub(crate) is_feed: bool,
+    #[prost(uint64, tag = 3)]
+    pub(crate) keep_ms: u64,
+}
+
+impl Recording {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(crate) fn has(&self, is_channel: bool, name: &[u8]) -> bool {
+        self.entries.iter().any(|entry| entry.selector.matches(is_channel, name))
+    }
+
+    /// The position behind which all changes of a selector were recorded.
+    pub(crate) fn since(&self, selector: &Selector) -> Option<u64> {
+        self.narrowest(selector).map(|at| self.entries[at].since)
+    }
+
+    /// Whether a selector is recorded at least until this time.
+    pub(crate) fn lasts(&self, selector: &Selector, time: ShardTime) -> bool {
+        self.narrowest(selector).is_some_and(|at| self.entries[at].until > time.0)
+    }
+
+    /// The narrowest entry that covers a selector. It is also the oldest, because a new one takes over the age of a wider one.
+    fn narrowest(&self, selector: &Selector) -> Option<usize> {
+        let covering =
+            self.entries.iter().enumerate().filter(|(_, entry)| entry.selector.covers(selector));
+        covering
+            .max_by_key(|(_, entry)| (entry.selector.prefix.len(), entry.selector.is_exact))
+            .map(|(at, _)| at)
+    }
+
+    /// The entries that a reader needs.
+    fn needed(&self, selector: &Selector, is_feed: bool) -> Vec<usize> {
+        let within = (0..self.entries.len())
+            .filter(|at| is_feed && selector.covers(&self.entries[*at].selector));
+        within.chain(self.narrowest(selector)).collect()
+    }
+
+    /// The selector that would be added for a reader.
+    fn addition(&self, selector: &Selector) -> Option<Selector> {
+        let covering = self.narrowest(selector).map(|at| &self.entries[at].selector);
+        if self.entries.len() < NARROW_MAX {
+            return (covering != Some(selector)).then(|| selector.clone());
+        }
+        let joined = self.entries.iter().filter_map(|entry| entry.selector.joined(selector));
+        let closest = joined
+            .max_by_key(|joined| joined.prefix.len())
+            .filter(|_| self.entries.len() < JOINED_MAX);
+        let all =
+            Selector { is_channel: selector.is_channel, prefix: Bytes::new(), is_exact: false };
+        covering.is_none().then(|| closest.unwrap_or(all))
+    }
+
+    /// Whether a command would add a selector, or keep one that lapses before this time.
+    pub(crate) fn lacks(&self, selectors: &[Selector], is_feed: bool, until: ShardTime) -> bool {
+        let lapses = |at: &usize| self.entries[*at].until < until.0;
+        selectors.iter().any(|each| {
+            !is_feed && self.addition(&each.shortened()).is_some()
+                || self.needed(each, is_feed).iter().any(lapses)
+        })
+    }
+
+    /// Executes a command. `begin` returns the position of a selector that no other one covers.
+    pub(crate) fn apply(
+        &mut self,
+        record: &Record,
+        now: ShardTime,
+        mut begin: impl FnMut() -> u64,
+    ) {
+        let until = now.0.saturating_add(record.keep_ms);
+        for wanted in &record.selectors {
+            if let Some(selector) = self.addition(wanted).filter(|_| !record.is_feed) {
+                let since = self.since(&selector).unwrap_or_else(&mut begin);
+                self.entries.push(Recorded { selector: selector.shortened(), since, until });
+            }
+            for at in self.needed(wanted, record.is_feed) {
+                self.entries[at].until = self.entries[at].until.max(until);
+            }
+        }
+    }
+
+    /// Removes and returns the selectors whose time is over.
+    pub(crate) fn take_lapsed(&mut self, now: ShardTime) -> Vec<Selector> {
+        self.entries
+            .extract_if(.., |entry| entry.until <= now.0)
+            .map(|entry| entry.selector)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prefix(text: &str) -> Selector {
+        Selector { prefix: text.to_owned().into(), ..Selector::default() }
+    }
+
+    fn add(recording: &mut Recording, text: &str, position: u64) {
+        recording.apply(
+            &Record { selectors: vec![prefix(text)], is_feed: false, keep_ms: 10 },
+            ShardTime(position),
+            || position,
+        );
+    }
+
+    #[test]
+    fn a_wider_selector_does_not_make_a_narrow_one_younger_and_may_lapse_before_it() {
+        let mut recording = Recording::default();
+        for (text, position) in [("a/", 1), ("", 2), ("b/", 3), ("a/", 4)] {
+            add(&mut recording, text, position);
+        }
+        let since =
+            |recording: &Recording| ["a/1", "b/", "c"].map(|text| recording.since(&prefix(text)));
+        assert_eq!(since(&recording), [Some(1), Some(2), Some(2)]);
+        assert_eq!(recording.take_lapsed(ShardTime(12)), [prefix("")]);
+        assert_eq!(since(&recording), [Some(1), Some(2), None]);
+    }
+
+    #[test]
+    fn any_number_of_selectors_is_covered_by_few() {
+        for (form, is_all) in [("lock/{}", false), ("{}", true)] {
+            let mut recording = Recording::default();
+            let name =
+                |n: u32| form.replace("{}", &char::from_u32(n * 97 % 0xd000).unwrap().to_string());
+            for n in 1..2000 {
+                add(&mut recording, &name(n), n.into());
+                assert!(recording.since(&prefix(&name(n))).is_some());
+            }
+            assert!(recording.entries.len() <= JOINED_MAX + 1);
+            assert_eq!(
+                (recording.since(&prefix(&name(1))), recording.has(false, b"\xffcache")),
+                (Some(1), is_all)
+            );
+        }
+    }
+}

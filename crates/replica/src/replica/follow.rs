@@ -1,0 +1,127 @@
+//! Attempts to answer a read that may wait. The worker keeps the read, and tries it again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_engine::StorageEngine;
+use ringfort_request::{Followed, Selector};
+use ringfort_types::{Monotonic, NamespaceId};
+
+use super::Replica;
+use crate::fetch::Fetcher;
+use crate::layout;
+use crate::machine::MachineError;
+use crate::read::ListQuery;
+
+/// A read that has been fetched for this long waits for the disk, because the cache may be too small for it.
+const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
+/// The values that one read has fetched at once.
+const FETCH_BYTES: usize = 1 << 20;
+
+/// The state of a read between its attempts.
+#[derive(Clone, Copy, Debug)]
+pub struct Attempt {
+    /// When the read arrived.
+    pub asked: Monotonic,
+    /// It is not answered while there is nothing new.
+    pub may_wait: bool,
+    /// How long the shard records without a reader. `None`: no command is queued for this read, or no further one.
+    pub keep: Option<Duration>,
+    /// Since when it waits for the disk.
+    pub fetching: Option<Monotonic>,
+}
+
+/// The end of an attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Attempted {
+    /// The encoded answer.
+    Answer(Bytes),
+    /// There is nothing new until [`Replica::news`] changes, or a lease ends.
+    Unchanged,
+    /// It waits for the disk, a lock, an entry, or the confirmation of the leadership.
+    Later,
+}
+
+impl Attempted {
+    pub(super) fn answer(message: &impl prost::Message) -> Self {
+        Self::Answer(message.encode_to_vec().into())
+    }
+}
+
+impl Attempt {
+    /// Whether what was fetched may be read now.
+    pub(super) fn may_read(&mut self, now: Monotonic, is_in_memory: bool) -> bool {
+        is_in_memory || now.since(*self.fetching.get_or_insert(now)) >= FETCH_TIME_MAX
+    }
+}
+
+impl Replica {
+    /// Tries a read on the leader. It may advance the read's position, and queue a command or a probe.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn follow(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        what: &mut Followed,
+        attempt: &mut Attempt,
+    ) -> Result<Attempted, MachineError> {
+        if !self.is_current(now, attempt.asked) {
+            self.probe(now);
+            return Ok(Attempted::Later);
+        }
+        let attempted = match what {
+            Followed::History(read) => self.read_history(engine, now, read, attempt)?,
+            Followed::Stream(read) => self.read_stream(engine, now, read, attempt)?,
+        };
+        attempt.fetching = attempt.fetching.filter(|_| attempted == Attempted::Later);
+        Ok(attempted)
+    }
+
+    /// A number that changes when a read may have something new.
+    #[must_use]
+    pub fn news(&self, what: &Followed) -> u64 {
+        match what {
+            Followed::History(_) => self.machine.history().end,
+            Followed::Stream(read) => self.machine.stream_changes.of(&read.name),
+        }
+    }
+
+    /// A number that changes when any read may have something new.
+    #[must_use]
+    pub fn any_news(&self) -> u64 {
+        self.machine.history().end + self.machine.stream_changes.total
+    }
+
+    /// Whether the first of these keys is in memory. If not, the following ones are fetched with it.
+    pub(super) fn fetch_first(
+        &self,
+        engine: &mut dyn StorageEngine,
+        mut keys: impl Iterator<Item = Bytes>,
+    ) -> bool {
+        if !engine.blocks() || keys.next().is_none_or(|first| engine.fetch(self.group, &first)) {
+            return true;
+        }
+        let mut fetcher = Fetcher::new(engine);
+        keys.take(128).for_each(|key| fetcher.key(self.group, key, true));
+        // The first key is missing in any case.
+        let _ = fetcher.finish(FETCH_BYTES);
+        false
+    }
+}
+
+/// The listing of the names of a selector.
+pub(super) fn query_of(namespace: NamespaceId, selector: &Selector) -> ListQuery {
+    ListQuery {
+        namespace,
+        prefix: selector.prefix.clone(),
+        start: Bytes::new(),
+        end: selector.is_exact.then(|| layout::after(&selector.prefix)),
+        after: None,
+        reverse: false,
+        limit: 256,
+        records_max: 1024,
+        key_bytes_max: 64 << 10,
+    }
+}

@@ -1,0 +1,287 @@
+//! What a leader does with the history: it reads it, keeps the shard recording, and has old records removed.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_request::{Change, HistoryPage, HistoryRead, Operation, Selector};
+use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId};
+
+use super::Replica;
+use super::follow::{Attempt, Attempted, query_of};
+use crate::machine::{MachineError, TRIM_MAX};
+use crate::meta::Trimmed;
+use crate::read::ListQuery;
+use crate::recording::Record;
+use crate::{fetch, history, layout};
+
+/// One read looks at so many records at most, and ends with the one that reaches this size.
+const RECORDS_MAX: usize = 1024;
+const BYTES_MAX: usize = 1 << 20;
+/// After so many fetches a trim waits for the disk, because a busy cache keeps nothing until its next attempt.
+const FETCHES_MAX: u8 = 8;
+/// Longer than the time between two reads of a feed.
+const SLACK: Duration = Duration::from_secs(15);
+
+fn names_of(selector: &Selector) -> ListQuery {
+    query_of(
+        if selector.is_channel { Operation::CHANNELS } else { NamespaceId::default() },
+        selector,
+    )
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Replica {
+    pub(super) fn read_history(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        read: &mut HistoryRead,
+        attempt: &mut Attempt,
+    ) -> Result<Attempted, MachineError> {
+        if let Some(keep) = attempt.keep.take() {
+            self.keep_recording(now, read, keep);
+        }
+        let extent = self.machine.history();
+        let mut page = HistoryPage {
+            through: extent.end,
+            end: extent.end,
+            copied: read.copied.clone(),
+            ..HistoryPage::default()
+        };
+        let own = read.selectors.first().filter(|_| !read.is_feed).cloned();
+        let since = own.as_ref().map_or(Some(0), |own| self.machine.recording.since(own));
+        // A transaction that was acknowledged before the read belongs to the state.
+        let is_locked = |own: &Selector| self.is_range_locked(now, attempt.asked, &names_of(own));
+        let has_keys = read.copied.as_ref().is_none_or(|copied| !copied.is_empty());
+        let after = read.after.filter(|_| has_keys);
+        // On an idle shard, a selector stays beyond its time until the next entry.
+        let lapses =
+            |own| !self.machine.recording.lasts(own, self.clock.now(now).advanced_by(SLACK));
+        if after.is_none() && own.as_ref().is_some_and(lapses)
+            || (after.is_none() || read.copied.is_some()) && own.as_ref().is_some_and(is_locked)
+        {
+            return Ok(Attempted::Later);
+        }
+        if let Some(after) = after {
+            if !since.is_some_and(|since| {
+                (since.max(extent.trimmed.through)..=extent.end).contains(&after)
+            }) {
+                return Ok(Attempted::answer(&HistoryPage {
+                    is_gone: true,
+                    age_ms: u64::MAX,
+                    ..page
+                }));
+            }
+            page.through = after;
+            if !self.add_changes(engine, now, read, attempt, &mut page)? && page.through == after {
+                return Ok(Attempted::Later);
+            }
+        }
+        if let Some(own) =
+            own.filter(|_| page.copied.is_some() && page.through == page.end && read.bytes_max > 0)
+        {
+            let is_read = self.add_items(engine, now, (read, &own), attempt, &mut page)?;
+            if !is_read && page.changes.is_empty() {
+                return Ok(Attempted::Later);
+            }
+        }
+        if attempt.may_wait && page.changes.is_empty() && page.through == page.end {
+            read.after = Some(page.through);
+            return Ok(Attempted::Unchanged);
+        }
+        page.waited_ms = millis(now.since(attempt.asked));
+        let oldest_lock =
+            || self.locks(now, Duration::ZERO).map(|lock| lock.age).max().unwrap_or_default();
+        let age_of = |selector| {
+            self.staleness_of_range(now, &names_of(selector)).unwrap_or_else(oldest_lock)
+        };
+        page.age_ms = read.selectors.iter().map(age_of).map(millis).max().unwrap_or(0);
+        Ok(Attempted::answer(&page))
+    }
+
+    /// Adds the changes behind the position of a page. Returns false if the next one has to be fetched.
+    fn add_changes(
+        &self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        read: &HistoryRead,
+        attempt: &mut Attempt,
+        page: &mut HistoryPage,
+    ) -> Result<bool, MachineError> {
+        let (mut examined, mut taken, time) = (0, 0, self.clock.now(now));
+        for position in (page.through + 1..=page.end).take(RECORDS_MAX) {
+            if !attempt.may_read(
+                now,
+                self.fetch_first(engine, (position..=page.end).map(layout::history_key)),
+            ) {
+                return Ok(false);
+            }
+            let stored = engine.get(self.group, &layout::history_key(position))?;
+            let decoded =
+                stored.and_then(|stored| history::decode(stored.into_bytes(), position, time));
+            let mut change = decoded.ok_or(MachineError::Malformed("history"))?;
+            let is_wanted = read.selectors.iter().any(|selector| change.concerns(selector))
+                && (read.is_feed || change.version > 0)
+                && read.copied.as_ref().is_none_or(|copied| change.key <= *copied);
+
+            if is_wanted && read.bytes_max == 0 {
+                return Ok(true);
+            }
+            (page.through, examined) = (position, examined + change.bytes());
+            if is_wanted {
+                change.value.truncate(if read.keys_only { 0 } else { usize::MAX });
+                taken += change.bytes() as u64;
+                page.changes.push(change);
+            }
+            if taken > read.bytes_max || examined >= BYTES_MAX {
+                break;
+            }
+        }
+
+        Ok(true)
+    }
+
+    /// Adds the items that follow those of the reader. Returns false if the next one has to be fetched.
+    fn add_items(
+        &self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        (read, own): (&HistoryRead, &Selector),
+        attempt: &mut Attempt,
+        page: &mut HistoryPage,
+    ) -> Result<bool, MachineError> {
+        let query = ListQuery {
+            after: page.copied.clone().and_then(|copied| Key::new(copied).ok()),
+            ..names_of(own)
+        };
+        if !attempt.may_read(now, fetch::fetch_list(engine, self.group, &query)) {
+            return Ok(false);
+        }
+        let (listed, mut taken) = (self.list(engine, now, &query)?, 0);
+        for (position, item) in listed.items.iter().enumerate() {
+            let mut value = Bytes::new();
+            if !read.keys_only {
+                let keys = listed.items[position..]
+                    .iter()
+                    .map(|item| layout::data_key(query.namespace, item.key.as_bytes()));
+                if !attempt.may_read(now, self.fetch_first(engine, keys)) {
+                    return Ok(false);
+                }
+                value = self
+                    .get_applied(engine, now, &item.key)?
+                    .map(|found| found.value)
+                    .unwrap_or_default();
+            }
+            let change = Change {
+                key: item.key.to_bytes(),
+                version: item.version.0,
+                ttl_ms: item.ttl_ms,
+                value,
+                ..Change::default()
+            };
+            (taken, page.copied) = (taken + change.bytes() as u64, Some(change.key.clone()));
+            page.changes.push(change);
+            if taken > read.bytes_max {
+                return Ok(true);
+            }
+        }
+        page.copied = listed.behind.map(|behind| behind.to_bytes());
+        Ok(true)
+    }
+
+    /// Queues a command unless the selectors of a read are recorded for at least this time.
+    fn keep_recording(&mut self, now: Monotonic, read: &HistoryRead, keep: Duration) {
+        if self.machine.recording.lacks(
+            &read.selectors,
+            read.is_feed,
+            self.clock.now(now).advanced_by(keep + SLACK),
+        ) {
+            let selectors = read.selectors.iter().map(Selector::shortened).collect();
+            self.raise_level(FeatureLevel::STREAMS);
+            self.queue.record(&Record {
+                selectors,
+                is_feed: read.is_feed,
+                keep_ms: millis(keep + keep / 4 + 2 * SLACK),
+            });
+            self.tickets.push_back(None);
+        }
+    }
+
+    /// Whether an operation may add a record to the history.
+    #[inline]
+    #[must_use]
+    pub fn is_recorded(&self, operation: &Operation) -> bool {
+        let recording = &self.machine.recording;
+        !recording.is_empty()
+            && operation.namespace() != Operation::STREAMS
+            && recording
+                .has(operation.namespace() == Operation::CHANNELS, operation.key().as_bytes())
+    }
+
+    /// Bytes of the history.
+    #[must_use]
+    pub fn history_bytes(&self) -> u64 {
+        self.machine.history().bytes()
+    }
+
+    /// The last position that was removed from the history.
+    #[must_use]
+    pub fn history_floor(&self) -> u64 {
+        self.machine.history().trimmed.through
+    }
+
+    /// Queues the removal of the oldest records if the history is too large, or an eighth too old. Returns whether it did. `fetches` counts
+    /// the attempts that needed the disk.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn trim_history(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        bytes_max: u64,
+        age_max: Duration,
+        fetches: &mut u8,
+    ) -> Result<bool, MachineError> {
+        let (extent, time) = (self.machine.history(), self.clock.now(now));
+        let is_old =
+            extent.bytes() > 0 && extent.trimmed.oldest.advanced_by(age_max + age_max / 8) <= time;
+        if !self.serves() || !is_old && extent.bytes() <= bytes_max {
+            return Ok(false);
+        }
+        let (start, end) =
+            (layout::history_key(extent.trimmed.through + 1), layout::history_key(u64::MAX));
+        let range = Range::new(&start, Some(&end));
+        if *fetches < FETCHES_MAX && !engine.fetch_range(self.group, range, TRIM_MAX) {
+            *fetches += 1;
+            return Ok(false);
+        }
+        *fetches = 0;
+        let (mut trimmed, mut is_malformed) = (extent.trimmed, false);
+        engine.scan_heads(self.group, range, TRIM_MAX, &mut |_, head| {
+            let Some((stamp, total)) = history::decode_head(&mut head.bytes()) else {
+                is_malformed = true;
+                return ScanControl::Stop;
+            };
+            trimmed.oldest = stamp;
+            let is_kept = stamp.advanced_by(age_max) > time
+                && extent.total.saturating_sub(trimmed.bytes) <= bytes_max - bytes_max / 8;
+            if is_kept || trimmed.through - extent.trimmed.through == TRIM_MAX as u64 {
+                return ScanControl::Stop;
+            }
+            trimmed = Trimmed { through: trimmed.through + 1, bytes: total, oldest: stamp };
+            ScanControl::Continue
+        })?;
+        if is_malformed {
+            return Err(MachineError::Malformed("history"));
+        }
+        self.raise_level(FeatureLevel::STREAMS);
+        self.queue.trim(trimmed);
+        self.tickets.push_back(None);
+        Ok(true)
+    }
+}

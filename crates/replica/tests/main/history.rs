@@ -1,0 +1,83 @@
+//! The stored forms of history, streams and groups.
+
+use std::time::Duration;
+
+use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
+use ringfort_replica::{ApplyOutput, Attempt, Attempted};
+use ringfort_request::{
+    Claim, Consume, ConsumeStep, Followed, HistoryPage, HistoryRead, Operation, Selector,
+};
+use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term};
+
+use crate::replica::{Host, fresh};
+use crate::sessions::{hex, records};
+use crate::support::{Bench, delete, idempotent, key, machine, put};
+
+#[test]
+fn the_bytes_of_history_and_streams_never_change() {
+    let (mut bench, mut payload) = (Bench::new(), PayloadBuilder::new());
+    let consume = Consume {
+        group: "g".into(),
+        step: Some(ConsumeStep::Claim(Claim { limit: 1, lease_ms: 5 })),
+    }
+    .into();
+    let append =
+        Operation::Append { key: key("s"), value: "job".into(), ttl: Some(Duration::from_secs(9)) };
+    payload.operations(NamespaceId::default(), &idempotent("once"), false, &[append]);
+    for operation in [
+        put("a", "1"),
+        put("b", "2"),
+        delete("a"),
+        Operation::Publish { key: key("c"), value: "news".into() },
+        Operation::Consume { key: key("s"), consume },
+    ] {
+        payload.operations(NamespaceId::default(), &CommandIdentity::None, false, &[operation]);
+    }
+    let payload = payload.finish(bench.now, FeatureLevel::STREAMS);
+    // It records the prefix `a` and all channels for 100 ms, and trims the first record.
+    let (record, trim) =
+        (b"\x05\x0b\x0a\x03\x12\x01a\x0a\x02\x08\x01\x18\x64", b"\x06\x01\x42\xe8\x07");
+    let payload = [&payload[..10], record, &payload[10..], trim].concat();
+    let entry = Entry { term: Term(1), index: Index(1), payload: payload.clone().into() };
+    bench.machine.apply(&mut bench.engine, &[entry], &mut ApplyOutput::default()).unwrap();
+    let found = format!("{}\n{}\n", hex(&payload), records(&bench, 0).join("\n"));
+    assert_eq!(found, include_str!("../../fixtures/history-level5.txt"), "\n{found}");
+
+    // The selectors are a part of the state, until their time is over.
+    (bench.index, bench.machine) = (1, machine(&bench.engine, 1));
+    let history =
+        |bench: &Bench| records(bench, 0).iter().filter(|record| record.starts_with("09")).count();
+    bench.run(put("a", "2"));
+    assert_eq!(history(&bench), 5);
+    bench.now.0 += 100;
+    bench.run(put("a", "3"));
+    bench.run(put("a", "4"));
+    assert_eq!(history(&bench), 7, "only the two lapses are added");
+}
+
+#[test]
+fn a_watch_does_not_begin_with_a_selector_that_the_next_entry_ends() {
+    let mut host = fresh();
+    let page = |host: &mut Host, after| {
+        let selectors = vec![Selector { prefix: "a".into(), ..Selector::default() }];
+        let mut read =
+            Followed::History(HistoryRead { selectors, after, ..HistoryRead::default() });
+        let mut attempt = Attempt {
+            asked: host.now,
+            may_wait: false,
+            keep: Some(Duration::from_secs(1)),
+            fetching: None,
+        };
+        let answer = (0..3).find_map(|_| {
+            let attempted =
+                host.replica.follow(&mut host.engine, host.now, &mut read, &mut attempt).unwrap();
+            host.settle();
+            if let Attempted::Answer(answer) = attempted { Some(answer) } else { None }
+        });
+        <HistoryPage as prost::Message>::decode(answer.unwrap()).unwrap()
+    };
+    let first = page(&mut host, None).through;
+    host.pass(Duration::from_secs(60));
+    let second = page(&mut host, None).through;
+    assert_eq!([first, second].map(|after| page(&mut host, Some(after)).is_gone), [true, false]);
+}

@@ -1,0 +1,174 @@
+//! The history of a shard: its recorded changes, numbered from 1 without gaps (`docs/rfd/0027-history-and-watch.md`).
+
+use bytes::Bytes;
+
+/// Shards record by at most this much of a prefix.
+const RECORDED_BYTES_MAX: usize = 128;
+
+/// Some keys, or some channels.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Selector {
+    /// The names are those of channels.
+    #[prost(bool, tag = 1)]
+    pub is_channel: bool,
+    /// The beginning of the names.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub prefix: Bytes,
+    /// The prefix is the whole name.
+    #[prost(bool, tag = 3)]
+    pub is_exact: bool,
+}
+
+impl Selector {
+    /// Whether it selects a name.
+    #[inline]
+    #[must_use]
+    pub fn matches(&self, is_channel: bool, name: &[u8]) -> bool {
+        self.is_channel == is_channel
+            && name.starts_with(&self.prefix)
+            && (!self.is_exact || name.len() == self.prefix.len())
+    }
+
+    /// Whether it selects all that another one does.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        self.matches(other.is_channel, &other.prefix) && (other.is_exact || !self.is_exact)
+    }
+
+    /// The narrowest selector that covers both. `None`: one has keys, and the other channels.
+    #[must_use]
+    pub fn joined(&self, other: &Self) -> Option<Self> {
+        let common =
+            self.prefix.iter().zip(&other.prefix).take_while(|(one, other)| one == other).count();
+        let joined = Self {
+            is_channel: self.is_channel,
+            prefix: self.prefix.slice(..common),
+            is_exact: false,
+        };
+        (self.is_channel == other.is_channel).then_some(joined)
+    }
+
+    /// A selector that covers this one, is short, and shares no memory with it.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        let kept = &self.prefix[..self.prefix.len().min(RECORDED_BYTES_MAX)];
+        let is_exact = self.is_exact && kept.len() == self.prefix.len();
+        Self { is_channel: self.is_channel, prefix: Bytes::copy_from_slice(kept), is_exact }
+    }
+}
+
+/// What has happened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum ChangeKind {
+    /// A key was written.
+    Put = 0,
+    /// A key was deleted.
+    Delete = 1,
+    /// A key has expired, or was evicted.
+    Expire = 2,
+    /// A message was published.
+    Message = 3,
+    /// The shard has begun to record a selector. No reader gets this.
+    Began = 4,
+    /// The shard records a selector no longer. The key is that selector, encoded. No watcher gets this.
+    Lapsed = 5,
+}
+
+/// One record of the history.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Change {
+    /// Its number. 0: it is an item of the present state.
+    #[prost(uint64, tag = 1)]
+    pub position: u64,
+    /// What has happened.
+    #[prost(enumeration = "ChangeKind", tag = 2)]
+    pub kind: i32,
+    /// The key, or the name of the channel.
+    #[prost(bytes = "bytes", tag = 3)]
+    pub key: Bytes,
+    /// The version.
+    #[prost(uint64, tag = 4)]
+    pub version: u64,
+    /// What is left of the key's time to live.
+    #[prost(uint64, optional, tag = 5)]
+    pub ttl_ms: Option<u64>,
+    /// The transaction that made it. Empty: none.
+    #[prost(string, tag = 6)]
+    pub txn: String,
+    /// The whole value after the change.
+    #[prost(bytes = "bytes", tag = 7)]
+    pub value: Bytes,
+}
+
+impl Change {
+    /// Whether it concerns a selector.
+    #[must_use]
+    pub fn concerns(&self, selector: &Selector) -> bool {
+        match self.kind() {
+            ChangeKind::Put | ChangeKind::Delete | ChangeKind::Expire => {
+                selector.matches(false, &self.key)
+            }
+            ChangeKind::Message => selector.matches(true, &self.key),
+            ChangeKind::Began => false,
+            ChangeKind::Lapsed => {
+                let lapsed = <Selector as prost::Message>::decode(self.key.clone()).ok();
+                lapsed.is_none_or(|lapsed| lapsed.covers(selector) || selector.covers(&lapsed))
+            }
+        }
+    }
+
+    /// About how much memory it takes, and how long its line is.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.value.len() + 200
+    }
+}
+
+/// A read of a shard's history. It keeps the shard recording.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HistoryRead {
+    /// What it reads. One selector, unless it is a feed.
+    #[prost(message, repeated, tag = 1)]
+    pub selectors: Vec<Selector>,
+    /// It reads for many watchers, and gets what happens to be recorded. Otherwise the shard makes sure that nothing is missing.
+    #[prost(bool, tag = 2)]
+    pub is_feed: bool,
+    /// It reads behind this position. `None`: behind the present one, once the shard records the selector.
+    #[prost(uint64, optional, tag = 3)]
+    pub after: Option<u64>,
+    /// The page ends at this size. With 0 it has no change.
+    #[prost(uint64, tag = 4)]
+    pub bytes_max: u64,
+    /// The reader copies the state, and has the keys up to this one. It gets their changes, and then further items.
+    #[prost(bytes = "bytes", optional, tag = 5)]
+    pub copied: Option<Bytes>,
+    /// Values are left out.
+    #[prost(bool, tag = 6)]
+    pub keys_only: bool,
+}
+
+/// The answer to a [`HistoryRead`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HistoryPage {
+    /// In order.
+    #[prost(message, repeated, tag = 1)]
+    pub changes: Vec<Change>,
+    /// The position behind which the next read continues.
+    #[prost(uint64, tag = 2)]
+    pub through: u64,
+    /// The newest position.
+    #[prost(uint64, tag = 3)]
+    pub end: u64,
+    /// Changes behind the position that was asked for are missing.
+    #[prost(bool, tag = 4)]
+    pub is_gone: bool,
+    /// As in the next read. `None`: the copy is complete.
+    #[prost(bytes = "bytes", optional, tag = 5)]
+    pub copied: Option<Bytes>,
+    /// All changes that were acknowledged this long ago are at or before `end`.
+    #[prost(uint64, tag = 6)]
+    pub age_ms: u64,
+    /// How long the read was at the leader. With this, the way back of the page cannot make it look younger.
+    #[prost(uint64, tag = 7)]
+    pub waited_ms: u64,
+}

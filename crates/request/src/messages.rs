@@ -1,0 +1,176 @@
+//! Durable streams of messages, and their groups of consumers (`docs/rfd/0028-channels-and-streams.md`).
+
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+/// The most messages of one read, claim or acknowledgement, and the most that are pending in a group.
+pub const MESSAGES_MAX: u32 = 1000;
+/// The most groups of a stream.
+pub const GROUPS_MAX: usize = 64;
+/// The longest name of a group, in bytes.
+pub const GROUP_BYTES_MAX: usize = 128;
+/// The stream in which nodes keep the positions that are too many for a watch token. Clients cannot use this name.
+pub const MARKS_STREAM: &[u8] = b"\0marks";
+
+/// A read of a stream.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StreamRead {
+    /// The name of the stream.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub name: Bytes,
+    /// The most messages in the answer.
+    #[prost(uint32, tag = 2)]
+    pub limit: u32,
+    /// `None`: the state of the stream and of its groups.
+    #[prost(oneof = "StreamPart", tags = "3, 4")]
+    pub part: Option<StreamPart>,
+}
+
+/// What a [`StreamRead`] asks for.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum StreamPart {
+    /// The messages behind this id.
+    #[prost(uint64, tag = 3)]
+    After(u64),
+    /// Whether this group has something to claim, in [`Messages::more`].
+    #[prost(bytes = "bytes", tag = 4)]
+    Claimable(Bytes),
+}
+
+/// A change of a stream other than an append. Its result is [`Messages`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Consume {
+    /// The name of a group. Empty: the whole stream, which can only be deleted.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub group: Bytes,
+    /// `None`: it is deleted.
+    #[prost(oneof = "ConsumeStep", tags = "2, 3")]
+    pub step: Option<ConsumeStep>,
+}
+
+/// What a consumer does.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum ConsumeStep {
+    /// Takes messages.
+    #[prost(message, tag = 2)]
+    Claim(Claim),
+    /// Ends deliveries.
+    #[prost(message, tag = 3)]
+    Ack(Ack),
+}
+
+/// Takes messages whose lease has ended, and then new ones.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// At most so many.
+    #[prost(uint32, tag = 1)]
+    pub limit: u32,
+    /// No other consumer gets them for this long.
+    #[prost(uint64, tag = 2)]
+    pub lease_ms: u64,
+}
+
+/// Ends deliveries.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Ack {
+    /// Their receipts.
+    #[prost(message, repeated, tag = 1)]
+    pub receipts: Vec<Receipt>,
+}
+
+/// Names one delivery.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Receipt {
+    /// The message.
+    #[prost(uint64, tag = 1)]
+    pub id: u64,
+    /// The version that its claim has taken.
+    #[prost(uint64, tag = 2)]
+    pub claim: u64,
+}
+
+impl fmt::Display for Receipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.id, self.claim)
+    }
+}
+
+impl FromStr for Receipt {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (id, claim) = text.split_once('-').unwrap_or((text, ""));
+        Ok(Self { id: id.parse()?, claim: claim.parse()? })
+    }
+}
+
+/// A message of a stream.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Message {
+    /// From 1, without gaps.
+    #[prost(uint64, tag = 1)]
+    pub id: u64,
+    /// Its content.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub value: Bytes,
+    /// As in its [`Receipt`]. 0: it was only read.
+    #[prost(uint64, tag = 3)]
+    pub claim: u64,
+    /// How often it was claimed.
+    #[prost(uint64, tag = 4)]
+    pub deliveries: u64,
+}
+
+/// The state of a group.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct GroupInfo {
+    /// Its name.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub name: Bytes,
+    /// Messages that were claimed and not acknowledged.
+    #[prost(uint64, tag = 2)]
+    pub pending: u64,
+    /// At most so many messages were never claimed.
+    #[prost(uint64, tag = 3)]
+    pub backlog: u64,
+}
+
+/// The result of a [`StreamRead`] or a [`Consume`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Messages {
+    /// What was read or claimed.
+    #[prost(message, repeated, tag = 1)]
+    pub items: Vec<Message>,
+    /// No message has a lower id. 0: the stream does not exist.
+    #[prost(uint64, tag = 2)]
+    pub first_id: u64,
+    /// The id of the latest append.
+    #[prost(uint64, tag = 3)]
+    pub last_id: u64,
+    /// A read has looked at the ids up to this one.
+    #[prost(uint64, tag = 4)]
+    pub through: u64,
+    /// There is something to claim, or something left to delete.
+    #[prost(bool, tag = 5)]
+    pub more: bool,
+    /// For each receipt, whether it was that of a pending delivery. For a delete, whether there was something.
+    #[prost(bool, repeated, tag = 6)]
+    pub found: Vec<bool>,
+    /// Pending messages that a claim has found expired or deleted.
+    #[prost(uint64, repeated, tag = 7)]
+    pub expired: Vec<u64>,
+    /// The number of stored messages.
+    #[prost(uint64, tag = 8)]
+    pub count: u64,
+    /// The size of their values.
+    #[prost(uint64, tag = 9)]
+    pub bytes: u64,
+    /// The groups, if the state was asked for.
+    #[prost(message, repeated, tag = 10)]
+    pub groups: Vec<GroupInfo>,
+    /// It differs from that of each earlier stream of this name. 0: the stream does not exist.
+    #[prost(uint64, tag = 11)]
+    pub generation: u64,
+}

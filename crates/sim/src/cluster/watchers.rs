@@ -1,0 +1,288 @@
+//! Clients that watch keys and channels. They pause, lose their connections in the middle of a batch, and resume at any node.
+
+use std::time::Duration;
+
+use ringfort_check::{Line, Watched, check_watches};
+use ringfort_node::{HistoryLimits, WatchId};
+use ringfort_request::{
+    ChangeKind, Code, FROM_STATE, Note, Selector, Watch, WatchBatch, WatchFrom,
+};
+
+use super::mix::{MILLI, SECOND};
+use super::queue::Event;
+use super::report::{Count, Violation};
+use super::{Run, calls, consumers};
+
+const WATCHERS: usize = 6;
+/// How long one waits for its first line.
+const PATIENCE: u64 = 5 * SECOND;
+
+#[derive(Clone, Copy, Debug)]
+struct Connection {
+    node: usize,
+    boot: u64,
+    id: (usize, WatchId),
+    /// When it was opened, until its first line.
+    opened: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Watcher {
+    watch: Watch,
+    connection: Option<Connection>,
+    seen: Watched,
+    /// It has all that was acknowledged at this time.
+    confirmed: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Watchers {
+    pub(super) history: HistoryLimits,
+    active: Vec<Watcher>,
+    /// What ended watchers of keys have seen, and those of channels.
+    ended: [Vec<Watched>; 2],
+}
+
+impl Watcher {
+    fn new(is_channel: bool, prefix: String, is_exact: bool, from: WatchFrom) -> Self {
+        let watch = Watch {
+            selector: Selector { is_channel, prefix: prefix.clone().into(), is_exact },
+            from,
+            keys_only: false,
+        };
+        Self {
+            watch,
+            connection: None,
+            seen: Watched { prefix, is_exact, lines: Vec::new() },
+            confirmed: 0,
+        }
+    }
+}
+
+impl Run {
+    /// Makes it frequent that history is trimmed, that queues and pages are full, and that tokens need marks.
+    pub(super) fn choose_watch_limits(&mut self) {
+        let (random, limits, history) =
+            (&mut self.random, &mut self.mix.limits, &mut self.clients.watchers.history);
+        let mut perhaps = |usual: u64, least: u64, most: u64| {
+            if random.one_in(2) { usual } else { 1 << random.between(least, most) }
+        };
+        // Lack of room spares more history than such a small memory has.
+        history.bytes_max =
+            if self.sizes.fills { 16 << 10 } else { perhaps(history.bytes_max, 10, 18) };
+        history.age_max = Duration::from_secs(perhaps(history.age_max.as_secs(), 0, 5));
+        for (limit, least, most) in [
+            (&mut limits.watch_queue_max, 0, 4),
+            (&mut limits.watch_page_bytes, 7, 12),
+            (&mut limits.token_positions_max, 0, 2),
+        ] {
+            *limit = usize::try_from(perhaps(*limit as u64, least, most)).expect("it is small");
+        }
+    }
+
+    pub(super) fn start_watchers(&mut self) {
+        for number in 0..WATCHERS {
+            let watcher = self.choose_watcher(number);
+            self.clients.watchers.active.push(watcher);
+            self.queue.push(self.now + self.random.below(SECOND), Event::Watcher(number));
+        }
+    }
+
+    /// The first one listens to channels. The others watch some beginning of a recent key.
+    fn choose_watcher(&mut self, number: usize) -> Watcher {
+        if number == 0 {
+            return Watcher::new(
+                true,
+                consumers::CHANNEL.to_owned(),
+                self.random.one_in(2),
+                WatchFrom::Now,
+            );
+        }
+        let key = self.clients.history.last().map_or("", |event| &event.key);
+        let length = if self.random.one_in(2) {
+            self.random.index(2).min(key.len())
+        } else {
+            key.len() - self.random.index(3).min(key.len())
+        };
+        let from = if self.random.one_in(2) { WatchFrom::State } else { WatchFrom::Now };
+        Watcher::new(false, key[..length].to_owned(), length > 0 && length == key.len(), from)
+    }
+
+    pub(super) fn wake_watcher(&mut self, number: usize) -> Result<(), Violation> {
+        let Some(connection) =
+            self.clients.watchers.active.get(number).map(|watcher| watcher.connection)
+        else {
+            return Ok(());
+        };
+        let has_lines = match connection {
+            None => self.connect_watcher(number).map(|()| false)?,
+            Some(connection) => self.read_watch(number, connection),
+        };
+        let is_connected = self.clients.watchers.active[number].connection.is_some();
+        let pause = match (self.healed, has_lines, is_connected) {
+            (false, true, _) if self.random.one_in(60) => SECOND,
+            (false, _, false) if self.random.one_in(20) => 3 * SECOND,
+            (_, _, false) => 50 * MILLI,
+            (_, true, _) => MILLI,
+            _ => 10 * MILLI,
+        };
+        self.queue
+            .push(self.now + self.random.between(pause / 2, 2 * pause), Event::Watcher(number));
+        Ok(())
+    }
+
+    fn connect_watcher(&mut self, number: usize) -> Result<(), Violation> {
+        if !self.healed && self.random.one_in(5) {
+            let next = self.choose_watcher(number);
+            let ended = std::mem::replace(&mut self.clients.watchers.active[number], next);
+            self.clients.watchers.ended[usize::from(ended.watch.selector.is_channel)]
+                .push(ended.seen);
+        }
+        let (node, worker) =
+            (self.random.index(self.machines.len()), self.random.index(self.mix.workers.into()));
+        let is_member = self.is_member(node);
+        let (machine, watcher) =
+            (&mut self.machines[node], &mut self.clients.watchers.active[number]);
+        let Some(process) = machine.process.as_mut().filter(|_| !machine.paused && is_member)
+        else {
+            return Ok(());
+        };
+        match process.open_watch(machine.clock.at(self.now), worker, &watcher.watch) {
+            Ok(id) => {
+                watcher.connection =
+                    Some(Connection { node, boot: machine.boot, id, opened: Some(self.now) });
+            }
+            // The feature level has not risen.
+            Err(refusal) if refusal.code == Code::Conflict => return Ok(()),
+            Err(refusal) => {
+                return Err(Violation {
+                    name: "tokens_are_accepted",
+                    what: format!("{:?}: {refusal:?}", watcher.watch),
+                });
+            }
+        }
+        let line = if watcher.watch.from == WatchFrom::State { Line::Reset } else { Line::Resumed };
+        watcher.seen.lines.push((self.now / 1_000, line));
+        self.totals
+            .add(Count::WatchesResumed, matches!(watcher.watch.from, WatchFrom::Token(_)).into());
+        self.plan_turns(node);
+        Ok(())
+    }
+
+    /// Returns whether there were lines.
+    fn read_watch(
+        &mut self,
+        number: usize,
+        Connection { node, boot, id, opened }: Connection,
+    ) -> bool {
+        let machine = &mut self.machines[node];
+        let Some(process) = machine.process.as_mut().filter(|_| machine.boot == boot) else {
+            self.clients.watchers.active[number].connection = None;
+            return false;
+        };
+        if machine.paused {
+            return false;
+        }
+        let mut batch = process.pull_watch(machine.clock.at(self.now), id);
+        let breaks = !self.healed && self.random.one_in(if batch.is_some() { 40 } else { 400 });
+        if let Some(batch) = batch.as_mut().filter(|_| breaks && self.random.one_in(2)) {
+            batch.changes.truncate(self.random.index(batch.changes.len() + 1));
+            (batch.note, batch.token) = (None, None);
+        }
+        let is_late = batch.is_none() && opened.is_some_and(|opened| self.now > opened + PATIENCE);
+        let ends = breaks
+            || is_late
+            || batch.as_ref().is_some_and(|batch| matches!(batch.note, Some(Note::End(_))));
+        if ends {
+            process.close_watch(id);
+        }
+        let opened = opened.filter(|_| batch.is_none());
+        self.clients.watchers.active[number].connection =
+            (!ends).then_some(Connection { node, boot, id, opened });
+        self.plan_turns(node);
+        batch.map(|batch| self.take_lines(number, batch)).is_some()
+    }
+
+    fn take_lines(&mut self, number: usize, batch: WatchBatch) {
+        self.trace(|| {
+            format!(
+                "watcher {number} gets {:?}, {:?}, {:?}",
+                Vec::from_iter(batch.changes.iter().map(|change| (
+                    &change.key,
+                    change.version,
+                    change.position
+                ))),
+                batch.note,
+                batch.token
+            )
+        });
+        self.totals.add(Count::ChangesWatched, batch.changes.len() as u64);
+        let watcher = &mut self.clients.watchers.active[number];
+        let mut lines = Vec::from_iter(
+            (watcher.watch.from == WatchFrom::Now && batch.token.is_some()).then_some(Line::Begun),
+        );
+        for change in &batch.changes {
+            let value = matches!(change.kind(), ChangeKind::Put | ChangeKind::Message)
+                .then(|| calls::name_of(&change.value));
+            lines.push(Line::Change(
+                String::from_utf8_lossy(&change.key).into_owned(),
+                change.version,
+                value,
+            ));
+        }
+        match batch.note {
+            Some(Note::Current) => lines.push(Line::Current),
+            Some(Note::Progress(behind_ms)) => {
+                // It was measured by clocks that drift, over a read that waits.
+                let behind_ms =
+                    behind_ms + 2 + (behind_ms + 4_000) * 3 * self.mix.drift / 1_000_000;
+                lines.push(Line::Progress(behind_ms * 1_000));
+                if batch.token.as_deref() != Some(FROM_STATE) {
+                    watcher.confirmed = self.now.saturating_sub(behind_ms * MILLI);
+                }
+            }
+            Some(Note::End(why)) => {
+                self.totals.add(Count::WatchesGone, (why.code == Code::HistoryGone).into());
+            }
+            None => {}
+        }
+        watcher.seen.lines.extend(lines.into_iter().map(|line| (self.now / 1_000, line)));
+        if let Some(token) = batch.token {
+            watcher.watch.from = WatchFrom::parse(&token);
+        }
+    }
+
+    /// Waits until each watcher has all that is acknowledged, and ends them.
+    pub(super) fn finish_watchers(&mut self, deadline: u64) -> Result<(), Violation> {
+        let now = self.now;
+        self.run_until(deadline, |run| {
+            let behind = run.clients.watchers.active.iter().find(|watcher| watcher.confirmed < now);
+            behind.map_or(Ok(()), |watcher| {
+                Err(format!(
+                    "{:?} at {:?} is behind: {:?}",
+                    watcher.watch,
+                    watcher.connection,
+                    watcher.seen.lines.last()
+                ))
+            })
+        })?;
+        for Watcher { watch, connection, seen, .. } in
+            std::mem::take(&mut self.clients.watchers.active)
+        {
+            if let Some(Connection { node, id, .. }) = connection
+                .filter(|connection| self.machines[connection.node].boot == connection.boot)
+            {
+                self.machines[node].process.iter_mut().for_each(|process| process.close_watch(id));
+            }
+            self.clients.watchers.ended[usize::from(watch.selector.is_channel)].push(seen);
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_watchers(&self) -> Result<(), Violation> {
+        let [of_keys, of_channels] = &self.clients.watchers.ended;
+        check_watches(&self.clients.history, of_keys, self.sizes.evicts)?;
+        // Channels have no state.
+        Ok(check_watches(&self.clients.consumers.published, of_channels, true)?)
+    }
+}

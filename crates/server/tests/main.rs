@@ -9,6 +9,7 @@
 //! - `RINGFORT_INCREMENTS`: of a counter whose answers are lost; default 300. `RINGFORT_COUNTERS`: how many run at once; default 1.
 //! - `RINGFORT_TRANSFER_SECONDS`: length of the faults during transfers; default: each fault once. `RINGFORT_ACCOUNTS`: default 100.
 //!   `RINGFORT_TRANSFER_ENGINE`: that of all nodes; default: they differ.
+//! - `RINGFORT_JOBS`: of consumers that are killed; default 1,000.
 //! - `RINGFORT_SEED`: of all choices; default another each time, printed.
 //! - `RINGFORT_TEST_BINARY`: an executable to take instead of building one.
 //! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
@@ -38,9 +39,11 @@ mod router;
 mod routers;
 mod starting;
 mod stopping;
+mod streams;
 mod tls;
 mod trace;
 mod txn;
+mod watch;
 
 use ringfort_testkit::ServerOptions;
 

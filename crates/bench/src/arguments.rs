@@ -121,6 +121,12 @@ pub struct Arguments {
     /// Remove all keys at the end, also those of an earlier `--workload load`
     #[arg(long, conflicts_with = "keep")]
     pub clean: bool,
+    /// With puts: so many clients watch all keys; the delay of an event begins when its put is acknowledged
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    pub watchers: u64,
+    /// Each watcher has a prefix of its own, which selects one key
+    #[arg(long, requires = "watchers")]
+    pub own_prefixes: bool,
     /// Do not count absent keys as errors
     #[arg(long)]
     pub allow_absent: bool,
@@ -208,6 +214,13 @@ impl Arguments {
         let is_unfit = self.route || self.load || self.target == TargetKind::Redis || self.keys < 2;
         if self.workload == Workload::Transfer && is_unfit {
             return refuse("--workload transfer requires two keys or more, and excludes --route, --load and --target redis".to_owned());
+        }
+        if self.watchers > 0
+            && (self.workload != Workload::Put
+                || self.target == TargetKind::Redis
+                || self.watchers > 100_000)
+        {
+            return refuse("--watchers is at most 100000, requires --workload put, and excludes --target redis".to_owned());
         }
         if self.requests == Some(0) {
             return refuse("--requests must be at least 1".to_owned());

@@ -101,6 +101,7 @@ async fn run_phases(
         warmup: Duration::ZERO,
         until: Until::Operations(arguments.keys),
         rate: None,
+        is_watched: false,
     };
     let mut loaded: Option<Measured> = None;
     if arguments.load {
@@ -123,6 +124,7 @@ async fn run_phases(
                 .requests
                 .map_or_else(|| Until::Elapsed(arguments.measured_time()), Until::Operations),
             rate: arguments.rate,
+            is_watched: arguments.watchers > 0,
         }
     };
     let measured = drive(arguments, servers, values, phase, &mut interrupt).await?;
@@ -162,6 +164,7 @@ pub(crate) mod tests {
             (&["--rate", "0"], "--rate"),
             (&["--rate", "inf"], "--rate"),
             (&["--requests", "0"], "--requests"),
+            (&["--watchers", "1", "--workload", "get"], "--watchers"),
             (&["--duration", "0s"], "--duration"),
             (&["--etcd-channels", "65"], "--etcd-channels"),
             (&["--value-bytes", "99999999"], "--value-bytes"),

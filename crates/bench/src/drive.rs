@@ -14,6 +14,7 @@ use crate::drivers::{AnyClient, Client, Failure, Servers, connect};
 use crate::pace::Pacer;
 use crate::progress::Progress;
 use crate::record::Recorder;
+use crate::watchers::{Events, Watchers};
 use crate::workload::{Operation, Operations, Values};
 
 /// The pause of a lane between failed attempts to connect.
@@ -36,6 +37,7 @@ pub(crate) struct Phase {
     pub(crate) warmup: Duration,
     pub(crate) until: Until,
     pub(crate) rate: Option<f64>,
+    pub(crate) is_watched: bool,
 }
 
 /// The result of a phase.
@@ -51,6 +53,8 @@ pub(crate) struct Measured {
     pub(crate) own_cpu_us: Option<f64>,
     /// The messages of the first failures.
     pub(crate) examples: Vec<String>,
+    /// What the watchers got.
+    pub(crate) events: Option<Events>,
 }
 
 /// The state of a phase, which all lanes share.
@@ -60,6 +64,7 @@ struct Run {
     recorder: RefCell<Recorder>,
     examples: RefCell<Vec<String>>,
     pacer: Option<Pacer>,
+    watchers: Option<Watchers>,
     /// The remaining operations of the measurement. The phase ends after the last one.
     remaining: Cell<u64>,
     measuring: Cell<bool>,
@@ -141,8 +146,13 @@ async fn run_lane(run: Rc<Run>, values: Rc<Values>, mut client: impl Client) {
             }
             continue;
         }
+        let watched =
+            run.watchers.as_ref().map(|watchers| watchers.expect(&ticket.operation, &values));
         let started = Instant::now();
         let result = client.exchange(&ticket.operation, &values).await;
+        if let (Some(put), Ok(())) = (watched, &result) {
+            put.acknowledge(ticket.measured);
+        }
         run.record(&ticket, started, result);
     }
 }
@@ -160,6 +170,8 @@ pub(crate) async fn drive(
 ) -> anyhow::Result<Measured> {
     // All lanes connect first, so that no operation is due before it can be sent.
     let clients = connect(arguments, servers, arguments.connections).await?;
+    let watchers =
+        if phase.is_watched { Some(Watchers::start(arguments, servers).await?) } else { None };
     let costs = CostSources::new(arguments, servers);
     let mut before = costs.sample().await?;
     let mut own_before = own_cpu_us();
@@ -168,6 +180,7 @@ pub(crate) async fn drive(
         recorder: RefCell::new(Recorder::new()?),
         examples: RefCell::default(),
         pacer: phase.rate.map(Pacer::new),
+        watchers,
         remaining: Cell::new(match phase.until {
             Until::Operations(operations) => operations,
             Until::Elapsed(_) => u64::MAX,
@@ -226,8 +239,13 @@ pub(crate) async fn drive(
     let cost = costs.sample().await?.since(&before);
     progress.finish();
     let run = Rc::into_inner(run).context("a lane is still running")?;
+    let (mut recorder, mut events) = (run.recorder.into_inner(), None);
+    if let Some(watchers) = run.watchers {
+        events = Some(watchers.finish(started, arguments.timeout, &mut recorder).await?);
+    }
     Ok(Measured {
-        recorder: run.recorder.into_inner(),
+        recorder,
+        events,
         elapsed,
         interrupted,
         cost,

@@ -32,8 +32,9 @@ mod pace;
 mod progress;
 mod record;
 mod report;
+mod watchers;
 mod workload;
 
 pub use arguments::{Arguments, Distribution, Output, TargetKind, UsageError, Workload};
 pub use command::{execute, execute_with};
-pub use report::{Latency, Report, ServerCost};
+pub use report::{Latency, Report, ServerCost, Watched};

@@ -25,10 +25,15 @@ pub(crate) struct Recorder {
     pub(crate) errors: BTreeMap<ErrorCode, u64>,
 }
 
+/// An empty histogram of nanoseconds.
+pub(crate) fn histogram() -> anyhow::Result<Histogram<u64>> {
+    Ok(Histogram::new_with_bounds(1, LATENCY_NS_MAX, SIGNIFICANT_DIGITS)?)
+}
+
 impl Recorder {
     /// Creates an empty record.
     pub(crate) fn new() -> anyhow::Result<Self> {
-        let empty = Histogram::new_with_bounds(1, LATENCY_NS_MAX, SIGNIFICANT_DIGITS)?;
+        let empty = histogram()?;
         Ok(Self { histograms: Kind::ALL.map(|_| empty.clone()), errors: BTreeMap::new() })
     }
 

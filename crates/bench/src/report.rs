@@ -156,6 +156,9 @@ pub struct Report {
     pub transfer_latency: Option<Latency>,
     /// The costs of the servers.
     pub server: ServerCost,
+    /// With `--watchers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watched: Option<Watched>,
     /// The CPU time of the load generator per operation, in microseconds.
     pub generator_cpu_us_per_operation: Option<f64>,
     /// The messages of the first errors.
@@ -163,6 +166,17 @@ pub struct Report {
     /// If keys of the run could not be removed: the reason, and how to remove them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys_left: Option<String>,
+}
+
+/// What the watchers got.
+#[derive(Clone, Debug, Serialize)]
+pub struct Watched {
+    /// Their number.
+    pub watchers: u64,
+    /// Of all watchers, until the last event has come.
+    pub events_per_second: f64,
+    /// From the acknowledgement of a put to its event. An event that comes first has none.
+    pub delay: Option<Latency>,
 }
 
 impl Report {
@@ -207,6 +221,11 @@ impl Report {
             delete_latency,
             increment_latency,
             transfer_latency,
+            watched: measured.events.map(|events| Watched {
+                watchers: arguments.watchers,
+                events_per_second: round(events.delays.len() as f64 / events.elapsed.as_secs_f64()),
+                delay: Latency::of(&events.delays),
+            }),
             server: ServerCost::of(&measured.cost, operations, seconds),
             generator_cpu_us_per_operation: measured
                 .own_cpu_us
@@ -250,6 +269,9 @@ impl fmt::Display for Report {
             "{:>12.0} operations/s   {} operations in {:.2} s",
             self.operations_per_second, self.operations, self.seconds
         )?;
+        if let Some(Watched { watchers, events_per_second, .. }) = &self.watched {
+            writeln!(f, "{events_per_second:>12.0} events/s       {watchers} watchers")?;
+        }
         let rows = [
             ("put", &self.put_latency),
             ("get", &self.get_latency),
@@ -257,6 +279,7 @@ impl fmt::Display for Report {
             ("delete", &self.delete_latency),
             ("increment", &self.increment_latency),
             ("transfer", &self.transfer_latency),
+            ("event", &self.watched.as_ref().and_then(|watched| watched.delay.clone())),
         ];
         if rows.iter().any(|(_, latency)| latency.is_some()) {
             writeln!(

@@ -16,6 +16,7 @@ mod kv;
 mod library;
 mod lock;
 mod logs;
+mod messages;
 mod monitoring;
 mod offline;
 mod reference;

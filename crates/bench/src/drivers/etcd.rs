@@ -1,4 +1,4 @@
-//! The driver for etcd over gRPC. It uses `Put`, linearizable `Range`, `DeleteRange` and `Txn` of `etcdserverpb.KV`.
+//! The driver for etcd over gRPC. It uses `Put`, linearizable `Range`, `DeleteRange` and `Txn` of `etcdserverpb.KV`, and `Watch`.
 //!
 //! The messages are defined here, with the field numbers of etcd's `rpc.proto` and `kv.proto`, but only with the fields that are
 //! needed. Protobuf ignores the other fields of responses.
@@ -91,6 +91,60 @@ struct KeyValue {
     key: Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     value: Bytes,
+}
+
+/// Creates a watch.
+#[derive(Clone, PartialEq, Message)]
+struct WatchRequest {
+    #[prost(message, required, tag = "1")]
+    create: WatchedRange,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchedRange {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    range_end: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchResponse {
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<WatchEvent>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchEvent {
+    #[prost(message, required, tag = "2")]
+    kv: KeyValue,
+}
+
+/// Watches a prefix of text until it fails. Reports when it has begun, and then each key and value.
+pub(crate) async fn watch(
+    channel: Channel,
+    prefix: &[u8],
+    begun: impl FnOnce(),
+    mut take: impl FnMut(&[u8], &[u8]),
+) -> anyhow::Result<()> {
+    let request = Request::new(WatchRequest {
+        create: WatchedRange { key: prefix.to_vec(), range_end: [prefix, b"\xff"].concat() },
+    });
+    let (mut grpc, path) = (
+        Grpc::new(channel).max_decoding_message_size(usize::MAX),
+        PathAndQuery::from_static("/etcdserverpb.Watch/Watch"),
+    );
+    grpc.ready().await?;
+    let mut responses = grpc
+        .server_streaming(request, path, ProstCodec::<_, WatchResponse>::default())
+        .await?
+        .into_inner();
+    responses.message().await?;
+    begun();
+    while let Some(response) = responses.message().await? {
+        response.events.iter().for_each(|event| take(&event.kv.key, &event.kv.value));
+    }
+    anyhow::bail!("the server has ended it")
 }
 
 /// Opens the shared connections.

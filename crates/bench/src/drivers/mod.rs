@@ -2,7 +2,7 @@
 
 mod connect;
 pub(crate) mod endpoint;
-mod etcd;
+pub(crate) mod etcd;
 mod http;
 mod resp;
 mod routed;

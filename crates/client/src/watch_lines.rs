@@ -137,18 +137,25 @@ impl WatchLines {
                 }
                 None if !batch.changes.is_empty() => break,
                 None => {
+                    if self.is_relayed
+                        && self.long_line.is_none()
+                        && events.line_bytes() > BATCH_BYTES
+                    {
+                        let Ok(Ok(permit)) =
+                            tokio::time::timeout(SILENCE_MAX / 2, LONG_LINES.acquire()).await
+                        else {
+                            return WatchBatch::end(Refusal::new(
+                                Code::Unavailable,
+                                "too many watchers of this router are taking large values",
+                            ));
+                        };
+                        self.long_line = Some(permit);
+                    }
                     let silent_at =
                         *self.silent_at.get_or_insert_with(|| Instant::now() + SILENCE_MAX);
-                    let receive = async {
-                        if self.is_relayed
-                            && self.long_line.is_none()
-                            && events.line_bytes() > BATCH_BYTES
-                        {
-                            self.long_line = Some(LONG_LINES.acquire().await?);
-                        }
-                        events.receive(self.line_bytes_max).await
-                    };
-                    let received = tokio::time::timeout_at(silent_at, receive).await;
+                    let received =
+                        tokio::time::timeout_at(silent_at, events.receive(self.line_bytes_max))
+                            .await;
                     self.silent_at = None;
                     let received =
                         received.unwrap_or_else(|_| Err("it has sent nothing for 8 s".into()));

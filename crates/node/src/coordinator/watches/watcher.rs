@@ -139,9 +139,19 @@ impl Watcher {
         let may = if self.is_opening() {
             self.reads < CHECKS_MAX
         } else {
-            self.host == Host::Waits && self.reads < READS_MAX
+            self.host == Host::Waits && self.reads < READS_MAX && self.takes_page()
         };
         may && !self.unread.is_empty() && self.end.is_none()
+    }
+
+    /// A slow client holds what it has read by itself: about one page, or one large value.
+    fn takes_page(&self) -> bool {
+        let own = self
+            .queue
+            .iter()
+            .filter(|queued| !queued.is_from_feed)
+            .map(|queued| queued.change.bytes());
+        self.host != Host::Sends && own.sum::<usize>() <= 4 * BATCH_BYTES
     }
 
     pub(super) fn next_read(&mut self, page_bytes: u64) -> Option<(usize, HistoryRead)> {
@@ -183,15 +193,7 @@ impl Watcher {
         held: &Held,
     ) {
         self.reads -= 1;
-        // A slow client holds what it has read by itself: about one page, or one large value.
-        let own = self
-            .queue
-            .iter()
-            .filter(|queued| !queued.is_from_feed)
-            .map(|queued| queued.change.bytes());
-        if !page.changes.is_empty()
-            && (self.host == Host::Sends || own.sum::<usize>() > 4 * BATCH_BYTES)
-        {
+        if !page.changes.is_empty() && !self.takes_page() {
             return self.unread.push_back(shard);
         }
         let Some(Lane::Behind { copied: was_copied, confirmed: before, .. }) =

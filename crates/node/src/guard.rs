@@ -55,6 +55,10 @@ pub enum NodeGuard {
     TokensWaitForChanges,
     /// A watcher whose changes were trimmed is told so.
     TrimmedHistoryIsGone,
+    /// A cut counts only if no shard has committed anything since its hold began.
+    CutsNeedTheirHold,
+    /// A cut has the parts of committed transactions that were still locked.
+    CutsHaveLateParts,
 }
 
 /// Which guards are in place.

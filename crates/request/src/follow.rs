@@ -2,7 +2,7 @@
 
 use ringfort_types::ShardId;
 
-use crate::{HistoryRead, StreamRead};
+use crate::{CutRead, HistoryRead, StreamRead};
 
 /// A read that may wait. Its answer is a [`Done::Encoded`](crate::Done::Encoded). It does not count among the requests of a worker.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -14,7 +14,7 @@ pub struct Follow {
     #[prost(uint64, tag = 2)]
     pub wait_ms: u64,
     /// `None`: it only waits for the feature level.
-    #[prost(oneof = "Followed", tags = "3, 4")]
+    #[prost(oneof = "Followed", tags = "3, 4, 5")]
     pub what: Option<Followed>,
 }
 
@@ -27,6 +27,9 @@ pub enum Followed {
     /// The answer is [`Messages`](crate::Messages).
     #[prost(message, tag = 4)]
     Stream(StreamRead),
+    /// The answer is a [`ShardState`](crate::ShardState).
+    #[prost(message, tag = 5)]
+    Cut(CutRead),
 }
 
 impl Follow {

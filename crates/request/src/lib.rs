@@ -10,6 +10,7 @@
 //! others, `ringfort_proto` has the encodings between nodes, and `ringfort_replica` those in the log.
 
 mod code;
+mod cut;
 mod follow;
 mod history;
 mod messages;
@@ -26,6 +27,7 @@ mod txn;
 mod watch;
 
 pub use code::Code;
+pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardState};
 pub use follow::{Follow, Followed};
 pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
 pub use messages::{

@@ -20,6 +20,8 @@ pub enum KeyRequest {
     DeleteRange(DeleteRange),
     /// A read that may wait.
     Follow(Box<Follow>),
+    /// Takes a [cut](ringfort_request::Cut), which is the encoded answer.
+    Cut,
 }
 
 impl KeyRequest {
@@ -27,7 +29,7 @@ impl KeyRequest {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Self::Get(_) | Self::List(_) | Self::Follow(_) => false,
+            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut => false,
             Self::Write(_) | Self::DeleteRange(_) => true,
             Self::Txn(txn) => txn.operations.iter().any(Operation::is_write),
             Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
@@ -36,7 +38,7 @@ impl KeyRequest {
 
     pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
-            Self::Get(_) | Self::List(_) | Self::Follow(_) => None,
+            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut => None,
             Self::Write(Write { identity, .. })
             | Self::Batch(Batch { identity, .. })
             | Self::Txn(Batch { identity, .. })
@@ -50,6 +52,7 @@ impl KeyRequest {
             (
                 Self::Txn(_)
                 | Self::Follow(_)
+                | Self::Cut
                 | Self::DeleteRange(_)
                 | Self::List(List { reverse: true, .. }),
                 _,
@@ -62,7 +65,9 @@ impl KeyRequest {
 
     pub(super) fn operations(&self) -> &[Operation] {
         match self {
-            Self::Get(_) | Self::List(_) | Self::DeleteRange(_) | Self::Follow(_) => &[],
+            Self::Get(_) | Self::List(_) | Self::DeleteRange(_) | Self::Follow(_) | Self::Cut => {
+                &[]
+            }
             Self::Write(write) => std::slice::from_ref(&write.operation),
             Self::Batch(batch) | Self::Txn(batch) => &batch.operations,
         }
@@ -112,7 +117,10 @@ impl Layout {
                 return follow.what.is_some().then(|| self.worker_of(follow.shard_id()));
             }
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
-            KeyRequest::Batch(_) | KeyRequest::List(_) | KeyRequest::DeleteRange(_) => return None,
+            KeyRequest::Batch(_)
+            | KeyRequest::List(_)
+            | KeyRequest::DeleteRange(_)
+            | KeyRequest::Cut => return None,
         };
         Some(self.worker_of(self.shard_of(key)))
     }

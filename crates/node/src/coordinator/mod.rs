@@ -7,6 +7,7 @@
 //! | a watch | the worker of the client's connection | [`watches`] |
 //! | a transaction | the worker that leads its home | [`transactions`] |
 //! | the delete of a range | the same | [`range_deletes`] |
+//! | a cut | the worker that took the request | [`cuts`] |
 //! | a wait for the feature level, after the check of the [session](sessions) | the same | [`levels`] |
 //! | a pass of eviction | the first worker | [`eviction`] |
 //! | a wait for the catalog or for other nodes | the first worker | [`waits`] |
@@ -20,6 +21,7 @@
 //! # Left out
 //! Other nodes, except for streams: a worker forwards its part to the leaders of its shards. A request for one shard passes through without an allocation.
 
+mod cuts;
 mod eviction;
 mod layout;
 mod levels;
@@ -40,8 +42,9 @@ use ringfort_request::{
     Batch, Code, Context, Done, Refusal, Request, RequestResult, Response, StreamEvent, TxnRequest,
     TxnStep,
 };
-use ringfort_types::{ClusterId, Monotonic};
+use ringfort_types::{ClusterId, Monotonic, ShardId};
 
+use cuts::Cuts;
 pub use eviction::Shortage;
 use eviction::{Action, Orders, Passes};
 pub use layout::{KeyRequest, Layout};
@@ -113,6 +116,7 @@ enum Purpose {
     RangeDelete(Step),
     Txn(Sent),
     Watch(watches::Sent),
+    Cut(ShardId),
 }
 
 /// The coordinator of one worker.
@@ -124,6 +128,7 @@ pub(crate) struct Coordinator<W> {
     streams: Streams,
     range_deletes: RangeDeletes<W>,
     transactions: Transactions,
+    cuts: Cuts<W>,
     pub(crate) hub: Hub,
     /// The split requests of the coordinator itself, by their numbers.
     purposes: BTreeMap<u64, Purpose>,
@@ -151,6 +156,7 @@ impl<W: Waiter> Coordinator<W> {
             streams: Streams::new(config),
             range_deletes: RangeDeletes::new(layout),
             transactions: Transactions::new(layout, config),
+            cuts: Cuts::new(config),
             hub: Hub::new(layout, config, cluster),
             purposes: BTreeMap::new(),
             cluster,
@@ -199,6 +205,10 @@ impl<W: Waiter> Coordinator<W> {
             }
             Some(Purpose::Txn(sent)) => self.transactions.handle_result(sent, result),
             Some(Purpose::Watch(sent)) => self.hub.handle_result(now, sent, result),
+            Some(Purpose::Cut(shard)) => {
+                let answer = self.cuts.handle_result(now, shard, result);
+                self.effects.extend(answer.map(|(waiter, cut)| Effect::Response(waiter, cut)));
+            }
             Some(Purpose::RangeDelete(step)) => {
                 let answer = self.range_deletes.handle_result(now, step, result);
                 self.effects.extend(answer.map(|(waiter, whole)| Effect::Response(waiter, whole)));
@@ -258,12 +268,13 @@ impl<W: Waiter> Coordinator<W> {
             || self.range_deletes.has_requests()
             || self.transactions.has_work()
             || self.hub.has_work()
+            || self.cuts.has_requests()
     }
 
     /// When a turn is needed although no input arrives.
     pub(crate) fn turn_due(&self) -> Option<Monotonic> {
         let pass = self.passes.as_ref().and_then(Passes::due);
-        [pass, self.levels.due(), self.waits.due()].into_iter().flatten().min()
+        [pass, self.cuts.due(), self.levels.due(), self.waits.due()].into_iter().flatten().min()
     }
 
     /// Does what is due. Runs after the worker's turn. If the host measures at once, the worker then applies nothing between its survey and
@@ -298,6 +309,16 @@ impl<W: Waiter> Coordinator<W> {
                 W::internal(),
             );
             self.purposes.insert(self.split.last(), Purpose::Watch(sent));
+        }
+        while let Some((shard, context, request)) = self.cuts.poll_request(now) {
+            self.scatter(
+                now,
+                worker,
+                &context,
+                Split::single(self.layout, shard, request),
+                W::internal(),
+            );
+            self.purposes.insert(self.split.last(), Purpose::Cut(shard));
         }
         self.effects.extend(self.hub.take_woken().map(Effect::Watch));
     }
@@ -358,6 +379,7 @@ impl<W: Waiter> Coordinator<W> {
             KeyRequest::DeleteRange(delete) => {
                 return self.range_deletes.begin(context, delete, waiter).err().map(Err);
             }
+            KeyRequest::Cut => return self.cuts.begin(now, context, waiter).err().map(Err),
             KeyRequest::List(list) => {
                 self.scatter(now, worker, context, Split::of_list(self.layout, &list), waiter());
                 return None;

@@ -68,6 +68,11 @@ impl<W> Default for Follows<W> {
 }
 
 impl<W> Follows<W> {
+    /// Something was read from the disk, for which reads may wait.
+    pub(super) fn handle_fetched(&mut self) {
+        self.polled.extend(self.waiting.keys().filter(|group| !self.quiet.contains_key(group)));
+    }
+
     #[inline]
     pub(super) fn handle_polled(&mut self, group: GroupId) {
         if self.waiting.contains_key(&group) {
@@ -90,7 +95,7 @@ pub(super) fn serve<W>(
     };
     let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
     let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
-    let attempt = Attempt { asked: now, may_wait: true, keep, fetching: None };
+    let attempt = Attempt { asked: now, may_wait: true, keep, fetching: None, needs_poll: false };
     let waits_until = now + left.min(Duration::from_millis(follow.wait_ms));
     let mut read = Read { what, attempt, waits_until, deadline: now + left, seen: None };
     let result = try_read(worker, now, group, &mut read);
@@ -199,16 +204,14 @@ fn try_read<W>(
         Some((
             replica.follow(engine, now, &mut read.what, &mut read.attempt),
             replica.news(&read.what),
-            replica.has_queued(),
         ))
     });
-    let (attempted, news, has_queued) = match tried {
+    let (attempted, news) = match tried {
         Ok(Some(tried)) => tried,
         Ok(None) => return Some(Err(Refusal::new(Code::Unavailable, NO_LEADER))),
         Err(refusal) => return Some(Err(refusal)),
     };
-    // A queue that is held back for batching has its own timer.
-    if has_queued && worker.replicas.get(group).is_ok_and(|open| !open.held) {
+    if std::mem::take(&mut read.attempt.needs_poll) {
         worker.replicas.mark_dirty(group);
     }
     match attempted {

@@ -123,6 +123,7 @@ impl<W> Worker<W> {
         self.now = self.now.max(now);
         if std::mem::take(&mut self.fetches.due) {
             self.poll_fetched(now);
+            self.requests.follows.handle_fetched();
         }
         let holds = self.holds();
         self.poll_groups(holds, &mut out);

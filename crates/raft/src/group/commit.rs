@@ -1,15 +1,33 @@
 //! Commit: an entry is committed when a quorum has it durably and it belongs to the leader's own
 //! term (dissertation, section 3.6.2).
 
-use ringfort_types::Index;
+use ringfort_types::{Index, Monotonic};
 
 use super::{Group, State};
 use crate::guard::Guard;
 use crate::quorum::quorum_value;
 
 impl Group {
+    /// Keeps a leader from committing until a time, or until the next call. To the protocol, that is a late acknowledgement.
+    pub fn hold_commit(&mut self, now: Monotonic, until: Monotonic) {
+        self.advance(now);
+        let State::Leader(leader) = &mut self.state else { return };
+        leader.held_until = Some(until);
+        self.expire_hold();
+    }
+
+    pub(super) fn expire_hold(&mut self) {
+        let State::Leader(leader) = &mut self.state else { return };
+        if leader.held_until.take_if(|until| *until <= self.now).is_some() {
+            self.advance_commit();
+        }
+    }
+
     /// Commits the entries that a quorum has, if this replica is leader.
     pub(super) fn advance_commit(&mut self) {
+        if matches!(&self.state, State::Leader(leader) if leader.held_until > Some(self.now)) {
+            return;
+        }
         let Some(index) = self.quorum_index() else { return };
         if index <= self.commit {
             return;

@@ -44,6 +44,8 @@ pub(super) struct Leader {
     pub(super) busy: Monotonic,
     /// The index of the membership change that this leader began.
     pub(super) change_begun: Option<Index>,
+    /// It commits nothing before this time.
+    pub(super) held_until: Option<Monotonic>,
 }
 
 impl Leader {
@@ -101,6 +103,7 @@ impl Group {
             uncommitted_bytes: self.log.bytes_between(self.commit, last),
             busy: self.now,
             change_begun: None,
+            held_until: None,
         };
         self.leave_state(State::Leader(Box::new(leader)));
         self.leader = Some(self.config.replica);
@@ -201,6 +204,7 @@ impl Group {
             self.counters.lost_quorum += 1;
             return self.step_down();
         }
+        self.expire_hold();
         self.expire_transfer();
         self.resend_lost();
         let State::Leader(leader) = &self.state else { return };

@@ -9,9 +9,9 @@ use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
 use crate::fetch::Fetcher;
-use crate::layout;
 use crate::machine::MachineError;
 use crate::read::ListQuery;
+use crate::{ProbeOutcome, layout};
 
 /// A read that has been fetched for this long waits for the disk, because the cache may be too small for it.
 const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
@@ -29,6 +29,8 @@ pub struct Attempt {
     pub keep: Option<Duration>,
     /// Since when it waits for the disk.
     pub fetching: Option<Monotonic>,
+    /// An attempt has queued a command or a probe, or ended a hold. The caller polls the replica, and clears this.
+    pub needs_poll: bool,
 }
 
 /// The end of an attempt.
@@ -68,11 +70,12 @@ impl Replica {
         attempt: &mut Attempt,
     ) -> Result<Attempted, MachineError> {
         if !self.is_current(now, attempt.asked) {
-            self.probe(now);
+            attempt.needs_poll |= self.probe(now) == ProbeOutcome::Sent;
             return Ok(Attempted::Later);
         }
         let attempted = match what {
             Followed::History(read) => self.read_history(engine, now, read, attempt)?,
+            Followed::Cut(read) => self.read_for_cut(now, read, attempt),
             Followed::Stream(read) => self.read_stream(engine, now, read, attempt)?,
         };
         attempt.fetching = attempt.fetching.filter(|_| attempted == Attempted::Later);
@@ -83,7 +86,7 @@ impl Replica {
     #[must_use]
     pub fn news(&self, what: &Followed) -> u64 {
         match what {
-            Followed::History(_) => self.machine.history().end,
+            Followed::History(_) | Followed::Cut(_) => self.machine.history().end,
             Followed::Stream(read) => self.machine.stream_changes.of(&read.name),
         }
     }

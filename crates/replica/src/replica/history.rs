@@ -43,7 +43,7 @@ impl Replica {
         attempt: &mut Attempt,
     ) -> Result<Attempted, MachineError> {
         if let Some(keep) = attempt.keep.take() {
-            self.keep_recording(now, read, keep);
+            attempt.needs_poll |= self.keep_recording(now, read, keep);
         }
         let extent = self.machine.history();
         let mut page = HistoryPage {
@@ -193,13 +193,14 @@ impl Replica {
         Ok(true)
     }
 
-    /// Queues a command unless the selectors of a read are recorded for at least this time.
-    fn keep_recording(&mut self, now: Monotonic, read: &HistoryRead, keep: Duration) {
-        if self.machine.recording.lacks(
+    /// Queues a command unless the selectors of a read are recorded for at least this time. Returns whether it did.
+    fn keep_recording(&mut self, now: Monotonic, read: &HistoryRead, keep: Duration) -> bool {
+        let lacks = self.machine.recording.lacks(
             &read.selectors,
             read.is_feed,
             self.clock.now(now).advanced_by(keep + SLACK),
-        ) {
+        );
+        if lacks {
             let selectors = read.selectors.iter().map(Selector::shortened).collect();
             self.raise_level(FeatureLevel::STREAMS);
             self.queue.record(&Record {
@@ -209,6 +210,7 @@ impl Replica {
             });
             self.tickets.push_back(None);
         }
+        lacks
     }
 
     /// Whether an operation may add a record to the history.

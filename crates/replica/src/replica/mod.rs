@@ -49,6 +49,7 @@ pub use submitted::Submitted;
 
 mod clock;
 mod command_memory;
+mod cut;
 mod deferred;
 mod effects;
 mod eviction;

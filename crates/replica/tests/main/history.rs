@@ -67,6 +67,7 @@ fn a_watch_does_not_begin_with_a_selector_that_the_next_entry_ends() {
             may_wait: false,
             keep: Some(Duration::from_secs(1)),
             fetching: None,
+            needs_poll: false,
         };
         let answer = (0..3).find_map(|_| {
             let attempted =

@@ -19,6 +19,7 @@ use super::Run;
 use super::calls;
 pub(super) use super::calls::shard_of;
 use super::consumers::Consumers;
+use super::cuts::Cuts;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
 use super::mutants::Mutant;
@@ -120,6 +121,7 @@ pub(super) struct Clients {
     pub(super) sweeper: Sweeper,
     pub(super) watchers: Watchers,
     pub(super) consumers: Consumers,
+    pub(super) cuts: Cuts,
 }
 
 impl Clients {
@@ -144,6 +146,7 @@ impl Clients {
             sweeper: Sweeper::default(),
             watchers: Watchers::default(),
             consumers: Consumers::default(),
+            cuts: Cuts::default(),
         }
     }
 

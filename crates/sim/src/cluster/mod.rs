@@ -56,6 +56,7 @@ mod clones;
 mod consumers;
 mod copies;
 mod counters;
+mod cuts;
 mod disk_engines;
 mod disks;
 mod engine_files;
@@ -154,7 +155,7 @@ pub struct RunOptions {
     pub on_disk: bool,
     /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
     pub outages: bool,
-    /// Clients also use counters and transactions, list in reverse, delete ranges, watch, and consume a stream.
+    /// Clients also use counters and transactions, list in reverse, delete ranges, watch, consume a stream, and take cuts.
     pub counters: bool,
     /// Prints the events to standard output.
     pub trace: bool,
@@ -298,6 +299,7 @@ impl Run {
             self.choose_watch_limits();
             self.start_watchers();
             self.start_consumers();
+            self.start_cuts();
         }
         for fault in Fault::ALL {
             self.plan(fault);
@@ -360,6 +362,11 @@ impl Run {
             Event::Connect(link) => self.connect(link),
             Event::Request { node, inbound } => {
                 self.arrive_request(node, inbound);
+                Ok(())
+            }
+            Event::Reply { client: cuts::CLIENT, request, reply } => self.take_cut(request, reply),
+            Event::Client { client: cuts::CLIENT, wake } => {
+                self.ask_for_cut(wake);
                 Ok(())
             }
             Event::Watcher(watcher) => self.wake_watcher(watcher),

@@ -52,7 +52,7 @@ impl Mutant {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
     }
 
-    /// Whether the mutant changes only transactions or watches.
+    /// Whether the mutant changes only transactions, watches or cuts.
     fn needs_counters(self) -> bool {
         use NodeGuard as G;
         let Self::WithoutNode(guard) = self else { return false };
@@ -66,6 +66,8 @@ impl Mutant {
                 | G::WatchersSkipRepeats
                 | G::TokensWaitForChanges
                 | G::TrimmedHistoryIsGone
+                | G::CutsNeedTheirHold
+                | G::CutsHaveLateParts
         )
     }
 
@@ -140,6 +142,8 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a change is sent twice", Mutant::WithoutNode(NodeGuard::WatchersSkipRepeats)),
         ("a token overtakes changes", Mutant::WithoutNode(NodeGuard::TokensWaitForChanges)),
         ("trimmed history is skipped", Mutant::WithoutNode(NodeGuard::TrimmedHistoryIsGone)),
+        ("a cut outlasts its hold", Mutant::WithoutNode(NodeGuard::CutsNeedTheirHold)),
+        ("a cut lacks its late parts", Mutant::WithoutNode(NodeGuard::CutsHaveLateParts)),
     ]
 }
 

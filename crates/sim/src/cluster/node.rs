@@ -372,6 +372,12 @@ impl ClusterNode {
         self.owner_of(group).group_status(group).map(|status| status.applied)
     }
 
+    /// The commit index of a shard's replica here, or 0.
+    pub(super) fn commit(&self, shard: ringfort_types::ShardId) -> u64 {
+        let group = GroupId::of_shard(shard);
+        self.owner_of(group).group_status(group).map_or(0, |status| status.commit.0)
+    }
+
     /// The index up to which the log of a group's replica here is durable.
     pub(super) fn durable(&self, group: GroupId) -> Option<Index> {
         self.owner_of(group).group_status(group).map(|status| status.durable)

@@ -92,6 +92,12 @@ counts! {
     Deliveries = "deliveries",
     /// Those of them that had been claimed before.
     Redeliveries = "redeliveries",
+    /// Cuts that were taken and compared.
+    CutsTaken = "cuts_taken",
+    /// Their holds.
+    CutAttempts = "cut_attempts",
+    /// Their late parts.
+    LateParts = "late_parts",
     /// Pages of listings.
     Pages = "pages_listed",
     /// Histories that the checker could not decide.

@@ -293,6 +293,7 @@ impl Run {
             }
         }
         self.count_intake(intake, out.taken.0, out.taken.1);
+        self.note_commits(node);
         if let Err(stopped) = result {
             return self.stopped(node, &stopped);
         }

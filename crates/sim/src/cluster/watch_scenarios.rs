@@ -58,3 +58,22 @@ fn quiet_watchers_get_progress_and_wake_no_shard() {
     assert!(run.totals.of(Count::WatchesResumed) > 0);
     run.check();
 }
+
+#[test]
+fn a_read_that_waits_for_a_majority_takes_no_turns() {
+    let mut run = usual_cluster(1, 3, 1, |formed| formed);
+    run.until(Run::has_detectors);
+    run.start_watchers();
+    run.pass(5 * SECOND);
+    let leads = |node: &usize| run.machines[*node].process.as_ref().unwrap().shards()[0].leads;
+    let leader = (0..3).find(leads).unwrap();
+    (0..3).filter(|node| *node != leader).for_each(|node| run.power_off(node));
+    let before = run.totals.of(Count::Events);
+    run.pass(3 * SECOND);
+    // A worker that spins takes 60,000 turns a second.
+    assert!(
+        run.totals.of(Count::Events) - before < 10_000,
+        "{}",
+        run.totals.of(Count::Events) - before
+    );
+}

@@ -222,6 +222,7 @@ impl Run {
             (watcher.watch.from == WatchFrom::Now && batch.token.is_some()).then_some(Line::Begun),
         );
         for change in &batch.changes {
+            self.clients.cuts.note_change(change);
             let value = matches!(change.kind(), ChangeKind::Put | ChangeKind::Message)
                 .then(|| calls::name_of(&change.value));
             lines.push(Line::Change(

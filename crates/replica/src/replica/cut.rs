@@ -1,0 +1,41 @@
+//! The steps of a cut at a leader.
+
+use std::time::Duration;
+
+use ringfort_request::{CutRead, HOLD_MAX, ShardState};
+use ringfort_types::Monotonic;
+
+use super::Replica;
+use super::follow::{Attempt, Attempted};
+
+impl Replica {
+    /// Its leadership is confirmed.
+    pub(super) fn read_for_cut(
+        &mut self,
+        now: Monotonic,
+        read: &CutRead,
+        attempt: &mut Attempt,
+    ) -> Attempted {
+        // The end of a hold may commit more, so the index is taken before.
+        let (index, position, time_ms) =
+            (self.raft.commit(), self.machine.history().end, self.machine.time().0);
+        let mut state = ShardState { index: index.0, position, time_ms, ..ShardState::default() };
+        let locked = || self.machine.locks.all().keys().map(ToString::to_string);
+        let Some(hold) = read.hold_us.map(Duration::from_micros) else {
+            let waits = !read.resolved.is_empty() && locked().any(|id| read.resolved.contains(&id));
+            return if waits { Attempted::Later } else { Attempted::answer(&state) };
+        };
+        self.raft.hold_commit(now, attempt.asked + hold.min(HOLD_MAX));
+        attempt.needs_poll |= self.raft.commit() != index;
+        if !hold.is_zero() {
+            if self.raft.applied() != index {
+                return Attempted::Later;
+            }
+            (state.locked, state.committed) = (
+                locked().collect(),
+                self.machine.commits.keys().map(ToString::to_string).collect(),
+            );
+        }
+        Attempted::answer(&state)
+    }
+}

@@ -55,7 +55,7 @@ pub enum NodeGuard {
     TokensWaitForChanges,
     /// A watcher whose changes were trimmed is told so.
     TrimmedHistoryIsGone,
-    /// A cut counts only if no shard has committed anything since its hold began.
+    /// The leaders hold for a cut, and it counts only if no shard has committed anything since its hold began.
     CutsNeedTheirHold,
     /// A cut has the parts of committed transactions that were still locked.
     CutsHaveLateParts,

@@ -113,6 +113,7 @@ impl<W> Cuts<W> {
         }
         let (shard, mut read) = (open.unsent.pop_front()?, CutRead::default());
         match open.round {
+            Round::Hold if !self.guards.has(NodeGuard::CutsNeedTheirHold) => read.hold_us = Some(1),
             Round::Hold => read.hold_us = u64::try_from(open.hold.as_micros()).ok(),
             Round::Release => read.hold_us = Some(0),
             Round::Resolve => read.resolved.clone_from(&open.cut.shards[shard.0 as usize].late),

@@ -142,7 +142,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a change is sent twice", Mutant::WithoutNode(NodeGuard::WatchersSkipRepeats)),
         ("a token overtakes changes", Mutant::WithoutNode(NodeGuard::TokensWaitForChanges)),
         ("trimmed history is skipped", Mutant::WithoutNode(NodeGuard::TrimmedHistoryIsGone)),
-        ("a cut outlasts its hold", Mutant::WithoutNode(NodeGuard::CutsNeedTheirHold)),
+        ("a hold ends unnoticed", Mutant::WithoutNode(NodeGuard::CutsNeedTheirHold)),
         ("a cut lacks its late parts", Mutant::WithoutNode(NodeGuard::CutsHaveLateParts)),
     ]
 }

@@ -165,7 +165,7 @@ pub struct HistoryPage {
     /// As in the next read. `None`: the copy is complete.
     #[prost(bytes = "bytes", optional, tag = 5)]
     pub copied: Option<Bytes>,
-    /// All changes that were acknowledged this long ago are at or before `end`.
+    /// All changes that were acknowledged this long ago are at or before `end`. The highest number: that is unknown.
     #[prost(uint64, tag = 6)]
     pub age_ms: u64,
     /// How long the read was at the leader. With this, the way back of the page cannot make it look younger.

@@ -94,12 +94,10 @@ impl Replica {
             return Ok(Attempted::Unchanged);
         }
         page.waited_ms = millis(now.since(attempt.asked));
-        let oldest_lock =
-            || self.locks(now, Duration::ZERO).map(|lock| lock.age).max().unwrap_or_default();
-        let age_of = |selector| {
-            self.staleness_of_range(now, &names_of(selector)).unwrap_or_else(oldest_lock)
-        };
-        page.age_ms = read.selectors.iter().map(age_of).map(millis).max().unwrap_or(0);
+        // The age of a lock from before a restart is unknown: the shard's time has stood still.
+        let age_of =
+            |selector| self.staleness_of_range(now, &names_of(selector)).map_or(u64::MAX, millis);
+        page.age_ms = read.selectors.iter().map(age_of).max().unwrap_or(0);
         Ok(Attempted::answer(&page))
     }
 

@@ -12,6 +12,7 @@ use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term};
 use crate::replica::{Host, fresh};
 use crate::sessions::{hex, records};
 use crate::support::{Bench, delete, idempotent, key, machine, put};
+use crate::transactions::prepare;
 
 #[test]
 fn the_bytes_of_history_and_streams_never_change() {
@@ -81,4 +82,25 @@ fn a_watch_does_not_begin_with_a_selector_that_the_next_entry_ends() {
     host.pass(Duration::from_secs(60));
     let second = page(&mut host, None).through;
     assert_eq!([first, second].map(|after| page(&mut host, Some(after)).is_gone), [true, false]);
+}
+
+#[test]
+fn a_lock_from_before_a_restart_has_no_known_age() {
+    let mut host = fresh();
+    host.ask(1, Some(&prepare(1, false)), &[put("a", "1")]);
+    let mut host = host.restart(Duration::from_secs(5));
+    let mut read = Followed::History(HistoryRead {
+        selectors: vec![Selector::default()],
+        is_feed: true,
+        after: Some(0),
+        ..HistoryRead::default()
+    });
+    let mut attempt =
+        Attempt { asked: host.now, may_wait: false, keep: None, fetching: None, needs_poll: false };
+    let Ok(Attempted::Answer(page)) =
+        host.replica.follow(&mut host.engine, host.now, &mut read, &mut attempt)
+    else {
+        panic!()
+    };
+    assert_eq!(<HistoryPage as prost::Message>::decode(page).unwrap().age_ms, u64::MAX);
 }

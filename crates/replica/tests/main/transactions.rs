@@ -34,7 +34,7 @@ fn expiring(name: &str) -> Operation {
     }
 }
 
-fn prepare(number: u64, waits: bool) -> TxnStep {
+pub(crate) fn prepare(number: u64, waits: bool) -> TxnStep {
     TxnStep::Prepare { id: id(number), waits }
 }
 
@@ -74,7 +74,7 @@ impl Bench {
 
 impl Host {
     /// Submits a command that waits for ten seconds at most. Returns its answer, if it has one at once.
-    fn ask(
+    pub(crate) fn ask(
         &mut self,
         ticket: u64,
         step: Option<&TxnStep>,

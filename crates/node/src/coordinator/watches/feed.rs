@@ -6,6 +6,10 @@ use ringfort_types::Monotonic;
 /// Beyond so many selectors, the closest two are joined.
 const FILTER_MAX: usize = 16;
 
+/// Nothing is missing that was acknowledged at this time. `None`: no such time is known. The age of a record does not tell: a transaction is
+/// acknowledged before it is recorded, and a shard's time stands still without a leader.
+pub(super) type Confirmed = Option<Monotonic>;
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Feed {
     /// The number of watchers that cover its shard.
@@ -18,8 +22,8 @@ pub(super) struct Feed {
     pub(super) read: Option<u64>,
     /// When the leader last answered.
     pub(super) heard: Monotonic,
-    /// It has passed on all that was acknowledged at this time.
-    pub(super) confirmed: Monotonic,
+    /// Of what it has passed on.
+    pub(super) confirmed: Confirmed,
 }
 
 impl Feed {

@@ -8,6 +8,7 @@ use ringfort_request::{
 };
 use ringfort_types::Monotonic;
 
+use super::feed::Confirmed;
 use super::{Hub, Sent, WatchId, gone, marks};
 use crate::guard::NodeGuard;
 
@@ -16,10 +17,10 @@ fn decode<M: prost::Message + Default>(result: RequestResult) -> Result<M, Refus
 }
 
 /// A page, and the time at which a reader at its `end` lacked nothing.
-fn page_of(sent: Monotonic, result: RequestResult) -> Option<(HistoryPage, Monotonic)> {
+fn page_of(sent: Monotonic, result: RequestResult) -> Option<(HistoryPage, Confirmed)> {
     let page: HistoryPage = decode(result).ok()?;
     let [waited, age] = [page.waited_ms, page.age_ms].map(|ms| ms.saturating_mul(1_000_000));
-    Some((page, Monotonic(sent.0.saturating_add(waited).saturating_sub(age))))
+    Some((page, sent.0.saturating_add(waited).checked_sub(age).map(Monotonic)))
 }
 
 impl Hub {
@@ -65,7 +66,7 @@ impl Hub {
         now: Monotonic,
         shard: usize,
         page: &HistoryPage,
-        confirmed: Monotonic,
+        confirmed: Confirmed,
     ) {
         let feed = &mut self.feeds[shard];
         let (before, was_confirmed) =
@@ -117,7 +118,7 @@ impl Hub {
         &mut self,
         shard: usize,
         position: u64,
-        confirmed: Monotonic,
+        confirmed: Confirmed,
         lapse: Option<&Change>,
     ) {
         let mut left = Vec::new();
@@ -138,7 +139,7 @@ impl Hub {
         now: Monotonic,
         id: WatchId,
         shard: usize,
-        page: Option<(HistoryPage, Monotonic)>,
+        page: Option<(HistoryPage, Confirmed)>,
     ) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
         let feed = &mut self.feeds[shard];

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ringfort_request::{Change, HistoryPage, HistoryRead, Refusal, Selector};
 use ringfort_types::Monotonic;
 
-use super::feed::Feed;
+use super::feed::{Confirmed, Feed};
 use super::held::Held;
 use super::token::Token;
 use crate::guard::{NodeGuard, NodeGuards};
@@ -43,10 +43,6 @@ pub(super) enum Host {
     IsWoken,
     Sends,
 }
-
-/// Nothing is missing that was acknowledged at this time. `None`: it has resumed, and has not caught up since. The age of a record does not tell:
-/// a transaction is acknowledged before it is recorded, and a shard's time stands still without a leader.
-type Confirmed = Option<Monotonic>;
 
 #[derive(Debug)]
 enum Lane {
@@ -189,7 +185,7 @@ impl Watcher {
         now: Monotonic,
         (shard, feed): (usize, u64),
         page: &HistoryPage,
-        confirmed: Monotonic,
+        confirmed: Confirmed,
         held: &Held,
     ) {
         self.reads -= 1;
@@ -212,7 +208,7 @@ impl Watcher {
                 },
             );
         }
-        let confirmed = if page.through == page.end { Some(confirmed) } else { before };
+        let confirmed = if page.through == page.end { confirmed.max(before) } else { before };
         let copied = page.copied.as_deref().map(Bytes::copy_from_slice);
 
         self.phase = match self.phase {
@@ -260,12 +256,12 @@ impl Watcher {
     pub(super) fn handle_change(
         &mut self,
         now: Monotonic,
-        (shard, confirmed): (usize, Monotonic),
+        (shard, confirmed): (usize, Confirmed),
         change: Arc<Change>,
         queue_max: usize,
         guards: NodeGuards,
     ) {
-        self.push(now, Queued { shard, is_from_feed: true, change, confirmed: Some(confirmed) });
+        self.push(now, Queued { shard, is_from_feed: true, change, confirmed });
         if !guards.has(NodeGuard::WatchersKeepOrder) {
             self.queue.rotate_right(1);
         }
@@ -291,11 +287,11 @@ impl Watcher {
         &mut self,
         shard: usize,
         position: u64,
-        confirmed: Monotonic,
+        confirmed: Confirmed,
         guards: NodeGuards,
     ) {
         self.shed(guards);
-        self.leave(shard, position, Some(confirmed));
+        self.leave(shard, position, confirmed);
     }
 
     /// Leaves a feed, from which it has everything up to a position.
@@ -363,7 +359,7 @@ impl Watcher {
     pub(super) fn confirmed(&self, feeds: &[Feed]) -> Confirmed {
         let of_shard = |shard: usize| match self.lanes.get(&shard) {
             Some(Lane::Behind { confirmed, .. }) => *confirmed,
-            _ => Some(feeds[shard].confirmed),
+            _ => feeds[shard].confirmed,
         };
         self.shards
             .clone()

@@ -137,6 +137,19 @@ fn an_entry_that_meets_a_lock_changes_nothing() {
 }
 
 #[test]
+fn an_eviction_that_was_proposed_before_a_lock_spares_its_key() {
+    let mut bench = Bench::new();
+    bench.run(expiring("lease"));
+    bench.step(&prepare(1, false), &[check("lease", Condition::Exists)]);
+    let due = [(b"\x01\0\0\0\0lease"[..].into(), Version(1))];
+    bench.entry(|payload| payload.expire(&due));
+    assert!(bench.value("lease").is_some());
+    bench.step(&resolve(1, None), &[]);
+    bench.entry(|payload| payload.expire(&due));
+    assert_eq!(bench.value("lease"), None);
+}
+
+#[test]
 fn a_decision_counts_only_in_its_term_and_once_for_an_identity() {
     let mut bench = Bench::new();
     let late = decide(TxnId { term: Term(0), ..id(1) });

@@ -3,14 +3,16 @@
 use std::future::Future;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
-    Limits, List, Messages, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan,
+    BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get,
+    Got, Limits, List, Messages, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan,
     SettingsUpdate, Stages, StreamRead, Watch, WatchBatch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
+use crate::backups::{BackupsView, Schedule};
 use crate::diagnostics::LocksView;
 use crate::report::ClusterReport;
 use crate::resources::Resources;
@@ -307,6 +309,25 @@ pub trait Administration: Serving {
         caller: &Caller,
         change: Change,
     ) -> impl Future<Output = Result<Receipt, Refusal>>;
+
+    /// Answers a call of a backup or a restore, whose permissions and limits are checked. For controls it only checks the origin. A router
+    /// relays such requests instead.
+    fn backup(
+        &self,
+        _context: &Context,
+        _call: BackupCall,
+    ) -> impl Future<Output = Result<Bytes, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
+    /// Returns the record of the backups, after it has set the schedule if there is one. A router relays such requests instead.
+    fn schedule(
+        &self,
+        _context: &Context,
+        _new: Option<Schedule>,
+    ) -> impl Future<Output = Result<BackupsView, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
 
     /// Signs a token for a caller.
     fn issue_token(

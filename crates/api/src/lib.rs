@@ -3,6 +3,7 @@
 
 mod access;
 mod backend;
+mod backups;
 mod consumers;
 pub mod diagnostics;
 mod grpc;
@@ -24,6 +25,7 @@ pub use backend::{
     Administration, Backend, ClusterUpdate, Keys, MetricsFormat, Observation, OperationKind,
     Serving, Stream, Watching,
 };
+pub use backups::{BackupRun, BackupsView, GoodBackup, Schedule};
 pub use grpc::{METHODS, MethodInfo, v1};
 pub use http::request::parse_txn_file;
 pub use http::{

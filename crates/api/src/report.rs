@@ -48,6 +48,9 @@ pub struct ClusterReport {
     /// How far an upgrade is. `None`: unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeView>,
+    /// The schedule of backups, and how they went. `None`: there has been neither.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<crate::BackupsView>,
 }
 
 impl ClusterReport {

@@ -40,7 +40,7 @@ pub(crate) fn selector(
         }
         (None, prefix) => bound(prefix.unwrap_or_default(), "prefix")?,
     };
-    Ok(Selector { is_channel, prefix, is_exact })
+    Ok(Selector { is_channel, prefix, is_exact, has_streams: false })
 }
 
 /// A router leaves this to the node.

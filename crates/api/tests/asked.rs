@@ -1,5 +1,7 @@
 //! The requests with which `documents.rs` compares `openapi.json`.
 
+const CALL: &str = "Content-Type: application/vnd.ringfort.backup.v1+protobuf\r\n";
+
 /// Requests that lead to every status that a route and method can answer with, besides what the backend refuses.
 pub(crate) const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ("/v1/kv/{key}", "GET", "/v1/kv/a?consistency=stale", "", ""),
@@ -177,6 +179,25 @@ pub(crate) const ASKED: &[(&str, &str, &str, &str, &str)] = &[
         "LONG",
     ),
     ("/v1/cluster/upgrade/finish", "POST", "/v1/cluster/upgrade/finish", "", "{}"),
+    ("/v1/backup", "POST", "/v1/backup", "", ""),
+    ("/v1/backup", "POST", "/v1/backup", CALL, ""),
+    ("/v1/backup", "POST", "/v1/backup", CALL, "LONG"),
+    ("/v1/backup/schedule", "GET", "/v1/backup/schedule", "", ""),
+    ("/v1/backup/schedule", "PUT", "/v1/backup/schedule", "", "{}"),
+    (
+        "/v1/backup/schedule",
+        "PUT",
+        "/v1/backup/schedule",
+        "Content-Type: application/json\r\n",
+        "{}",
+    ),
+    (
+        "/v1/backup/schedule",
+        "PUT",
+        "/v1/backup/schedule",
+        "Content-Type: application/json\r\n",
+        "LONG",
+    ),
     ("/v1/cluster/settings", "GET", "/v1/cluster/settings", "", ""),
     ("/v1/cluster/settings", "PATCH", "/v1/cluster/settings", "", "{}"),
     (

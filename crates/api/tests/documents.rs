@@ -208,6 +208,17 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
         "/" | "/livez" | "/readyz" | "/metrics" | "/openapi.json" | "/version" => {
             return Vec::new();
         }
+        "/v1/backup" => {
+            return vec![
+                Code::Internal,
+                Code::Unavailable,
+                Code::Conflict,
+                Code::HistoryGone,
+                Code::StorageFull,
+            ];
+        }
+        "/v1/backup/schedule" if method == "PUT" => return vec![Code::Unavailable, Code::Conflict],
+        "/v1/backup/schedule" => return vec![Code::Unavailable],
         "/v1/sessions" => return vec![Code::Internal, Code::Unavailable, Code::Conflict],
         _ => vec![Code::Internal, Code::Unavailable, Code::Timeout, Code::InvalidArgument],
     };

@@ -182,7 +182,7 @@ impl Fake {
             // Real nodes test what these do.
             Operation::Publish { .. } => Done::Put(self.next_version()),
             Operation::Append { .. } => Done::Appended(self.next_version().0),
-            Operation::Consume { .. } => Done::Encoded(Bytes::new()),
+            Operation::Consume { .. } | Operation::Restore { .. } => Done::Encoded(Bytes::new()),
             Operation::Check { .. } | Operation::DeleteListed { .. } => {
                 unreachable!("only nodes make it")
             }
@@ -374,6 +374,24 @@ impl Keys for Fake {
 }
 
 impl Administration for Fake {
+    async fn backup(
+        &self,
+        context: &Context,
+        _: ringfort_request::BackupCall,
+    ) -> Result<Bytes, Refusal> {
+        self.begin(context).await.map(|()| Bytes::new())
+    }
+
+    async fn schedule(
+        &self,
+        context: &Context,
+        schedule: Option<ringfort_api::Schedule>,
+    ) -> Result<ringfort_api::BackupsView, Refusal> {
+        self.begin(context)
+            .await
+            .map(|()| ringfort_api::BackupsView { schedule, ..Default::default() })
+    }
+
     async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
         self.begin(context).await?;
         let shard = |number| ShardView {

@@ -50,6 +50,13 @@ pub enum Change {
     RotateKeys,
     /// Removes a signing key, and with it its tokens.
     DeleteKey(u64),
+    /// Adds the users and roles of a backup, in place of those with the same names. `root` and one other user stay, if they exist.
+    Restore {
+        /// The accounts of the backup.
+        accounts: Box<Accounts>,
+        /// The user who restores them.
+        kept: String,
+    },
 }
 
 /// Which nodes enforce a change.
@@ -79,7 +86,9 @@ impl Accounts {
             next.keys.retain(|_, key| key.expires > now);
         }
         let bytes_max = match change {
-            Change::PutUser { .. } | Change::PutRole(..) => USERS_BYTES_MAX,
+            Change::PutUser { .. } | Change::PutRole(..) | Change::Restore { .. } => {
+                USERS_BYTES_MAX
+            }
             Change::DeleteUser(_) => USERS_BYTES_MAX.midpoint(BYTES_MAX),
             _ => BYTES_MAX,
         };
@@ -135,8 +144,26 @@ impl Accounts {
             }
             Change::RotateKeys => self.retire_keys(now, |_| true),
             Change::DeleteKey(id) => drop(self.keys.remove(id)),
+            Change::Restore { accounts, kept } => self.restore(accounts, kept, now)?,
         }
         Ok(())
+    }
+
+    fn restore(&mut self, backup: &Self, kept: &str, now: u64) -> Result<(), Refusal> {
+        for (name, role) in &backup.roles {
+            self.apply(&Change::PutRole(name.clone(), role.clone()), now)?;
+        }
+        let stays =
+            |own: &Self, name: &str| (name == ROOT || name == kept) && own.users.contains_key(name);
+        for (name, user) in &backup.users {
+            // A bar of today counts more than a user of the past.
+            if !stays(self, name) && !self.revoked.contains(name) {
+                self.put_user(name, Some(user.password.as_ref()), Some(&user.roles))?;
+            }
+        }
+        let mut barred =
+            backup.revoked.iter().filter(|name| name.starts_with(EXTERNAL) && *name != kept);
+        barred.try_for_each(|name| self.delete_user(name))
     }
 
     fn put_user(
@@ -226,6 +253,12 @@ impl fmt::Display for Change {
             }
             Self::DeleteRole(name) => write!(f, "delete role {name}"),
             Self::AddKey(key) => write!(f, "add a signing key of node {}", key.node),
+            Self::Restore { accounts, .. } => write!(
+                f,
+                "restore {} users and {} roles from a backup",
+                accounts.users.len(),
+                accounts.roles.len()
+            ),
             Self::RotateKeys => f.write_str("rotate the signing keys"),
             Self::DeleteKey(id) => write!(f, "delete signing key {id}"),
         }

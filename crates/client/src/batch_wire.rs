@@ -145,7 +145,9 @@ impl OperationRequest {
             Operation::Publish { .. } => Self { op: "publish", ..base },
             Operation::Append { .. } => Self { op: "append", ..base },
             Operation::Check { .. } => base,
-            Operation::DeleteListed { .. } | Operation::Consume { .. } => {
+            Operation::DeleteListed { .. }
+            | Operation::Restore { .. }
+            | Operation::Consume { .. } => {
                 return Err("a batch cannot have this operation".into());
             }
         })
@@ -236,6 +238,7 @@ impl generated::OperationResult {
             | Operation::PutKeepingTtl { .. }
             | Operation::Expire { .. }
             | Operation::Publish { .. }
+            | Operation::Restore { .. }
             | Operation::Consume { .. }
             | Operation::Check { .. } => Done::Put(needed()?),
             Operation::Append { .. } => Done::Appended(needed()?.0),

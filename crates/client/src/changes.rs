@@ -41,6 +41,9 @@ pub struct ClusterOverview {
     /// How far an upgrade is. `None`: the server is too old to report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<ClusterUpgrade>,
+    /// The schedule of backups and how they went, as in `GET /v1/backup/schedule`. `None`: there has been neither.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<serde_json::Value>,
 }
 
 /// The feature level of a cluster, and why it does not rise.

@@ -31,6 +31,7 @@
 mod arrivals;
 mod attempt;
 mod auth;
+mod backup;
 mod batch_wire;
 mod batches;
 mod builder;

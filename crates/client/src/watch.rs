@@ -28,7 +28,7 @@ pub struct WatchOptions(ringfort_request::Watch);
 impl WatchOptions {
     fn new(is_channel: bool, prefix: Bytes, is_exact: bool) -> Self {
         Self(ringfort_request::Watch {
-            selector: Selector { is_channel, prefix, is_exact },
+            selector: Selector { is_channel, prefix, is_exact, has_streams: false },
             from: WatchFrom::Now,
             keys_only: false,
         })

@@ -208,6 +208,7 @@ fn add(batch: &mut WatchBatch, line: &[u8]) -> Result<(), String> {
             ttl_ms,
             txn,
             value,
+            due_ms: None,
         }));
     }
     // A later version may have further types.

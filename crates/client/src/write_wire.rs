@@ -37,6 +37,7 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
         Operation::Get { .. }
         | Operation::Check { .. }
         | Operation::DeleteListed { .. }
+        | Operation::Restore { .. }
         | Operation::Consume { .. } => {
             return Err(Error::invalid("it is not a write of one key", true));
         }

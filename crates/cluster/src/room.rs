@@ -79,6 +79,12 @@ impl NodeRoom {
         self.memory.free.min(self.disk.free)
     }
 
+    /// How much data it can take in bulk. It counts as a replica does.
+    pub fn for_restore(&self) -> u64 {
+        let left = |of: Supply| of.free.saturating_sub(of.spare);
+        left(self.memory).min(left(self.disk) / 2)
+    }
+
     /// By how much the data may grow on the disk.
     pub fn free_on_disk(&self) -> u64 {
         self.disk.free

@@ -211,6 +211,7 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
         Reply::Locked { operation } => {
             Refusal { failed_op: operation, ..Refusal::not_applied(Code::Conflict, LOCKED) }
         }
+        Reply::Restoring => Refusal::not_applied(Code::Unavailable, ringfort_request::RESTORING),
         Reply::TooManyLocks => Refusal::not_applied(
             Code::Overloaded,
             "the shard has too many locks, or too many requests that wait for one",

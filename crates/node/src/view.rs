@@ -29,6 +29,18 @@ impl<'a, W> WorkerView<'a, W> {
         .collect()
     }
 
+    /// The range that a restore has closed in one of its replicas.
+    #[must_use]
+    pub fn restoring(&self) -> Option<bytes::Bytes> {
+        open_shards(self.0).find_map(|(_, replica)| replica.restoring().cloned())
+    }
+
+    /// The room of all nodes for which it is known. Only the first worker knows that of others.
+    #[must_use]
+    pub fn rooms(&self) -> std::collections::BTreeMap<NodeNumber, ringfort_cluster::NodeRoom> {
+        self.0.rooms()
+    }
+
     /// Bytes of history in its replicas.
     #[must_use]
     pub fn history_bytes(&self) -> u64 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
-    Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, Operation, Step,
+    Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, Operation, RestoreStep, Step,
 };
 use ringfort_types::limits::{BATCH_OPERATIONS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{Key, SessionId, Version};
@@ -35,6 +35,7 @@ impl From<Operation> for peer::Operation {
             }
             Operation::Append { value, .. } => What::Append(peer::Put { value, ttl_ms, condition }),
             Operation::Consume { consume, .. } => What::Consume(consume.encode_to_vec().into()),
+            Operation::Restore { step, .. } => What::Restore(step.encode_to_vec().into()),
             Operation::Check { .. } => What::Check(peer::Check { condition }),
             Operation::DeleteListed { listed, .. } => What::DeleteListed(peer::DeleteListed {
                 range: listed.range,
@@ -84,6 +85,11 @@ impl TryFrom<peer::Operation> for Operation {
                     return Err(DecodeError::invalid("operation.consume.group", "is too long"));
                 }
                 Self::Consume { key, consume: consume.into() }
+            }
+            What::Restore(wire) => {
+                let step = RestoreStep::decode_bounded(wire);
+                let step = step.ok_or(DecodeError::invalid("operation.restore", "is malformed"))?;
+                Self::Restore { key, step: step.into() }
             }
             What::Check(check) => {
                 Self::Check { key, condition: condition_of_wire(check.condition)? }

@@ -144,10 +144,12 @@ pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, D
         ));
     }
     let of_batch = |wire: peer::Operation| match wire.try_into()? {
-        Operation::DeleteListed { .. } | Operation::Consume { .. } => Err(DecodeError::invalid(
-            "operations.operations",
-            "contains the delete of a range, or a step of a consumer",
-        )),
+        Operation::DeleteListed { .. } | Operation::Restore { .. } | Operation::Consume { .. } => {
+            Err(DecodeError::invalid(
+                "operations.operations",
+                "contains the delete of a range, or a step of a consumer or a restore",
+            ))
+        }
         operation => Ok(operation),
     };
     wire.into_iter().map(of_batch).collect()

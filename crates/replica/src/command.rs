@@ -24,6 +24,7 @@
 //!            09 publish      value(v,…)
 //!            0a append       ttl  value(v,…)
 //!            0b consume      `Consume` in protobuf(v,…)
+//!            0c restore      `RestoreStep` in protobuf(v,…)
 //! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
 //!            05 value is     value(v,…)
@@ -40,7 +41,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use ringfort_request::{Condition, Consume, Identity, Operation, Step, TxnStep};
+use ringfort_request::{Condition, Consume, Identity, Operation, RestoreStep, Step, TxnStep};
 use ringfort_types::idempotency::written_otherwise;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
@@ -161,6 +162,8 @@ pub enum Action {
     DeleteListed(Box<Listed>),
     /// The key names a channel or a stream.
     Message(MessageAction),
+    /// Closes, loads or opens a range.
+    Restore(Box<RestoreStep>),
 }
 
 /// The effect of an operation on a channel or a stream.
@@ -417,6 +420,7 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::Publish { .. } => (9, false),
         Operation::Append { .. } => (10, true),
         Operation::Consume { .. } => (11, false),
+        Operation::Restore { .. } => (12, false),
     };
     let namespace = if kind < 9 { namespace } else { operation.namespace() };
     out.put_u8(kind);
@@ -434,6 +438,9 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
     }
     if let Operation::Consume { consume, .. } = operation {
         put_bytes(out, &consume.encode_to_vec());
+    }
+    if let Operation::Restore { step, .. } = operation {
+        step.encode_length_delimited(out).expect("the buffer grows");
     }
     if has_ttl {
         let ms = |ttl: Duration| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);

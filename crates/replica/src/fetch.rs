@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::{ConsumeStep, MESSAGES_MAX, Operation};
+use ringfort_request::{Change, ConsumeStep, MESSAGES_MAX, Operation};
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{
@@ -160,6 +160,19 @@ impl<'a> Fetcher<'a> {
         Some(())
     }
 
+    /// Adds what a restore replaces.
+    fn restored(&mut self, group: GroupId, changes: &[Change]) {
+        for change in changes {
+            if !change.kind().is_of_stream() {
+                self.key(group, layout::data_key(NamespaceId::default(), &change.key), false);
+            } else if let Some(stream) =
+                self.record::<Stream>(group, &layout::stream_key(&change.key))
+            {
+                self.key(group, stream.message_key(change.version, &change.key), false);
+            }
+        }
+    }
+
     /// Adds the record of a session, and then the answers to this request if they have a record of their own.
     fn session(&mut self, group: GroupId, write: &SessionWrite) {
         let key = layout::session_key(write.session, &write.principal);
@@ -233,6 +246,9 @@ pub(crate) fn fetch_entries(
                 Command::Operations(command) => {
                     if let Action::DeleteListed(listed) = &command.operations[0].action {
                         fetcher.neighbours(group, &listed.data_keys);
+                    }
+                    if let Action::Restore(step) = &command.operations[0].action {
+                        fetcher.restored(group, step.changes());
                     }
                     for each in &command.operations {
                         if let Action::Message(

@@ -37,9 +37,13 @@ pub(crate) fn decode_head(record: &mut impl Buf) -> Option<(ShardTime, u64)> {
     Some((ShardTime(record.try_get_u64_le().ok()?), record.try_get_u64_le().ok()?))
 }
 
-/// The change in a record.
-pub(crate) fn decode(mut record: Bytes, position: u64, now: ShardTime) -> Option<Change> {
-    let age = now.millis_since(decode_head(&mut record)?.0);
+/// The change in a record, with what is left of its time to live at a time, or else with its deadline.
+pub(crate) fn decode(mut record: Bytes, position: u64, now: Option<ShardTime>) -> Option<Change> {
+    let stamp = decode_head(&mut record)?.0;
     let change = Change::decode(record).ok()?;
-    Some(Change { position, ttl_ms: change.ttl_ms.map(|ttl| ttl.saturating_sub(age)), ..change })
+    let (ttl_ms, due_ms) = match now {
+        Some(now) => (change.ttl_ms.map(|ttl| ttl.saturating_sub(now.millis_since(stamp))), None),
+        None => (None, change.ttl_ms.map(|ttl| stamp.0.saturating_add(ttl).saturating_add(1))),
+    };
+    Some(Change { position, ttl_ms, due_ms, ..change })
 }

@@ -4,6 +4,7 @@
 //!   00                                        meta: revision, shard time, bytes of remembered answers
 //!   00 01                                     the group's configuration at the applied position
 //!   00 02                                     the selectors that are recorded, see `recording.rs`
+//!   00 03                                     the claim of a restore: `RestoreState` in protobuf
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
@@ -33,6 +34,8 @@ pub(crate) const META: &[u8] = &[0];
 pub(crate) const CONFIGURATION: &[u8] = &[0, 1];
 /// The key of the recorded selectors.
 pub(crate) const RECORDING: &[u8] = &[0, 2];
+/// The key of the state of restores.
+pub(crate) const RESTORE: &[u8] = &[0, 3];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
@@ -45,8 +48,10 @@ pub(crate) const LOCK: u8 = 7;
 /// First byte of the keys of commits.
 pub(crate) const COMMIT: u8 = 8;
 const HISTORY: u8 = 9;
-const STREAM: u8 = 10;
-const MESSAGE: u8 = 11;
+/// First byte of the keys of streams.
+pub(crate) const STREAM: u8 = 10;
+/// First byte of the keys of messages.
+pub(crate) const MESSAGE: u8 = 11;
 const GROUP: u8 = 12;
 
 /// Length of a data key before the client's key.
@@ -102,7 +107,7 @@ pub(crate) fn data_end_of_prefix(namespace: NamespaceId, prefix: &[u8]) -> Bytes
 }
 
 /// The header of a stored value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) version: Version,
     /// The deadline of the key, if it has one.

@@ -9,7 +9,8 @@
 use bytes::{Buf, Bytes};
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{MESSAGES_MAX, Messages};
+use ringfort_request::{GroupState, MESSAGES_MAX, Messages};
+use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{GroupId, ShardTime};
 
 use crate::layout;
@@ -85,6 +86,31 @@ impl Stream {
 }
 
 impl Group {
+    /// Its [`GroupState`], encoded.
+    pub(crate) fn state(&self, name: &Bytes) -> Bytes {
+        let ids = || self.pending.iter().map(|pending| pending.id);
+        let state = GroupState {
+            name: name.clone(),
+            cursor: self.cursor,
+            pending: ids()
+                .zip([0].into_iter().chain(ids()))
+                .map(|(id, before)| id - before)
+                .collect(),
+            deliveries: self.pending.iter().map(|pending| pending.deliveries).collect(),
+        };
+        state.encode_to_vec().into()
+    }
+
+    /// A restored group. Its leases have ended, and its deliveries have this claim.
+    pub(crate) fn of_state(state: &GroupState, claim: u64) -> Self {
+        let (cursor, mut id) = (state.cursor.min(VERSION_MAX), 0_u64);
+        let pending = state.pending.iter().zip(&state.deliveries).map_while(|(gap, deliveries)| {
+            id = id.checked_add(*gap).filter(|next| (id + 1..=cursor).contains(next))?;
+            Some(Pending { id, claim, due: 0, deliveries: VERSION_MAX.min(*deliveries) })
+        });
+        Self { cursor, pending: pending.take(MESSAGES_MAX as usize).collect() }
+    }
+
     /// The ids that a claim looks at, in order: those whose lease has ended, and then new ones.
     pub(crate) fn claimable(&self, stream: &Stream, now: ShardTime) -> impl Iterator<Item = u64> {
         let ended = self

@@ -18,8 +18,8 @@ use crate::machine::MachineError;
 pub enum ReadResult {
     /// The value, or `None` if the key does not exist.
     Found(Option<Found>),
-    /// The deadline has passed only by this replica's clock, or a transaction may have changed the
-    /// key. A linearizable read has to go through the log.
+    /// The deadline has passed only by this replica's clock, a transaction may have changed the
+    /// key, or a restore has closed it. A linearizable read has to go through the log.
     Due,
 }
 

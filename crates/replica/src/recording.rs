@@ -2,7 +2,6 @@
 //!
 //! No selector is replaced, because a token is valid only since its selector was added. If there are many, new ones get wider instead.
 
-use bytes::Bytes;
 use ringfort_request::Selector;
 use ringfort_types::ShardTime;
 
@@ -51,6 +50,10 @@ impl Recording {
         self.entries.iter().any(|entry| entry.selector.matches(is_channel, name))
     }
 
+    pub(crate) fn has_streams(&self) -> bool {
+        self.entries.iter().any(|entry| entry.selector.has_streams)
+    }
+
     /// The position behind which all changes of a selector were recorded.
     pub(crate) fn since(&self, selector: &Selector) -> Option<u64> {
         self.narrowest(selector).map(|at| self.entries[at].since)
@@ -66,7 +69,9 @@ impl Recording {
         let covering =
             self.entries.iter().enumerate().filter(|(_, entry)| entry.selector.covers(selector));
         covering
-            .max_by_key(|(_, entry)| (entry.selector.prefix.len(), entry.selector.is_exact))
+            .max_by_key(|(_, Recorded { selector, .. })| {
+                (selector.prefix.len(), selector.is_exact, !selector.has_streams)
+            })
             .map(|(at, _)| at)
     }
 
@@ -80,15 +85,14 @@ impl Recording {
     /// The selector that would be added for a reader.
     fn addition(&self, selector: &Selector) -> Option<Selector> {
         let covering = self.narrowest(selector).map(|at| &self.entries[at].selector);
-        if self.entries.len() < NARROW_MAX {
+        if self.entries.len() < NARROW_MAX || selector.has_streams {
             return (covering != Some(selector)).then(|| selector.clone());
         }
         let joined = self.entries.iter().filter_map(|entry| entry.selector.joined(selector));
         let closest = joined
             .max_by_key(|joined| joined.prefix.len())
             .filter(|_| self.entries.len() < JOINED_MAX);
-        let all =
-            Selector { is_channel: selector.is_channel, prefix: Bytes::new(), is_exact: false };
+        let all = Selector { is_channel: selector.is_channel, ..Selector::default() };
         covering.is_none().then(|| closest.unwrap_or(all))
     }
 

@@ -61,6 +61,7 @@ fn put_reply(mut out: BytesMut, reply: &Reply) -> Option<Bytes> {
         Reply::TooLarge
         | Reply::Locked { .. }
         | Reply::TooManyLocks
+        | Reply::Restoring
         | Reply::Undecided
         | Reply::Mismatch
         | Reply::SessionExpired

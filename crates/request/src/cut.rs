@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 /// No leader holds its commit index for longer.
 pub const HOLD_MAX: Duration = Duration::from_millis(100);
 
@@ -34,6 +36,29 @@ pub struct ShardState {
     /// The latest time stamp that is applied.
     #[prost(uint64, tag = 5)]
     pub time_ms: u64,
+    /// What a backup notes.
+    #[prost(message, required, tag = 6)]
+    pub figures: ShardFigures,
+}
+
+/// What a backup notes of a shard at its cut.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ShardFigures {
+    /// No key has had a higher version.
+    #[prost(uint64, tag = 1)]
+    pub revision: u64,
+    /// The number of keys.
+    #[prost(uint64, tag = 2)]
+    pub keys: u64,
+    /// Bytes of keys, values and messages.
+    #[prost(uint64, tag = 3)]
+    pub bytes: u64,
+    /// The shard's time by its leader's clock. Messages expire by it.
+    #[prost(uint64, tag = 4)]
+    pub clock_ms: u64,
+    /// The range that a restore has closed.
+    #[prost(bytes = "bytes", optional, tag = 5)]
+    pub restoring: Option<Bytes>,
 }
 
 /// One real moment.
@@ -65,6 +90,9 @@ pub struct ShardCut {
     /// The time of the shard. A key whose deadline is not later has expired, also if its removal comes behind the position.
     #[prost(uint64, tag = 5)]
     pub time_ms: u64,
+    /// What a backup notes.
+    #[prost(message, required, tag = 6)]
+    pub figures: ShardFigures,
 }
 
 impl ShardCut {

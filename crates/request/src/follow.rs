@@ -2,7 +2,7 @@
 
 use ringfort_types::ShardId;
 
-use crate::{CutRead, HistoryRead, StreamRead};
+use crate::{BackupRead, CutRead, HistoryRead, StreamRead};
 
 /// A read that may wait. Its answer is a [`Done::Encoded`](crate::Done::Encoded). It does not count among the requests of a worker.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -14,7 +14,7 @@ pub struct Follow {
     #[prost(uint64, tag = 2)]
     pub wait_ms: u64,
     /// `None`: it only waits for the feature level.
-    #[prost(oneof = "Followed", tags = "3, 4, 5")]
+    #[prost(oneof = "Followed", tags = "3, 4, 5, 6, 7")]
     pub what: Option<Followed>,
 }
 
@@ -30,6 +30,12 @@ pub enum Followed {
     /// The answer is a [`ShardState`](crate::ShardState).
     #[prost(message, tag = 5)]
     Cut(CutRead),
+    /// The answer is a [`BackupPage`](crate::BackupPage).
+    #[prost(message, tag = 6)]
+    Backup(BackupRead),
+    /// The answer is a [`RestoreState`](crate::RestoreState).
+    #[prost(message, tag = 7)]
+    Restore(()),
 }
 
 impl Follow {

@@ -17,9 +17,16 @@ pub struct Selector {
     /// The prefix is the whole name.
     #[prost(bool, tag = 3)]
     pub is_exact: bool,
+    /// It also selects all streams. Only [`Selector::BACKUP`] does.
+    #[prost(bool, tag = 4)]
+    pub has_streams: bool,
 }
 
 impl Selector {
+    /// All keys and streams.
+    pub const BACKUP: Self =
+        Self { is_channel: false, prefix: Bytes::new(), is_exact: false, has_streams: true };
+
     /// Whether it selects a name.
     #[inline]
     #[must_use]
@@ -32,7 +39,9 @@ impl Selector {
     /// Whether it selects all that another one does.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        self.matches(other.is_channel, &other.prefix) && (other.is_exact || !self.is_exact)
+        self.matches(other.is_channel, &other.prefix)
+            && (other.is_exact || !self.is_exact)
+            && (self.has_streams || !other.has_streams)
     }
 
     /// The narrowest selector that covers both. `None`: one has keys, and the other channels.
@@ -43,7 +52,7 @@ impl Selector {
         let joined = Self {
             is_channel: self.is_channel,
             prefix: self.prefix.slice(..common),
-            is_exact: false,
+            ..Self::default()
         };
         (self.is_channel == other.is_channel).then_some(joined)
     }
@@ -53,7 +62,7 @@ impl Selector {
     pub fn shortened(&self) -> Self {
         let kept = &self.prefix[..self.prefix.len().min(RECORDED_BYTES_MAX)];
         let is_exact = self.is_exact && kept.len() == self.prefix.len();
-        Self { is_channel: self.is_channel, prefix: Bytes::copy_from_slice(kept), is_exact }
+        Self { prefix: Bytes::copy_from_slice(kept), is_exact, ..*self }
     }
 }
 
@@ -72,6 +81,28 @@ pub enum ChangeKind {
     Began = 4,
     /// The shard records a selector no longer. The key is that selector, encoded. No watcher gets this.
     Lapsed = 5,
+    /// A restore has closed the range whose prefix is the key. Its watchers end.
+    Restore = 6,
+    /// A stream has this message, whose id is the version. Only backups get this and the following kinds.
+    Appended = 7,
+    /// The message with this id was deleted. Its expiry is not recorded.
+    MessageDeleted = 8,
+    /// A stream exists, and has given out the ids up to the version.
+    Stream = 9,
+    /// A stream was deleted with its groups, after its messages.
+    StreamDeleted = 10,
+    /// A stream has the [group](crate::GroupState) in the value.
+    Group = 11,
+    /// The group that the value names was deleted.
+    GroupDeleted = 12,
+}
+
+impl ChangeKind {
+    /// Whether the key of the change is the name of a stream.
+    #[must_use]
+    pub fn is_of_stream(self) -> bool {
+        self as i32 >= Self::Appended as i32
+    }
 }
 
 /// One record of the history.
@@ -98,6 +129,9 @@ pub struct Change {
     /// The whole value after the change.
     #[prost(bytes = "bytes", tag = 7)]
     pub value: Bytes,
+    /// The deadline, in the shard's time. Only backups get it.
+    #[prost(uint64, optional, tag = 8)]
+    pub due_ms: Option<u64>,
 }
 
 impl Change {
@@ -114,6 +148,16 @@ impl Change {
                 let lapsed = <Selector as prost::Message>::decode(self.key.clone()).ok();
                 lapsed.is_none_or(|lapsed| lapsed.covers(selector) || selector.covers(&lapsed))
             }
+            ChangeKind::Restore => {
+                let range = Selector { prefix: self.key.clone(), ..Selector::default() };
+                !selector.has_streams && (range.covers(selector) || selector.covers(&range))
+            }
+            ChangeKind::Appended
+            | ChangeKind::MessageDeleted
+            | ChangeKind::Stream
+            | ChangeKind::StreamDeleted
+            | ChangeKind::Group
+            | ChangeKind::GroupDeleted => selector.has_streams,
         }
     }
 

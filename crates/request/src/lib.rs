@@ -6,9 +6,11 @@
 //! Types that need no change are the released ones, exported again. The server imports them from here, so that each can get a definition
 //! of its own later.
 //!
-//! The types of history and messages are protobuf messages, because the log, the store and other nodes all get them as they are. For the
+//! The types of history, messages and backups are protobuf messages, because the log, the store and other nodes all get them as they are. For the
 //! others, `ringfort_proto` has the encodings between nodes, and `ringfort_replica` those in the log.
 
+mod backup;
+mod backup_call;
 mod code;
 mod cut;
 mod follow;
@@ -20,14 +22,20 @@ mod refusal;
 mod released;
 mod request;
 mod response;
+mod restore;
 mod stages;
 mod stream;
 mod trace;
 mod txn;
 mod watch;
 
+pub use backup::{BackupPage, BackupRead, GroupState};
+pub use backup_call::{
+    BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupStep, Controls, Description, Intent,
+    NodeCapacity, Origin, Remarks,
+};
 pub use code::Code;
-pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardState};
+pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardFigures, ShardState};
 pub use follow::{Follow, Followed};
 pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
 pub use messages::{
@@ -39,6 +47,9 @@ pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor}
 pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged};
+pub use restore::{
+    FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RESTORING, RestoreClaim, RestoreState, RestoreStep,
+};
 pub use ringfort_types::request::{
     ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got, Identity, Item,
     Limits, Principal, ReadyCheck, SettingsUpdate,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, Version};
 
-use crate::{Code, Consume, Found, ListedKeys, Refusal};
+use crate::{Code, Consume, Found, ListedKeys, Refusal, RestoreStep};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,9 +100,18 @@ pub enum Operation {
         /// What it does.
         consume: Arc<Consume>,
     },
+    /// A step of a restore. It is never a part of a batch, and its result is a [`Done::Encoded`].
+    Restore {
+        /// A key that stands for the shard. It is neither read nor changed.
+        key: Key,
+        /// What it does.
+        step: Arc<RestoreStep>,
+    },
 }
 
 impl Operation {
+    /// The namespace of the keys that stand for the shard of a restore.
+    pub const RESTORES: NamespaceId = NamespaceId(u32::MAX - 2);
     /// The namespace of the names of channels.
     pub const CHANNELS: NamespaceId = NamespaceId(u32::MAX - 1);
     /// The namespace of the names of streams.
@@ -115,6 +124,7 @@ impl Operation {
         match self {
             Self::Publish { .. } => Self::CHANNELS,
             Self::Append { .. } | Self::Consume { .. } => Self::STREAMS,
+            Self::Restore { .. } => Self::RESTORES,
             _ => NamespaceId::default(),
         }
     }
@@ -133,6 +143,7 @@ impl Operation {
             | Self::DeleteListed { key, .. }
             | Self::Publish { key, .. }
             | Self::Append { key, .. }
+            | Self::Restore { key, .. }
             | Self::Consume { key, .. } => key,
         }
     }
@@ -142,6 +153,7 @@ impl Operation {
     pub fn keys(&self) -> &[Key] {
         match self {
             Self::DeleteListed { listed, .. } => &listed.keys,
+            Self::Restore { .. } => &[],
             _ => std::slice::from_ref(self.key()),
         }
     }
@@ -154,6 +166,7 @@ impl Operation {
             | Self::DeleteListed { .. }
             | Self::Publish { .. }
             | Self::Append { .. }
+            | Self::Restore { .. }
             | Self::Consume { .. } => &Condition::Always,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
@@ -171,6 +184,7 @@ impl Operation {
             | Self::DeleteListed { .. }
             | Self::Publish { .. }
             | Self::Append { .. }
+            | Self::Restore { .. }
             | Self::Consume { .. } => None,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
@@ -190,6 +204,7 @@ impl Operation {
             | Self::Publish { value, .. }
             | Self::Append { value, .. } => Some(value),
             Self::Get { .. }
+            | Self::Restore { .. }
             | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::Increment { .. }
@@ -209,6 +224,7 @@ impl Operation {
             | Self::Append { ttl, .. } => *ttl,
             Self::Get { .. }
             | Self::Publish { .. }
+            | Self::Restore { .. }
             | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::PutKeepingTtl { .. }
@@ -222,6 +238,9 @@ impl Operation {
     pub fn value_bytes(&self) -> usize {
         if let Self::DeleteListed { listed, .. } = self {
             return listed.keys.iter().map(|key| key.as_bytes().len()).sum();
+        }
+        if let Self::Restore { step, .. } = self {
+            return prost::Message::encoded_len(&**step);
         }
         self.value().map_or(0, Bytes::len) + self.condition().value().map_or(0, <[u8]>::len)
     }
@@ -341,7 +360,7 @@ pub enum Done {
     },
     /// An append, with the id of its message.
     Appended(u64),
-    /// The protobuf message that answers an [`Operation::Consume`] or a [`Follow`](crate::Follow).
+    /// The protobuf message that answers an [`Operation::Consume`], an [`Operation::Restore`] or a [`Follow`](crate::Follow).
     Encoded(Bytes),
 }
 

@@ -133,6 +133,7 @@ impl RetryState {
             Failure::Malformed | Failure::Invalid => false,
             Failure::Refused(refusal) => {
                 matches!(refusal.code, Code::Overloaded | Code::Unavailable | Code::Internal)
+                    && refusal.detail != ringfort_request::RESTORING
             }
         };
         is_safe && is_useful

@@ -11,6 +11,7 @@ use crate::output::Format;
 use crate::paths;
 
 mod auth;
+pub(crate) mod backup;
 mod certs;
 mod cluster;
 mod connection;
@@ -96,6 +97,9 @@ pub(crate) enum Command {
     /// Check whether one node is ready: for containers and load balancers
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArguments),
+    /// Make, list, verify, restore and schedule backups
+    #[command(subcommand, after_help = backup::EXAMPLES)]
+    Backup(backup::BackupCommand),
     /// Ask every node, and list what is wrong or soon will be, with evidence and remedy
     #[command(after_help = doctor::DOCTOR_EXAMPLES)]
     Doctor(DoctorArguments),

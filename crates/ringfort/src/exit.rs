@@ -87,6 +87,10 @@ impl Failure {
         Self { exit, message, document }
     }
 
+    pub(crate) fn into_message(self) -> String {
+        self.message
+    }
+
     /// The same failure, whose message begins with its subject.
     pub(crate) fn about(self, subject: impl Display) -> Self {
         Self { message: format!("{subject}: {}", self.message), ..self }

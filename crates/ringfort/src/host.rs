@@ -156,6 +156,7 @@ fn options(settings: &Settings, diagnostics: Diagnostics) -> ServerOptions {
         server,
         limits,
         history: settings.history,
+        backup: settings.backup.clone(),
         raft,
         peer_tls,
         client_tls,

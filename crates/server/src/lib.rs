@@ -36,6 +36,7 @@
 //! Files import each other in one direction only, which `cargo xtask tidy` checks.
 
 mod accounts;
+mod backups;
 mod cluster;
 mod directory;
 mod fatal;
@@ -61,9 +62,9 @@ pub use directory::identity::node_id_of;
 pub use fatal::EXIT_DISK_FAILED;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
-    AuthOptions, ClientTlsOptions, ClusterOptions, EngineKind, HistoryLimits, LimitOptions,
-    ListenOptions, NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions, StorageOptions,
-    WhenFull,
+    AuthOptions, BackupOptions, ClientTlsOptions, ClusterOptions, EngineKind, HistoryLimits,
+    LimitOptions, ListenOptions, NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions,
+    StorageOptions, WhenFull,
 };
 pub use peers::{PeerTlsFiles, TlsError};
 pub use ringfort_listener::certificates::Certificates;

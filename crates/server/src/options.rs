@@ -32,6 +32,8 @@ pub struct ServerOptions {
     pub limits: LimitOptions,
     /// `[history]`
     pub history: HistoryLimits,
+    /// `[backup]`
+    pub backup: BackupOptions,
     /// `[raft]`
     pub raft: RaftOptions,
     /// Mutual TLS between nodes. `None`: nodes talk in plain text, and do not verify who the other one is.
@@ -42,6 +44,33 @@ pub struct ServerOptions {
     pub auth: AuthOptions,
     /// Where requests are remembered and traced.
     pub diagnostics: Diagnostics,
+}
+
+/// Where and how this node makes the backups of the cluster's schedule.
+#[derive(Clone, Debug)]
+pub struct BackupOptions {
+    /// A directory, or a path in a bucket. `None`: it makes none.
+    pub target: Option<ringfort_backup::Place>,
+    /// The key that encrypts them. It is read for each run.
+    pub key_file: Option<PathBuf>,
+    /// The most bytes that it copies in a second. 0: no limit.
+    pub rate: u64,
+    /// S3 without credentials asks the machine's metadata service for some.
+    pub instance_role: bool,
+    /// The time between two restore points of a continuous backup.
+    pub point_every: Duration,
+}
+
+impl Default for BackupOptions {
+    fn default() -> Self {
+        Self {
+            target: None,
+            key_file: None,
+            rate: 32 << 20,
+            instance_role: false,
+            point_every: Duration::from_secs(10),
+        }
+    }
 }
 
 impl ServerOptions {

@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 28] = [
+const ARROWS: [(&str, &[&str]); 29] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -27,11 +27,12 @@ const ARROWS: [(&str, &[&str]); 28] = [
     ("api", &["request", "auth", "proto"]),
     ("listener", &["request", "auth", "tls", "api"]),
     ("otlp", &["request", "api"]),
-    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto"]),
+    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup"]),
     ("client", &["request", "tls", "retry", "dial", "proto"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
-    ("bench", &["client", "proto"]),
-    ("ringfort", &["api", "otlp", "server", "auth", "tls", "router", "client", "bench"]),
+    ("backup", &["request"]),
+("bench", &["client", "proto"]),
+    ("ringfort", &["api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup"]),
     ("check", &[]),
     ("sim", ANY),
     ("testkit", &["client", "check"]),

@@ -14,4 +14,5 @@ pub(crate) mod listing;
 pub(crate) mod operation;
 pub(crate) mod outcome;
 pub(crate) mod range_delete;
+pub(crate) mod restore;
 pub(crate) mod txn;

@@ -58,6 +58,7 @@ impl RecordValue {
                     .encode_to_vec()
             }
             Self::Accounts(record) => pb::AccountsRecord::from(record).encode_to_vec(),
+            Self::Backups(content) => return content.clone(),
             Self::Recovery(record) => record.to_wire().encode_to_vec(),
             Self::Group(group) => put_group(group).encode_to_vec(),
         };
@@ -83,6 +84,7 @@ impl RecordValue {
             RecordKey::Accounts => {
                 Self::Accounts(decode::<pb::AccountsRecord>(bytes, "accounts")?.into())
             }
+            RecordKey::Backups => Self::Backups(Bytes::copy_from_slice(bytes)),
             RecordKey::Recovery(_) => {
                 let record = RecoveryRecord::from_wire(decode(bytes, "recovery")?);
                 Self::Recovery(record.ok_or(wrong("recovery"))?)

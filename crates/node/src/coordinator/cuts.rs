@@ -170,13 +170,20 @@ impl<W> Open<W> {
     fn take(
         &mut self,
         shard: ShardId,
-        ShardState { index, position, locked, committed, time_ms }: ShardState,
+        ShardState { index, position, locked, committed, time_ms, figures }: ShardState,
         guards: NodeGuards,
     ) {
         let own = &mut self.cut.shards[shard.0 as usize];
         match self.round {
             Round::Hold => {
-                *own = ShardCut { index, position, late: locked, late_through: position, time_ms };
+                *own = ShardCut {
+                    index,
+                    position,
+                    late: locked,
+                    late_through: position,
+                    time_ms,
+                    figures,
+                };
                 self.committed.extend(committed);
             }
             Round::Release if index != own.index && guards.has(NodeGuard::CutsNeedTheirHold) => {

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use ringfort_proto::RequestId;
 use ringfort_replica::{Attempt, Attempted};
 use ringfort_request::{
-    Code, Context, Done, Follow, Followed, Refusal, RequestResult, Response, StreamPart, StreamRead,
+    Code, Context, Done, Follow, Followed, Refusal, RequestResult, Response, RestoreClaim,
+    StreamPart, StreamRead,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Monotonic};
@@ -217,6 +218,7 @@ fn try_read<W>(
     match attempted {
         Err(error) => return Some(Err(worker.close(group, &error))),
         Ok(Attempted::Answer(answer)) => return Some(Ok(Response::done(Done::Encoded(answer)))),
+        Ok(Attempted::Restoring) => return Some(Err(RestoreClaim::refusal())),
         Ok(Attempted::Unchanged) => read.seen = Some(news),
         Ok(Attempted::Later) if now >= read.deadline => {
             let detail = "the read has waited for a lock, for the disk or for a majority until its time passed";

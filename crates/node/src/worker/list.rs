@@ -335,6 +335,9 @@ impl<W> Worker<W> {
                 Err(_) if self.is_elsewhere(shard) => return Err(ListError::Elsewhere(shard)),
                 Err(refusal) => return Err(ListError::Refused(refusal)),
             };
+            if replica.is_range_restoring(&range) {
+                return Err(ListError::Refused(ringfort_request::RestoreClaim::refusal()));
+            }
             let readable = match stale {
                 true => replica.staleness_of_range(now, &range).is_some(),
                 // Only a leader can stamp the log.

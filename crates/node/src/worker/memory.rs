@@ -225,6 +225,8 @@ fn put_bytes(entry: &Entry) -> u64 {
                 ) => value.len(),
                 Action::Increment { .. } => ringfort_request::Step::TEXT_BYTES_MAX,
                 Action::SetTtl(_) => 0,
+                Action::Restore(step) if step.stored_bytes().next().is_none() => continue,
+                Action::Restore(step) => step.stored_bytes().sum(),
                 Action::Get
                 | Action::Check
                 | Action::Delete

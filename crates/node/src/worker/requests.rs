@@ -7,8 +7,8 @@ use ringfort_replica::ReadResult;
 use ringfort_replica::Submitted;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_request::{
-    Code, Consistency, Context, Got, MARKS_STREAM, Operation, Refusal, Request, RequestResult,
-    Response, Step, TxnStep, Write,
+    Code, Consistency, Context, Got, MARKS_STREAM, Operation, RESTORING, Refusal, Request,
+    RequestResult, Response, Step, TxnStep, Write,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
@@ -289,6 +289,11 @@ impl<W> Worker<W> {
             .get(group)
             .map_err(|refusal| refused(kind, refusal.code, refusal.detail))?;
         let engine = self.replicas.engine.as_ref();
+        if open.replica.is_restoring(operations)
+            && !open.replica.remembers(engine, identity, operations)
+        {
+            return Err(refused(kind, Code::Unavailable, RESTORING));
+        }
         let growth = growth_of(&self.replicas, group, operations, step);
         let elsewhere =
             step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
@@ -385,6 +390,10 @@ pub(super) fn growth_of(
             | Operation::Publish { value, .. }
             | Operation::Append { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
+            Operation::Restore { step, .. } => {
+                let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
+                return (1 + u64::from(is_recorded)) * stored;
+            }
             // An engine on disk stores the value again, with its new deadline. So does the history.
             Operation::Expire { key, .. } if engine.blocks() || is_recorded => {
                 replica.map_or(0, |replica| replica.value_bytes(engine, key))

@@ -76,6 +76,9 @@ impl<W> Worker<W> {
 
     fn read_stale(&mut self, now: Monotonic, group: GroupId, key: &Key) -> Result<Got, Refusal> {
         let open = self.replicas.get(group)?;
+        if open.replica.is_key_restoring(key) {
+            return Err(ringfort_request::RestoreClaim::refusal());
+        }
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
         match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(Got { found, staleness_ms: Some(milliseconds(bound)) }),

@@ -335,7 +335,7 @@ pub struct Command {
     /// The sender knows that authentication is on, and has checked the permission. Feature level 3.
     #[prost(bool, tag = "9")]
     pub is_authorized: bool,
-    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8, 40, 41")]
+    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8, 40, 41, 42")]
     pub what: ::core::option::Option<command::What>,
 }
 /// Nested message and enum types in `Command`.
@@ -361,6 +361,8 @@ pub mod command {
         SetNode(super::SetNodeCommand),
         #[prost(message, tag = "41")]
         FinishUpgrade(super::FinishUpgradeCommand),
+        #[prost(message, tag = "42")]
+        Backups(super::BackupsCommand),
     }
 }
 /// Absent values do not change.
@@ -375,6 +377,15 @@ pub struct SetNodeCommand {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishUpgradeCommand {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupsCommand {
+    /// The version of the record to replace. 0: there is none.
+    #[prost(uint64, tag = "1")]
+    pub replaces: u64,
+    /// See docs/formats/catalog.md.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub content: ::prost::bytes::Bytes,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccountsCommand {
     /// The version of the record to replace. 0: there is none.

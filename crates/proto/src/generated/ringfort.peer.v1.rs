@@ -472,7 +472,7 @@ pub struct Write {
 pub struct Operation {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub what: ::core::option::Option<operation::What>,
 }
 /// Nested message and enum types in `Operation`.
@@ -507,6 +507,9 @@ pub mod operation {
         /// A `Consume`, see `docs/formats/watch.md`.
         #[prost(bytes, tag = "12")]
         Consume(::prost::bytes::Bytes),
+        /// A `RestoreStep`, see `docs/formats/backup.md`. `key` stands for the shard.
+        #[prost(bytes, tag = "13")]
+        Restore(::prost::bytes::Bytes),
     }
 }
 /// The keys that one shard deletes for the delete of a range.

@@ -562,7 +562,8 @@ fn the_encoding_of_the_steps_of_transactions_never_changes() {
 #[test]
 fn the_encoding_of_follows_and_messages_never_changes() {
     use ringfort_request::{Consume, Follow, Followed, HistoryRead, Selector, Write};
-    let selectors = vec![Selector { is_channel: true, prefix: "p".into(), is_exact: true }];
+    let selectors =
+        vec![Selector { has_streams: false, is_channel: true, prefix: "p".into(), is_exact: true }];
     let read = HistoryRead {
         selectors,
         is_feed: true,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Change, ChangeKind};
+use ringfort_request::{Change, ChangeKind, MARKS_STREAM};
 use ringfort_types::ShardTime;
 
 use super::{Machine, MachineError};
@@ -38,16 +38,33 @@ impl Machine {
         {
             return;
         }
+        self.add_change(kind, data_key.slice(DATA_PREFIX_BYTES..), head, value.clone());
+    }
+
+    /// Records a change of a stream, if a backup reads them. The version in the head is an id.
+    pub(super) fn note_stream(
+        &mut self,
+        kind: ChangeKind,
+        name: &[u8],
+        head: Head,
+        value: impl FnOnce() -> Bytes,
+    ) {
+        if self.recording.has_streams() && name != MARKS_STREAM {
+            self.add_change(kind, Bytes::copy_from_slice(name), head, value());
+        }
+    }
+
+    pub(super) fn add_change(&mut self, kind: ChangeKind, key: Bytes, head: Head, value: Bytes) {
         let change = Change {
             kind: kind.into(),
-            key: data_key.slice(DATA_PREFIX_BYTES..),
+            key,
             version: head.version.0,
             // A deadline has one millisecond more than its time to live.
             ttl_ms: head.due.map(|due| due.millis_since(self.meta.time).saturating_sub(1)),
             txn: self.applied_txn.map(|id| id.to_string()).unwrap_or_default(),
             ..Change::default()
         };
-        self.add_record(&change, value.clone());
+        self.add_record(&change, value);
     }
 
     /// Returns the position of the record.

@@ -30,17 +30,43 @@ impl Machine {
         due: Option<ShardTime>,
         value: Bytes,
     ) -> Result<u64, MachineError> {
+        let mut stream = self.stream_or_new(engine, name)?;
+        stream.last += 1;
+        let id = stream.last;
+        self.add_message(name, &mut stream, (id, due), value);
+        self.save(layout::stream_key(name), &stream);
+        Ok(id)
+    }
+
+    /// The caller saves it.
+    pub(super) fn stream_or_new(
+        &mut self,
+        engine: &dyn StorageEngine,
+        name: &[u8],
+    ) -> Result<Stream, MachineError> {
         let stored = self.load(engine, &layout::stream_key(name))?;
         self.meta.bytes += if stored.is_none() { name.len() as u64 + OVERHEAD_BYTES } else { 0 };
         self.stream_changes.raise(name);
-        let mut stream = stored.unwrap_or_else(|| Stream {
+        Ok(stored.unwrap_or_else(|| Stream {
             generation: self.next_version().0,
             first: 1,
             ..Stream::default()
+        }))
+    }
+
+    /// Stores a message under an id that has none.
+    pub(super) fn add_message(
+        &mut self,
+        name: &[u8],
+        stream: &mut Stream,
+        (id, due): (u64, Option<ShardTime>),
+        value: Bytes,
+    ) {
+        (stream.count, stream.bytes) = (stream.count + 1, stream.bytes + value.len() as u64);
+        self.note_stream(ChangeKind::Appended, name, Head { version: Version(id), due }, || {
+            value.clone()
         });
-        (stream.last, stream.count, stream.bytes) =
-            (stream.last + 1, stream.count + 1, stream.bytes + value.len() as u64);
-        let key = stream.message_key(stream.last, name);
+        let key = stream.message_key(id, name);
         self.meta.bytes += (key.len() + value.len()) as u64 + OVERHEAD_BYTES;
         // The deadlines of keys are those that eviction takes, so messages are kept with the remembered answers.
         if let Some(due) = due {
@@ -51,8 +77,6 @@ impl Machine {
             Bytes::copy_from_slice(&due.unwrap_or_default().0.to_le_bytes()),
             value,
         );
-        self.save(layout::stream_key(name), &stream);
-        Ok(stream.last)
     }
 
     /// `None`: the stream has too many groups for another one.
@@ -71,8 +95,10 @@ impl Machine {
         self.stream_changes.raise(name);
         let found = |found| Messages { found, ..Messages::default() };
         Ok(Some(match (&consume.step, stream, group) {
-            (Some(ConsumeStep::Ack(ack)), _, Some(group)) => {
-                found(self.acknowledge(key, group, ack))
+            (Some(ConsumeStep::Ack(ack)), _, Some(mut group)) => {
+                let acknowledged = acknowledge(&mut group, ack);
+                self.save_group(key, (name, &consume.group), &group);
+                found(acknowledged)
             }
             (Some(ConsumeStep::Ack(ack)), _, None) => found(vec![false; ack.receipts.len()]),
             (Some(ConsumeStep::Claim(claim)), Some(mut stream), group) => {
@@ -85,16 +111,14 @@ impl Machine {
                 }
                 let mut group = group.unwrap_or_default();
                 let claimed = self.claim(engine, (name, &stream), &mut group, *claim)?;
-                self.save(key, &group);
+                self.save_group(key, (name, &consume.group), &group);
                 claimed
             }
             (None, Some(stream), _) if consume.group.is_empty() => {
                 Messages { more: self.delete_stream(engine, name, stream)?, ..found(vec![true]) }
             }
-            (None, Some(mut stream), Some(_)) => {
-                stream.groups.retain(|group| *group != consume.group);
-                self.staged.delete(key);
-                self.save(layout::stream_key(name), &stream);
+            (None, Some(stream), Some(_)) => {
+                self.delete_group(name, stream, &consume.group);
                 found(vec![true])
             }
             (_, None, _) | (None, _, None) => Messages::default(),
@@ -147,32 +171,39 @@ impl Machine {
         Ok(answer)
     }
 
-    fn acknowledge(&mut self, key: Bytes, mut group: Group, ack: &Ack) -> Vec<bool> {
-        let found = ack.receipts.iter().map(|receipt| {
-            let place = group.pending.binary_search_by_key(&receipt.id, |pending| pending.id).ok();
-            place
-                .filter(|at| group.pending[*at].claim == receipt.claim)
-                .map(|at| group.pending.remove(at))
-                .is_some()
+    pub(super) fn save_group(
+        &mut self,
+        key: Bytes,
+        (stream, name): (&[u8], &Bytes),
+        group: &Group,
+    ) {
+        self.note_stream(ChangeKind::Group, stream, Head::default(), || group.state(name));
+        self.save(key, group);
+    }
+
+    pub(super) fn delete_group(&mut self, name: &[u8], mut stream: Stream, group: &Bytes) {
+        stream.groups.retain(|known| known != group);
+        self.staged.delete(layout::group_key(stream.generation, group));
+        self.save(layout::stream_key(name), &stream);
+        self.note_stream(ChangeKind::GroupDeleted, name, Head::default(), || {
+            Group::default().state(group)
         });
-        let found = found.collect();
-        self.save(key, &group);
-        found
     }
 
     /// Deletes the first messages, and with the last one the stream. Returns whether more are left.
-    fn delete_stream(
+    pub(super) fn delete_stream(
         &mut self,
         engine: &dyn StorageEngine,
         name: &[u8],
         mut stream: Stream,
     ) -> Result<bool, MachineError> {
         for id in stream.ids_after(0).take(MESSAGES_MAX as usize) {
-            self.remove_message(engine, name, &mut stream, id)?;
+            self.delete_message(engine, name, &mut stream, id)?;
             stream.first = id + 1;
         }
         self.save(layout::stream_key(name), &stream);
         if stream.count == 0 {
+            self.note_stream(ChangeKind::StreamDeleted, name, Head::default(), Bytes::new);
             self.staged.delete(layout::stream_key(name));
             self.meta.bytes = self.meta.bytes.saturating_sub(name.len() as u64 + OVERHEAD_BYTES);
             stream
@@ -207,7 +238,23 @@ impl Machine {
         Ok(())
     }
 
-    fn remove_message(
+    pub(super) fn delete_message(
+        &mut self,
+        engine: &dyn StorageEngine,
+        name: &[u8],
+        stream: &mut Stream,
+        id: u64,
+    ) -> Result<(), MachineError> {
+        let count = stream.count;
+        self.remove_message(engine, name, stream, id)?;
+        if stream.count < count {
+            let head = Head { version: Version(id), due: None };
+            self.note_stream(ChangeKind::MessageDeleted, name, head, Bytes::new);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_message(
         &mut self,
         engine: &dyn StorageEngine,
         name: &[u8],
@@ -229,7 +276,7 @@ impl Machine {
         Ok(())
     }
 
-    fn load<M: Encoding + Default>(
+    pub(super) fn load<M: Encoding + Default>(
         &self,
         engine: &dyn StorageEngine,
         key: &[u8],
@@ -240,7 +287,19 @@ impl Machine {
             .transpose()
     }
 
-    fn save(&mut self, key: Bytes, record: &impl Encoding) {
+    pub(super) fn save(&mut self, key: Bytes, record: &impl Encoding) {
         self.staged.put(key, record.encode_to_vec().into(), Bytes::new());
     }
+}
+
+/// For each receipt, whether it was that of a pending delivery.
+fn acknowledge(group: &mut Group, ack: &Ack) -> Vec<bool> {
+    let found = ack.receipts.iter().map(|receipt| {
+        let place = group.pending.binary_search_by_key(&receipt.id, |pending| pending.id).ok();
+        place
+            .filter(|at| group.pending[*at].claim == receipt.claim)
+            .map(|at| group.pending.remove(at))
+            .is_some()
+    });
+    found.collect()
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
-use ringfort_request::{Done, TxnId};
+use ringfort_request::{Done, RestoreState, TxnId};
 use ringfort_types::{
     Applied, Entry, FeatureLevel, GroupId, Key, Monotonic, ShardId, ShardTime, Term, Version,
 };
@@ -38,6 +38,7 @@ mod messages;
 mod operate;
 mod records;
 mod recovery;
+mod restore;
 mod sessions;
 mod transactions;
 
@@ -78,6 +79,8 @@ pub enum Reply {
         /// For a step of another transaction: the position of the operation.
         operation: Option<usize>,
     },
+    /// A restore has closed a key, and nothing changed.
+    Restoring,
     /// The shard has too many locks, or too many commands that wait for one.
     TooManyLocks,
     /// A decision came too late, or an inquiry found its attempt running or committed. Nothing changed.
@@ -195,6 +198,7 @@ pub struct Machine {
     /// No key was removed at a higher revision. It is not a part of the state.
     last_removal: Version,
     pub(crate) recording: Recording,
+    restore: RestoreState,
     /// The transaction whose changes are being applied.
     applied_txn: Option<TxnId>,
     /// Rises when a stream changes. It is not a part of the state.
@@ -264,10 +268,12 @@ impl Machine {
             prepared_since: None,
             last_removal: Version(meta.revision),
             recording: Recording::default(),
+            restore: RestoreState::default(),
             applied_txn: None,
             stream_changes: crate::messages::Changes::default(),
         };
         machine.load_recording(engine)?;
+        machine.load_restore(engine)?;
         machine.load_transactions(engine)?;
         while !machine.find_next_due(engine)? {}
         machine.next_forget = machine.first_forget(engine)?;

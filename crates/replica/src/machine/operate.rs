@@ -18,6 +18,9 @@ impl Machine {
         at: EntryContext,
         command: Operations,
     ) -> Result<Reply, MachineError> {
+        if self.touches_closed(&command.operations) {
+            return Ok(Reply::Restoring);
+        }
         if let Some(step) = command.step {
             return self.execute_step(engine, at, *step, command.operations);
         }
@@ -30,6 +33,9 @@ impl Machine {
             };
             if let Action::DeleteListed(listed) = &operation.action {
                 return self.delete_listed(engine, at, listed);
+            }
+            if let Action::Restore(step) = &operation.action {
+                return self.restore_step(engine, at, step);
             }
             return Ok(match self.operation(engine, at, operation)? {
                 Ok(done) => Reply::Done(done),
@@ -128,7 +134,7 @@ impl Machine {
                 Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
             }
             Action::Check => Done::Put(current),
-            Action::DeleteListed(_) | Action::Message(_) => {
+            Action::DeleteListed(_) | Action::Message(_) | Action::Restore(_) => {
                 return Err(MachineError::Malformed("atomic batch"));
             }
         }))

@@ -11,11 +11,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_raft::Configuration;
-use ringfort_types::{Applied, Entry, Version};
+use ringfort_request::Change;
+use ringfort_types::{Applied, Entry, NamespaceId, Version};
 
 use super::{ApplyOutput, Machine, MachineError};
 use crate::command::{Action, Command, PayloadReader};
-use crate::layout::{DATA, DATA_PREFIX_BYTES, Head};
+use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head};
 
 /// Where a recovered group begins.
 #[derive(Clone, Debug)]
@@ -104,6 +105,12 @@ impl Machine {
                 PayloadReader::new(entry.payload.clone(), self.known).map_err(malformed)?;
             while let Some(command) = reader.command().map_err(malformed)? {
                 let Command::Operations(command) = command else { continue };
+                for operation in &command.operations {
+                    let Action::Restore(step) = &operation.action else { continue };
+                    let key =
+                        |change: &Change| layout::data_key(NamespaceId::default(), &change.key);
+                    keys.extend(step.changes().iter().map(key));
+                }
                 let operations = command.operations.into_iter();
                 let writes = operations.filter(|it| {
                     !matches!(it.action, Action::Get | Action::Check | Action::DeleteListed(_))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{CutRead, HOLD_MAX, ShardState};
+use ringfort_request::{CutRead, HOLD_MAX, ShardFigures, ShardState};
 use ringfort_types::Monotonic;
 
 use super::Replica;
@@ -31,6 +31,13 @@ impl Replica {
             if self.raft.applied() != index {
                 return Attempted::Later;
             }
+            state.figures = ShardFigures {
+                revision: self.revision().0,
+                keys: self.size().keys,
+                bytes: self.size().bytes,
+                clock_ms: self.clock.now(now).0,
+                restoring: self.machine.restore_claim().map(|claim| claim.prefix.clone()),
+            };
             (state.locked, state.committed) = (
                 locked().collect(),
                 self.machine.commits.keys().map(ToString::to_string).collect(),

@@ -42,6 +42,8 @@ pub enum Attempted {
     Unchanged,
     /// It waits for the disk, a lock, an entry, or the confirmation of the leadership.
     Later,
+    /// A restore has closed what it reads.
+    Restoring,
 }
 
 impl Attempted {
@@ -75,6 +77,8 @@ impl Replica {
         }
         let attempted = match what {
             Followed::History(read) => self.read_history(engine, now, read, attempt)?,
+            Followed::Backup(read) => self.read_for_backup(engine, now, read, attempt)?,
+            Followed::Restore(()) => Attempted::answer(&self.machine.restore_state()),
             Followed::Cut(read) => self.read_for_cut(now, read, attempt),
             Followed::Stream(read) => self.read_stream(engine, now, read, attempt)?,
         };
@@ -86,8 +90,8 @@ impl Replica {
     #[must_use]
     pub fn news(&self, what: &Followed) -> u64 {
         match what {
-            Followed::History(_) | Followed::Cut(_) => self.machine.history().end,
             Followed::Stream(read) => self.machine.stream_changes.of(&read.name),
+            _ => self.machine.history().end,
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::{Change, HistoryPage, HistoryRead, Operation, Selector};
+use ringfort_request::{Change, ChangeKind, HistoryPage, HistoryRead, Operation, Selector};
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId};
 
 use super::Replica;
@@ -21,7 +21,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// After so many fetches a trim waits for the disk, because a busy cache keeps nothing until its next attempt.
 const FETCHES_MAX: u8 = 8;
 /// Longer than the time between two reads of a feed.
-const SLACK: Duration = Duration::from_secs(15);
+pub(super) const SLACK: Duration = Duration::from_secs(15);
 
 fn names_of(selector: &Selector) -> ListQuery {
     query_of(
@@ -66,6 +66,10 @@ impl Replica {
         {
             return Ok(Attempted::Later);
         }
+        let is_closed = own.as_ref().is_some_and(|own| self.is_range_restoring(&names_of(own)));
+        if after.is_none() && is_closed {
+            return Ok(Attempted::Restoring);
+        }
         if let Some(after) = after {
             if !since.is_some_and(|since| {
                 (since.max(extent.trimmed.through)..=extent.end).contains(&after)
@@ -79,6 +83,9 @@ impl Replica {
             page.through = after;
             if !self.add_changes(engine, now, read, attempt, &mut page)? && page.through == after {
                 return Ok(Attempted::Later);
+            }
+            if page.is_gone {
+                return Ok(Attempted::answer(&HistoryPage { age_ms: u64::MAX, ..page }));
             }
         }
         if let Some(own) =
@@ -102,7 +109,7 @@ impl Replica {
     }
 
     /// Adds the changes behind the position of a page. Returns false if the next one has to be fetched.
-    fn add_changes(
+    pub(super) fn add_changes(
         &self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
@@ -110,7 +117,8 @@ impl Replica {
         attempt: &mut Attempt,
         page: &mut HistoryPage,
     ) -> Result<bool, MachineError> {
-        let (mut examined, mut taken, time) = (0, 0, self.clock.now(now));
+        let is_backup = read.selectors == [Selector::BACKUP];
+        let (mut examined, mut taken, time) = (0, 0, (!is_backup).then(|| self.clock.now(now)));
         for position in (page.through + 1..=page.end).take(RECORDS_MAX) {
             if !attempt.may_read(
                 now,
@@ -122,8 +130,13 @@ impl Replica {
             let decoded =
                 stored.and_then(|stored| history::decode(stored.into_bytes(), position, time));
             let mut change = decoded.ok_or(MachineError::Malformed("history"))?;
-            let is_wanted = read.selectors.iter().any(|selector| change.concerns(selector))
-                && (read.is_feed || change.version > 0)
+            let concerns = read.selectors.iter().any(|selector| change.concerns(selector));
+            if concerns && !read.is_feed && change.kind() == ChangeKind::Restore {
+                page.is_gone = page.changes.is_empty();
+                break;
+            }
+            let is_wanted = concerns
+                && (read.is_feed || change.kind() != ChangeKind::Lapsed)
                 && read.copied.as_ref().is_none_or(|copied| change.key <= *copied);
 
             if is_wanted && read.bytes_max == 0 {
@@ -192,7 +205,12 @@ impl Replica {
     }
 
     /// Queues a command unless the selectors of a read are recorded for at least this time. Returns whether it did.
-    fn keep_recording(&mut self, now: Monotonic, read: &HistoryRead, keep: Duration) -> bool {
+    pub(super) fn keep_recording(
+        &mut self,
+        now: Monotonic,
+        read: &HistoryRead,
+        keep: Duration,
+    ) -> bool {
         let lacks = self.machine.recording.lacks(
             &read.selectors,
             read.is_feed,
@@ -217,9 +235,13 @@ impl Replica {
     pub fn is_recorded(&self, operation: &Operation) -> bool {
         let recording = &self.machine.recording;
         !recording.is_empty()
-            && operation.namespace() != Operation::STREAMS
-            && recording
-                .has(operation.namespace() == Operation::CHANNELS, operation.key().as_bytes())
+            && match operation.namespace() {
+                Operation::STREAMS => recording.has_streams(),
+                Operation::RESTORES => true,
+                namespace => {
+                    recording.has(namespace == Operation::CHANNELS, operation.key().as_bytes())
+                }
+            }
     }
 
     /// Bytes of the history.

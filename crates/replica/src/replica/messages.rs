@@ -21,9 +21,12 @@ impl Replica {
         attempt: &mut Attempt,
     ) -> Result<Attempted, MachineError> {
         let (name, key, time) = (&read.name, layout::stream_key(&read.name), self.clock.now(now));
+        if self.machine.is_closed(Operation::STREAMS, name) {
+            return Ok(Attempted::Restoring);
+        }
         let locked = query_of(
             Operation::STREAMS,
-            &Selector { prefix: name.clone(), is_exact: true, is_channel: false },
+            &Selector { prefix: name.clone(), is_exact: true, ..Selector::default() },
         );
         if self.is_range_locked(now, attempt.asked, &locked)
             || !attempt.may_read(now, engine.fetch(self.group, &key))

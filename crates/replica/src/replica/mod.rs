@@ -47,6 +47,7 @@ use reads::Reads;
 use snapshots::Snapshots;
 pub use submitted::Submitted;
 
+mod backup;
 mod clock;
 mod command_memory;
 mod cut;
@@ -66,6 +67,7 @@ mod pending_deadlines;
 mod proposals;
 mod quiesce;
 mod reads;
+mod restore;
 mod snapshots;
 mod state;
 mod submitted;

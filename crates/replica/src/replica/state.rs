@@ -21,6 +21,9 @@ impl Replica {
         now: Monotonic,
         key: &Key,
     ) -> Result<ReadResult, MachineError> {
+        if self.is_key_restoring(key) {
+            return Ok(ReadResult::Due);
+        }
         read::get(engine, self.group, NamespaceId::default(), key, self.times(now))
     }
 
@@ -48,6 +51,9 @@ impl Replica {
         now: Monotonic,
         operations: &[Operation],
     ) -> Result<Reply, MachineError> {
+        if self.is_restoring(operations) {
+            return Ok(Reply::Restoring);
+        }
         let (mut results, mut removal) = (Vec::new(), self.machine.last_removal());
         let Times { applied, now: shard_now, locks } = self.times(now);
         for (position, each) in operations.iter().enumerate() {

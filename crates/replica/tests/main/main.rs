@@ -14,6 +14,7 @@ mod machine;
 mod on_disk;
 mod recovery;
 mod replica;
+mod restore;
 mod sessions;
 mod support;
 mod transactions;

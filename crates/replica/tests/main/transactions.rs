@@ -38,7 +38,7 @@ pub(crate) fn prepare(number: u64, waits: bool) -> TxnStep {
     TxnStep::Prepare { id: id(number), waits }
 }
 
-fn resolve(number: u64, commit: Option<u64>) -> TxnStep {
+pub(crate) fn resolve(number: u64, commit: Option<u64>) -> TxnStep {
     TxnStep::Resolve { id: id(number), commit }
 }
 
@@ -54,7 +54,7 @@ fn decide(id: TxnId) -> TxnStep {
 }
 
 /// The number of the lock in the answer to a prepare.
-fn lock_of(reply: Option<Reply>) -> Option<u64> {
+pub(crate) fn lock_of(reply: Option<Reply>) -> Option<u64> {
     let Some(Reply::All(results)) = reply else { panic!("{reply:?}") };
     let Some(Done::Put(number)) = results.last() else { panic!("{results:?}") };
     Some(number.0)

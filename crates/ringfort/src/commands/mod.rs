@@ -1,6 +1,7 @@
 //! The commands. Each module is one, from its arguments to its exit code.
 
 mod auth;
+mod backup;
 mod bench;
 mod certs;
 mod check_config;
@@ -42,6 +43,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Lock(arguments) => return block_on(lock::run(arguments))?,
         Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,
+        Command::Backup(command) => block_on(backup::run(command))?,
         Command::Health(arguments) => block_on(health::run(arguments))?,
         Command::Doctor(arguments) => block_on(doctor::run(arguments))?,
         Command::Requests(arguments) => block_on(doctor::requests::run(arguments))?,

@@ -24,7 +24,9 @@ impl Role {
     pub(crate) fn has_section_of(self, key: &str) -> bool {
         match key.split('.').next() {
             Some("router") => self == Self::Router,
-            Some("node" | "cluster" | "storage" | "history" | "raft") => self == Self::Node,
+            Some("node" | "cluster" | "storage" | "history" | "backup" | "raft") => {
+                self == Self::Node
+            }
             _ => true,
         }
     }

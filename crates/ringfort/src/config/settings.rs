@@ -24,6 +24,7 @@ pub(crate) struct Settings {
     pub(crate) server: ProcessOptions,
     pub(crate) limits: LimitOptions,
     pub(crate) history: HistoryLimits,
+    pub(crate) backup: ringfort_server::BackupOptions,
     pub(crate) raft: RaftOptions,
     pub(crate) security: Security,
     /// The part of `[security]` about credentials.

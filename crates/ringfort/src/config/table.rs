@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringfort_backup::Place;
 use ringfort_server::DnsSeed;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
@@ -42,6 +43,13 @@ pub(crate) fn sections() -> Vec<&'static str> {
     let mut sections: Vec<_> = SETTINGS.iter().map(|setting| section_of(setting.key)).collect();
     sections.dedup();
     sections
+}
+
+fn backup_target(given: &std::path::Path) -> Result<Option<Place>, Wrong> {
+    match Place::parse(given)? {
+        Place::Standard => Err("must be a directory or s3://bucket/path".into()),
+        place => Ok(Some(place)),
+    }
 }
 
 pub(crate) fn section_of(key: &str) -> &str {
@@ -249,6 +257,32 @@ pub(crate) static SETTINGS: &[Setting] = &[
         key: "history.max_bytes",
         set: set!(history.bytes_max, |value| value.size(64 * KIB..=1024 * GIB)?),
         show: |s| json!(format_size(s.history.bytes_max)),
+    },
+    Setting {
+        key: "backup.target",
+        set: set!(backup.target, |value| backup_target(&value.path()?)?),
+        show: |s| json!(s.backup.target.as_ref().map(ToString::to_string)),
+    },
+    Setting {
+        key: "backup.key_file",
+        set: set!(backup.key_file, |value| Some(value.path()?)),
+        show: |s| json!(s.backup.key_file),
+    },
+    Setting {
+        key: "backup.rate",
+        set: set!(backup.rate, |value| value.size_or_zero(KIB..=1024 * GIB)?),
+        show: |s| json!(format_size(s.backup.rate)),
+    },
+    Setting {
+        key: "backup.point_every",
+        set: set!(backup.point_every, |value| value
+            .duration(Duration::from_millis(100)..=Duration::from_secs(300))?),
+        show: |s| json!(format_duration(s.backup.point_every)),
+    },
+    Setting {
+        key: "backup.instance_role",
+        set: set!(backup.instance_role, |value| value.boolean()?),
+        show: |s| json!(s.backup.instance_role),
     },
     Setting {
         key: "raft.heartbeat",

@@ -163,7 +163,7 @@ async fn store(
 }
 
 /// The accounts with every change that was made before this call.
-async fn confirmed_accounts(
+pub(crate) async fn confirmed_accounts(
     host: &Host,
     deadline: Monotonic,
 ) -> Result<(Version, Accounts), Refusal> {

@@ -65,7 +65,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
     let alive = catalog.iter().filter(|voter| !voter.quarantined && is_up(voter.id.node())).count();
     let quorum = alive * 2 > catalog.len() && led != Some(false);
     let settings = settings(&map);
-    let report = ClusterReport {
+    let mut report = ClusterReport {
         cluster_id: info.cluster_id.to_string(),
         epoch: map.epoch().0,
         replication_factor: settings.replication_factor,
@@ -81,10 +81,11 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
         tables: tables(host).await?,
         ..ClusterReport::default()
     };
+    crate::backups::record::add_to(host, &mut report).await?;
     Ok(report.with_counts())
 }
 
-fn settings(map: &ClusterMap) -> ClusterSettingsView {
+pub(crate) fn settings(map: &ClusterMap) -> ClusterSettingsView {
     let balancer = map.settings().balancer;
     ClusterSettingsView {
         replication_factor: u32::try_from(map.settings().replication_factor.get())

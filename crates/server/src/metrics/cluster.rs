@@ -16,6 +16,7 @@ pub(crate) struct ClusterMetrics {
     pub(crate) traffic: TrafficView,
     /// A check that keeps this node from being ready.
     pub(crate) not_ready: Option<&'static str>,
+    pub(crate) is_restoring: bool,
 }
 
 impl ClusterMetrics {
@@ -62,7 +63,46 @@ impl ClusterMetrics {
                 .map(|problem| ([("node", &*node.node), ("problem", &*problem.kind)], 1))
         });
         family(encoder, "ringfort_cluster_node_problem", help, problems)?;
+        self.encode_backups(encoder)?;
         self.encode_traffic(encoder)
+    }
+
+    fn encode_backups(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        let backups = self.report.backups.clone().unwrap_or_default();
+        let good = backups.last_good.as_ref().map_or(0, |good| good.unix_ms);
+        let failures = backups
+            .run
+            .as_ref()
+            .filter(|_| backups.active().is_some())
+            .map_or(0, |run| run.failures);
+        let gauges: [(_, _, u64); 5] = [
+            (
+                "ringfort_backup_last_good_timestamp_seconds",
+                "Unix time of the last good backup of the cluster, or 0",
+                good / 1000,
+            ),
+            (
+                "ringfort_backup_overdue",
+                "1 if backups are scheduled and the last good one is too old, otherwise 0",
+                backups.is_overdue(ringfort_backup::now_ms()).into(),
+            ),
+            (
+                "ringfort_backup_failures",
+                "Scheduled backups in a row that have failed",
+                failures.into(),
+            ),
+            (
+                "ringfort_backup_gap_timestamp_seconds",
+                "Unix time at which a continuous backup last lost its position, or 0",
+                backups.gap_unix_ms.unwrap_or(0) / 1000,
+            ),
+            (
+                "ringfort_restore_under_way",
+                "1 if a restore has closed a range in a replica of this node, otherwise 0",
+                self.is_restoring.into(),
+            ),
+        ];
+        gauges.into_iter().try_for_each(|(name, help, value)| gauge(encoder, name, help, value))
     }
 
     fn encode_traffic(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {

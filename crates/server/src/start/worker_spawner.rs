@@ -83,6 +83,7 @@ impl WorkerSpawner<'_> {
                 tls: membership.tls.clone(),
                 peer_options: peer_options.clone(),
                 stop_timeout: options.server.stop_timeout,
+                backup: options.backup.clone(),
                 when_full: options.storage.when_full,
                 phases: self.phases.clone(),
             };

@@ -4,22 +4,25 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_api::diagnostics::LocksView;
 use ringfort_api::{
-    Administration, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation, Resources,
-    Room, Serving, Stream, Watching,
+    Administration, BackupsView, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation,
+    Resources, Room, Schedule, Serving, Stream, Watching,
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow, Followed, Get,
-    Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted, ReadyCheck,
-    Refusal, RequestResult, Response, Scan, SettingsUpdate, Stages, StreamRead, Watch, Write,
+    BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
+    Followed, Get, Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted,
+    ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, Stages, StreamRead, Watch,
+    Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
+use crate::backups;
 use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, upgrade, view};
 use crate::worker::host::Host;
 use crate::worker::streams::NodeStream;
@@ -59,7 +62,11 @@ impl NodeBackend {
     }
 
     /// Executes a request that may span shards.
-    async fn execute_many(&self, context: &Context, request: KeyRequest) -> RequestResult {
+    pub(crate) async fn execute_many(
+        &self,
+        context: &Context,
+        request: KeyRequest,
+    ) -> RequestResult {
         let worker = self.host.shared.layout().worker_for(&request);
         self.execute(worker.unwrap_or(self.host.number), context, request).await
     }
@@ -207,6 +214,23 @@ impl Administration for NodeBackend {
         change: Change,
     ) -> Result<Receipt, Refusal> {
         account_changes::change(&self.host, context.deadline, Some(caller), &change).await
+    }
+
+    async fn backup(&self, context: &Context, call: BackupCall) -> Result<Bytes, Refusal> {
+        backups::calls::answer(self, context, call).await
+    }
+
+    async fn schedule(
+        &self,
+        context: &Context,
+        new: Option<Schedule>,
+    ) -> Result<BackupsView, Refusal> {
+        let set = |record: &mut BackupsView| {
+            if new.is_some() && record.schedule != new {
+                (record.schedule, record.scheduled_unix_ms) = (new, ringfort_backup::now_ms());
+            }
+        };
+        backups::record::change(&self.host, context.deadline, set).await
     }
 
     async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {

@@ -127,5 +127,11 @@ async fn cluster(host: &Host) -> Option<ClusterMetrics> {
     let checks = readiness::checks(host).await;
     let failed = checks.iter().find(|check| check.decides() && !check.ok);
     let traffic = host.shared.info.diagnostics.traffic(clock::now());
-    Some(ClusterMetrics { report, traffic, not_ready: failed.map(|check| check.name) })
+    let is_restoring = crate::backups::record::restoring(host).await.ok()?.is_some();
+    Some(ClusterMetrics {
+        report,
+        traffic,
+        is_restoring,
+        not_ready: failed.map(|check| check.name),
+    })
 }

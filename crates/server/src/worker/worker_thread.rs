@@ -16,12 +16,13 @@ use ringfort_node::{Driver, Input, Member, OpenError, WorkerPart};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::backups::scheduler;
 use crate::cluster::account_changes;
 use crate::cluster::formation::FormationHost;
 use crate::cluster::recovery::monitor::RecoveryMonitor;
 use crate::directory::lineage_files;
 use crate::fatal;
-use crate::options::WhenFull;
+use crate::options::{BackupOptions, WhenFull};
 use crate::peers::{Own, PeerLinks, PeerOptions, PeerTls};
 use crate::phase::{Phase, reached};
 use crate::start::bootstrap::Membership;
@@ -62,6 +63,7 @@ pub(crate) struct WorkerStart {
     pub(crate) peer_options: PeerOptions,
     pub(crate) stop_timeout: Duration,
     pub(crate) when_full: WhenFull,
+    pub(crate) backup: BackupOptions,
     pub(crate) phases: watch::Receiver<Phase>,
 }
 
@@ -153,6 +155,9 @@ impl WorkerStart {
             host.handle(Input::StartEviction);
         }
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
+        if host.number == 0 {
+            serving.spawn_local(scheduler::run(Rc::clone(&host), self.backup, phases.clone()));
+        }
         drop(phases.wait_for(|phase| *phase >= Phase::HandingOver).await);
         turns.hand_over().await;
         // Connections of other workers may still bring requests for shards of this one.

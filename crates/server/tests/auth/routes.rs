@@ -19,6 +19,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "cluster/shards" | "sessions" => "identity",
         "auth/token" => "password",
         "/metrics" => "metrics",
+        "backup" => "backup",
         "kv" | "kv/{key}" | "count" if matches!(method, "GET" | "HEAD") => "read",
         "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"
             if matches!(method, "GET" | "HEAD") =>
@@ -38,6 +39,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "streams/{name}/groups/{group}/ack" => "read+write",
         "cluster"
         | "diagnostics"
+        | "backup/schedule"
         | "cluster/settings"
         | "cluster/init"
         | "cluster/upgrade/finish"
@@ -78,6 +80,8 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
         ("/v1/cluster/nodes/{id}", "PATCH") => (json!({"zone": "a"}), 400),
         ("/v1/cluster/init", _) => (Value::Null, 503),
+        ("/v1/backup", _) => (json!({}), 415),
+        ("/v1/backup/schedule", "PUT") => (json!({"enabled": false}), 200),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),
         ("/v1/auth/disable", _) => (json!({"malformed": true}), 400),
         ("/v1/auth/users/{name}", "PUT") => (json!({}), 200),

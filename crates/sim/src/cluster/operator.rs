@@ -248,7 +248,8 @@ impl Run {
             | Command::Set(_)
             | Command::SetNode(_)
             | Command::FinishUpgrade
-            | Command::Accounts { .. } => return,
+            | Command::Accounts { .. }
+            | Command::Backups { .. } => return,
         };
         self.totals.add(count, 1);
     }

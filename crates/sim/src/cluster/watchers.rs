@@ -46,7 +46,12 @@ pub(super) struct Watchers {
 impl Watcher {
     fn new(is_channel: bool, prefix: String, is_exact: bool, from: WatchFrom) -> Self {
         let watch = Watch {
-            selector: Selector { is_channel, prefix: prefix.clone().into(), is_exact },
+            selector: Selector {
+                has_streams: false,
+                is_channel,
+                prefix: prefix.clone().into(),
+                is_exact,
+            },
             from,
             keys_only: false,
         };

@@ -46,6 +46,8 @@ pub(crate) enum Content {
     Protobuf,
     /// A stream for a gateway.
     Stream,
+    /// The answer to a call of a backup.
+    Backup,
     /// The lines of a watch.
     Lines,
     /// The same as server-sent events.
@@ -64,6 +66,7 @@ impl Content {
             Self::Json => Some("application/json"),
             Self::Protobuf => Some(protobuf::MEDIA_TYPE),
             Self::Stream => Some(protobuf::STREAM_MEDIA_TYPE),
+            Self::Backup => Some(ringfort_request::BACKUP_MEDIA_TYPE),
             Self::Lines => Some("application/x-ndjson"),
             Self::Events => Some("text/event-stream"),
             Self::Problem => Some("application/problem+json"),

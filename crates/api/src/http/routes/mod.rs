@@ -1,6 +1,7 @@
 //! The table of routes, and their handlers.
 
 pub(crate) mod auth;
+mod backup;
 pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod cluster;

@@ -81,6 +81,21 @@ pub(super) async fn of_stream<B: Serving>(
     }
 }
 
+/// The body of a node's answer to a call of a backup.
+pub(super) async fn body_of(
+    upstream: &dyn Upstream,
+    call: &Call<'_>,
+    context: &Context,
+    body: Bytes,
+) -> Result<Bytes, Refusal> {
+    let response = upstream.relay(context, None, request(call.parts, body), Duration::ZERO).await?;
+    if response.status().is_success() {
+        Ok(response.into_body())
+    } else {
+        Err(refusal_of(&response))
+    }
+}
+
 fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {
     let mut request = Request::new(body);
     // The answer to HEAD needs the length of the document.

@@ -97,6 +97,12 @@ impl<B: Backend> HttpApi<B> {
                 return change::settings(backend, call, &query, &head, body).await;
             }
             Route::Auth(route) => return auth::serve(backend, call, route, &head, body).await,
+            Route::Backup => {
+                return Box::pin(super::backup::serve(backend, call, &head, body)).await;
+            }
+            Route::Schedule => {
+                return Box::pin(super::backup::schedule(backend, call, &head, body)).await;
+            }
             Route::Sessions => return session::open(backend, call, &head, body).await,
             Route::Init => return change::init(backend, call, &head, body).await,
             _ => {}

@@ -1,14 +1,14 @@
-//! The routes: which there are, which methods and query parameters each knows, and which of them a path names.
-//!
-//! The table is what permissions, 405 and the refusal of unknown parameters go by, and what `openapi.json` is checked against.
+//! The routes: which there are, and which of them a path names.
 
 use http::Method;
-use ringfort_auth::Verb;
 use ringfort_request::{Code, Refusal};
 
 use crate::OperationKind;
-use crate::access::Permission;
 use crate::upstream::{ACCOUNTS_FOR_ROUTERS, CLUSTER_FOR_ROUTERS};
+
+pub use table::{ROUTES, RouteInfo};
+
+mod table;
 
 /// A route that exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,10 @@ pub(crate) enum Route<'a> {
     Init,
     /// `/v1/diagnostics`.
     Diagnostics,
+    /// `/v1/backup`.
+    Backup,
+    /// `/v1/backup/schedule`.
+    Schedule,
     /// A route under `/v1/auth`.
     Auth(AuthRoute<'a>),
     /// `/`.
@@ -106,268 +110,8 @@ pub(crate) enum AuthRoute<'a> {
     Key(&'a str),
 }
 
-/// One route of the table.
-#[derive(Clone, Copy, Debug)]
-pub struct RouteInfo {
-    /// The path, with the names of its parts in braces.
-    pub path: &'static str,
-    /// The methods as they stand in `Allow`.
-    pub allow: &'static str,
-    /// Each method and the query parameters it takes.
-    pub methods: &'static [(&'static str, &'static [&'static str])],
-    /// What a caller needs.
-    pub permission: Permission,
-}
-
-const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
-const FOR_AUTH: Permission = Permission::Verb(Verb::Auth);
-
-const KEY: RouteInfo = RouteInfo {
-    path: "/v1/kv/{key}",
-    permission: Permission::Keys,
-    allow: "GET, HEAD, PUT, DELETE",
-    methods: &[
-        ("GET", &["consistency"]),
-        ("HEAD", &["consistency"]),
-        ("PUT", &["ttl"]),
-        ("DELETE", &[]),
-    ],
-};
-
-const INCREMENT: RouteInfo = RouteInfo {
-    methods: &[("POST", &["by", "min", "max", "ttl"])],
-    ..post("/v1/increment/{key}", Permission::Keys)
-};
-
-const EXPIRE: RouteInfo =
-    RouteInfo { methods: &[("POST", &["ttl"])], ..post("/v1/expire/{key}", Permission::Keys) };
-
-const LIST_PARAMETERS: &[&str] = &[
-    "prefix",
-    "start",
-    "end",
-    "limit",
-    "cursor",
-    "keys_only",
-    "consistency",
-    "encoding",
-    "delimiter",
-    "reverse",
-];
-
-const LIST: RouteInfo =
-    get("/v1/kv", Permission::Keys, &[("GET", LIST_PARAMETERS), ("HEAD", LIST_PARAMETERS)]);
-
-const COUNT_PARAMETERS: &[&str] = &["prefix", "start", "end", "cursor", "consistency"];
-
-const COUNT: RouteInfo =
-    get("/v1/count", Permission::Keys, &[("GET", COUNT_PARAMETERS), ("HEAD", COUNT_PARAMETERS)]);
-
-const BATCH: RouteInfo = RouteInfo {
-    path: "/v1/batch",
-    permission: Permission::Keys,
-    allow: "POST",
-    methods: &[("POST", &["encoding"])],
-};
-
-const TXN: RouteInfo = RouteInfo { path: "/v1/txn", ..BATCH };
-
-const WATCH: RouteInfo = RouteInfo {
-    path: "/v1/watch",
-    permission: Permission::Keys,
-    allow: "GET",
-    methods: &[("GET", &["prefix", "key", "from", "keys_only", "encoding"])],
-};
-
-const CHANNELS: RouteInfo = RouteInfo {
-    path: "/v1/channels",
-    methods: &[("GET", &["prefix", "from", "encoding"])],
-    ..WATCH
-};
-
-const CHANNEL: RouteInfo = RouteInfo {
-    path: "/v1/channels/{name}",
-    allow: "GET, POST",
-    methods: &[("GET", &["from", "encoding"]), ("POST", &[])],
-    ..WATCH
-};
-
-const STREAM: RouteInfo = RouteInfo {
-    path: "/v1/streams/{name}",
-    permission: Permission::Keys,
-    allow: "GET, POST, DELETE",
-    methods: &[
-        ("GET", &["after", "limit", "wait", "encoding"]),
-        ("POST", &["ttl"]),
-        ("DELETE", &[]),
-    ],
-};
-
-const STREAM_INFO: RouteInfo = get("/v1/streams/{name}/info", Permission::Keys, PLAIN);
-const GROUP: RouteInfo = RouteInfo {
-    path: "/v1/streams/{name}/groups/{group}",
-    allow: "DELETE",
-    methods: &[("DELETE", &[])],
-    ..STREAM
-};
-const ACK: RouteInfo = post("/v1/streams/{name}/groups/{group}/ack", Permission::Keys);
-
-const CLAIM: RouteInfo = RouteInfo {
-    path: "/v1/streams/{name}/groups/{group}/claim",
-    methods: &[("POST", &["limit", "lease", "wait", "encoding"])],
-    ..ACK
-};
-
-const SHARDS: RouteInfo =
-    get("/v1/cluster/shards", Permission::Identity, &[("GET", &["node"]), ("HEAD", &["node"])]);
-
-const WHERE_IS: RouteInfo = get(
-    "/v1/cluster/route",
-    Permission::Identity,
-    &[("GET", &["key", "encoding"]), ("HEAD", &["key", "encoding"])],
-);
-
-const DIAGNOSTICS: RouteInfo =
-    get("/v1/diagnostics", FOR_CLUSTER, &[("GET", &["node", "full"]), ("HEAD", &["node", "full"])]);
-
-const NODE: RouteInfo = RouteInfo {
-    path: "/v1/cluster/nodes/{id}",
-    permission: FOR_CLUSTER,
-    allow: "PATCH, DELETE",
-    methods: &[("PATCH", &["dry_run"]), ("DELETE", &["dry_run"])],
-};
-
-const DRAIN: RouteInfo = RouteInfo {
-    path: "/v1/cluster/nodes/{id}/drain",
-    permission: FOR_CLUSTER,
-    allow: "POST, DELETE",
-    methods: &[("POST", &["dry_run"]), ("DELETE", &["dry_run"])],
-};
-
-const SETTINGS: RouteInfo = RouteInfo {
-    path: "/v1/cluster/settings",
-    permission: FOR_CLUSTER,
-    allow: "GET, HEAD, PATCH",
-    methods: &[("GET", &[]), ("HEAD", &[]), ("PATCH", &["dry_run"])],
-};
-
-const FINISH_UPGRADE: RouteInfo = RouteInfo {
-    methods: &[("POST", &["dry_run"])],
-    ..post("/v1/cluster/upgrade/finish", FOR_CLUSTER)
-};
-
-const DELETE_RANGE: RouteInfo = post("/v1/delete", Permission::Keys);
-const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);
-const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
-
-const CLUSTER: RouteInfo = get("/v1/cluster", FOR_CLUSTER, PLAIN);
-const NODES: RouteInfo = get("/v1/cluster/nodes", Permission::Identity, PLAIN);
-const MAP: RouteInfo = get("/v1/cluster/map", Permission::Identity, PLAIN);
-const INDEX: RouteInfo = get("/", Permission::Public, PLAIN);
-const LIVE: RouteInfo = get("/livez", Permission::Public, PLAIN);
-const READY: RouteInfo =
-    get("/readyz", Permission::Public, &[("GET", &["caught_up"]), ("HEAD", &["caught_up"])]);
-const METRICS: RouteInfo = get("/metrics", Permission::Verb(Verb::Metrics), PLAIN);
-const OPEN_API: RouteInfo = get("/openapi.json", Permission::Identity, PLAIN);
-const VERSION: RouteInfo = get("/version", Permission::Public, PLAIN);
-
-/// Not a part of the API.
-const INTERNAL: RouteInfo = get("/internal/{name}", Permission::Identity, PLAIN);
-
-const ENABLE: RouteInfo = post("/v1/auth/enable", FOR_AUTH);
-const DISABLE: RouteInfo = post("/v1/auth/disable", FOR_AUTH);
-const TOKEN: RouteInfo = post("/v1/auth/token", Permission::Identity);
-const WHO_AM_I: RouteInfo = get("/v1/auth/whoami", Permission::Identity, PLAIN);
-const USERS: RouteInfo = get("/v1/auth/users", FOR_AUTH, PLAIN);
-const ROLES: RouteInfo = get("/v1/auth/roles", FOR_AUTH, PLAIN);
-
-const USER: RouteInfo = RouteInfo {
-    path: "/v1/auth/users/{name}",
-    permission: FOR_AUTH,
-    allow: "GET, HEAD, PUT, DELETE",
-    methods: &[("GET", &[]), ("HEAD", &[]), ("PUT", &[]), ("DELETE", &[])],
-};
-
-const ROLE: RouteInfo = RouteInfo { path: "/v1/auth/roles/{name}", ..USER };
-
-const SIGNING_KEYS: RouteInfo = RouteInfo {
-    path: "/v1/auth/keys",
-    permission: FOR_AUTH,
-    allow: "GET, HEAD, POST",
-    methods: &[("GET", &[]), ("HEAD", &[]), ("POST", &[])],
-};
-
-const SIGNING_KEY: RouteInfo = RouteInfo {
-    path: "/v1/auth/keys/{id}",
-    permission: FOR_AUTH,
-    allow: "DELETE",
-    methods: &[("DELETE", &[])],
-};
-
-const PLAIN: &[(&str, &[&str])] = &[("GET", &[]), ("HEAD", &[])];
-
-const fn get(
-    path: &'static str,
-    permission: Permission,
-    methods: &'static [(&'static str, &'static [&'static str])],
-) -> RouteInfo {
-    RouteInfo { path, permission, allow: "GET, HEAD", methods }
-}
-
-const fn post(path: &'static str, permission: Permission) -> RouteInfo {
-    RouteInfo { path, permission, allow: "POST", methods: &[("POST", &[])] }
-}
-
-/// Every route of the API.
-pub const ROUTES: [&RouteInfo; 44] = [
-    &KEY,
-    &INCREMENT,
-    &EXPIRE,
-    &LIST,
-    &COUNT,
-    &DELETE_RANGE,
-    &BATCH,
-    &TXN,
-    &WATCH,
-    &CHANNELS,
-    &CHANNEL,
-    &STREAM,
-    &STREAM_INFO,
-    &GROUP,
-    &CLAIM,
-    &ACK,
-    &SESSIONS,
-    &CLUSTER,
-    &NODES,
-    &SHARDS,
-    &MAP,
-    &WHERE_IS,
-    &NODE,
-    &DRAIN,
-    &SETTINGS,
-    &FINISH_UPGRADE,
-    &INIT,
-    &DIAGNOSTICS,
-    &INDEX,
-    &LIVE,
-    &READY,
-    &METRICS,
-    &OPEN_API,
-    &VERSION,
-    &ENABLE,
-    &DISABLE,
-    &TOKEN,
-    &WHO_AM_I,
-    &USERS,
-    &USER,
-    &ROLES,
-    &ROLE,
-    &SIGNING_KEYS,
-    &SIGNING_KEY,
-];
-
 /// Paths that are reserved for later versions.
-const RESERVED: [&str; 2] = ["/v1/ns", "/v1/backup"];
+const RESERVED: [&str; 1] = ["/v1/ns"];
 
 impl<'a> Route<'a> {
     /// The route that a path names.
@@ -405,6 +149,8 @@ impl<'a> Route<'a> {
             "/v1/cluster/upgrade/finish" => Self::FinishUpgrade,
             "/v1/cluster/init" => Self::Init,
             "/v1/diagnostics" => Self::Diagnostics,
+            "/v1/backup" => Self::Backup,
+            "/v1/backup/schedule" => Self::Schedule,
             "/" => Self::Index,
             "/livez" => Self::Live,
             "/readyz" => Self::Ready,
@@ -429,7 +175,8 @@ impl<'a> Route<'a> {
 
     /// Whether a router has a node answer it.
     pub(crate) fn is_relayed(self) -> bool {
-        matches!(self, Self::Auth(_)) || self.info().path.starts_with("/v1/cluster")
+        matches!(self, Self::Auth(_) | Self::Schedule)
+            || self.info().path.starts_with("/v1/cluster")
     }
 
     fn find_node(path: &'a str) -> Option<Self> {
@@ -470,42 +217,44 @@ impl<'a> Route<'a> {
     /// What the table says of it.
     pub(crate) fn info(self) -> &'static RouteInfo {
         match self {
-            Self::Key(_) => &KEY,
-            Self::Increment(_) => &INCREMENT,
-            Self::Expire(_) => &EXPIRE,
-            Self::List => &LIST,
-            Self::Count => &COUNT,
-            Self::DeleteRange => &DELETE_RANGE,
-            Self::Batch => &BATCH,
-            Self::Txn => &TXN,
-            Self::Watch => &WATCH,
-            Self::Channels => &CHANNELS,
-            Self::Channel(_) => &CHANNEL,
-            Self::Stream(StreamRoute::Messages(_)) => &STREAM,
-            Self::Stream(StreamRoute::Info(_)) => &STREAM_INFO,
-            Self::Stream(StreamRoute::Group(..)) => &GROUP,
-            Self::Stream(StreamRoute::Claim(..)) => &CLAIM,
-            Self::Stream(StreamRoute::Ack(..)) => &ACK,
-            Self::Sessions => &SESSIONS,
-            Self::Cluster => &CLUSTER,
-            Self::Nodes => &NODES,
-            Self::Shards => &SHARDS,
-            Self::Map => &MAP,
-            Self::WhereIs => &WHERE_IS,
-            Self::Node(_) => &NODE,
-            Self::Drain(_) => &DRAIN,
-            Self::Settings => &SETTINGS,
-            Self::FinishUpgrade => &FINISH_UPGRADE,
-            Self::Init => &INIT,
-            Self::Diagnostics => &DIAGNOSTICS,
+            Self::Key(_) => &table::KEY,
+            Self::Increment(_) => &table::INCREMENT,
+            Self::Expire(_) => &table::EXPIRE,
+            Self::List => &table::LIST,
+            Self::Count => &table::COUNT,
+            Self::DeleteRange => &table::DELETE_RANGE,
+            Self::Batch => &table::BATCH,
+            Self::Txn => &table::TXN,
+            Self::Watch => &table::WATCH,
+            Self::Channels => &table::CHANNELS,
+            Self::Channel(_) => &table::CHANNEL,
+            Self::Stream(StreamRoute::Messages(_)) => &table::STREAM,
+            Self::Stream(StreamRoute::Info(_)) => &table::STREAM_INFO,
+            Self::Stream(StreamRoute::Group(..)) => &table::GROUP,
+            Self::Stream(StreamRoute::Claim(..)) => &table::CLAIM,
+            Self::Stream(StreamRoute::Ack(..)) => &table::ACK,
+            Self::Sessions => &table::SESSIONS,
+            Self::Cluster => &table::CLUSTER,
+            Self::Nodes => &table::NODES,
+            Self::Shards => &table::SHARDS,
+            Self::Map => &table::MAP,
+            Self::WhereIs => &table::WHERE_IS,
+            Self::Node(_) => &table::NODE,
+            Self::Drain(_) => &table::DRAIN,
+            Self::Settings => &table::SETTINGS,
+            Self::FinishUpgrade => &table::FINISH_UPGRADE,
+            Self::Init => &table::INIT,
+            Self::Diagnostics => &table::DIAGNOSTICS,
+            Self::Backup => &table::BACKUP,
+            Self::Schedule => &table::SCHEDULE,
             Self::Auth(route) => route.info(),
-            Self::Index => &INDEX,
-            Self::Live => &LIVE,
-            Self::Ready => &READY,
-            Self::Metrics => &METRICS,
-            Self::OpenApi => &OPEN_API,
-            Self::Version => &VERSION,
-            Self::AccountsForRouters | Self::ClusterForRouters => &INTERNAL,
+            Self::Index => &table::INDEX,
+            Self::Live => &table::LIVE,
+            Self::Ready => &table::READY,
+            Self::Metrics => &table::METRICS,
+            Self::OpenApi => &table::OPEN_API,
+            Self::Version => &table::VERSION,
+            Self::AccountsForRouters | Self::ClusterForRouters => &table::INTERNAL,
         }
     }
 }
@@ -549,16 +298,16 @@ impl<'a> AuthRoute<'a> {
 
     fn info(self) -> &'static RouteInfo {
         match self {
-            Self::Enable => &ENABLE,
-            Self::Disable => &DISABLE,
-            Self::Token => &TOKEN,
-            Self::WhoAmI => &WHO_AM_I,
-            Self::Users => &USERS,
-            Self::User(_) => &USER,
-            Self::Roles => &ROLES,
-            Self::Role(_) => &ROLE,
-            Self::Keys => &SIGNING_KEYS,
-            Self::Key(_) => &SIGNING_KEY,
+            Self::Enable => &table::ENABLE,
+            Self::Disable => &table::DISABLE,
+            Self::Token => &table::TOKEN,
+            Self::WhoAmI => &table::WHO_AM_I,
+            Self::Users => &table::USERS,
+            Self::User(_) => &table::USER,
+            Self::Roles => &table::ROLES,
+            Self::Role(_) => &table::ROLE,
+            Self::Keys => &table::SIGNING_KEYS,
+            Self::Key(_) => &table::SIGNING_KEY,
         }
     }
 }

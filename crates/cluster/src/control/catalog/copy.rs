@@ -141,6 +141,15 @@ impl CatalogCopy {
         }
     }
 
+    /// The record of the backups, with its version.
+    #[must_use]
+    pub fn backups(&self) -> Option<(Version, &bytes::Bytes)> {
+        match self.get(RecordKey::Backups)? {
+            (version, RecordValue::Backups(content)) => Some((version, content)),
+            _ => None,
+        }
+    }
+
     /// The recoveries from a lost majority, the oldest first.
     pub fn recoveries(&self) -> impl Iterator<Item = &RecoveryRecord> {
         self.records.range(RecordKey::Recovery(0)..).filter_map(|(_, (_, value))| match value {
@@ -254,6 +263,7 @@ impl CatalogCopy {
                 }
                 (RecordKey::Settings, RecordValue::Settings(_))
                 | (RecordKey::Accounts, RecordValue::Accounts(_))
+                | (RecordKey::Backups, RecordValue::Backups(_))
                 | (RecordKey::Recovery(_), RecordValue::Recovery(_))
                 | (RecordKey::Counter, RecordValue::Counter(_)) => {}
                 _ => return Err(DeltaError::Kind(*key)),

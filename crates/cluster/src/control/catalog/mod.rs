@@ -7,6 +7,7 @@
 //!   catalog         the group of the catalog itself, with the same content
 //!   counter         the counter of the next replica id
 //!   accounts        users, roles and signing keys, once there are any
+//!   backups         the schedule of backups, and how they went
 //!   recovery/0001   a recovery from a lost majority
 //! ```
 //!

@@ -27,6 +27,8 @@ pub enum RecordKey {
     Group(GroupId),
     /// Users, roles and signing keys.
     Accounts,
+    /// The schedule of backups, and how they went.
+    Backups,
     /// A recovery from a lost majority, by its number.
     Recovery(u32),
 }
@@ -44,6 +46,8 @@ pub enum RecordValue {
     Group(GroupRecord),
     /// Users, roles and signing keys.
     Accounts(AccountsRecord),
+    /// What the host has encoded about backups.
+    Backups(Bytes),
     /// A recovery from a lost majority.
     Recovery(RecoveryRecord),
 }
@@ -170,6 +174,7 @@ impl fmt::Display for RecordKey {
             Self::Settings => f.write_str("settings"),
             Self::Counter => f.write_str("counter"),
             Self::Accounts => f.write_str("accounts"),
+            Self::Backups => f.write_str("backups"),
             Self::Recovery(number) => write!(f, "recovery/{number:04}"),
             Self::Node(number) => write!(f, "node/{:04}", number.0),
             Self::Group(group) => match group.shard() {
@@ -188,6 +193,7 @@ impl RecordKey {
             None if text == "settings" => Self::Settings,
             None if text == "counter" => Self::Counter,
             None if text == "accounts" => Self::Accounts,
+            None if text == "backups" => Self::Backups,
             None if text == "catalog" => Self::Group(GroupId::CATALOG),
             Some(("node", digits)) => {
                 let number = digits.parse().ok().filter(|number| *number <= NODE_NUMBER_MAX);

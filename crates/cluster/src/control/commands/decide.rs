@@ -123,6 +123,7 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
         Command::SetNode(change) => situation.set_node(change),
         Command::FinishUpgrade => return situation.finish_upgrade(),
         Command::Accounts { replaces, record } => Ok(situation.accounts(*replaces, record)),
+        Command::Backups { replaces, content } => situation.backups(*replaces, content),
     };
     match decided {
         Ok(Decision::Write { mut updates, mut done }) => {

@@ -11,7 +11,7 @@ pub(in super::super) fn refuse_for_earlier_leader(
     situation: &Situation<'_>,
     command: &Command,
 ) -> Option<CommandRefusal> {
-    if matches!(command, Command::SetNode(_) | Command::FinishUpgrade) {
+    if matches!(command, Command::SetNode(_) | Command::FinishUpgrade | Command::Backups { .. }) {
         let holders = situation.map.catalog().replicas().iter().map(|replica| replica.id.node());
         return situation.check_versions(holders);
     }

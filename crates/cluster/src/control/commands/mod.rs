@@ -10,6 +10,7 @@
 //! harmless, because a command describes a state ("node b is draining") and not a change: executed twice, it finds
 //! nothing to do. The leader executes one command at a time, so each is decided with the results of all earlier ones.
 
+mod backups;
 mod decide;
 mod earlier_leader;
 mod open;
@@ -65,6 +66,13 @@ pub enum Command {
         replaces: Version,
         /// The new record.
         record: AccountsRecord,
+    },
+    /// The record of the backups is this.
+    Backups {
+        /// The version of the record that it follows. 0: there was none.
+        replaces: Version,
+        /// The new record.
+        content: bytes::Bytes,
     },
 }
 

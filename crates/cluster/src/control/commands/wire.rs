@@ -30,6 +30,9 @@ pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool)
             replaces: replaces.0,
             record: Some(record.into()),
         }),
+        Command::Backups { replaces, content } => {
+            What::Backups(pb::BackupsCommand { replaces: replaces.0, content: content.clone() })
+        }
         Command::SetNode(change) => What::SetNode(pb::SetNodeCommand {
             node_id: change.node.to_string(),
             zone: change.zone.as_ref().map(|zone| zone.0.to_string()),
@@ -78,6 +81,9 @@ pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), 
                 zone: zone.map(|zone| Zone(zone.into())),
                 capacity: capacity.map_err(|_| wrong("command.set_node.capacity"))?,
             })
+        }
+        What::Backups(pb::BackupsCommand { replaces, content }) => {
+            Command::Backups { replaces: Version(replaces), content }
         }
         What::FinishUpgrade(_) => Command::FinishUpgrade,
         What::Set(change) => {

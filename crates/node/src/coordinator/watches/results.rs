@@ -83,7 +83,7 @@ impl Hub {
         }
         let mut ids = Vec::new();
         for change in &page.changes {
-            if change.kind() == ChangeKind::Lapsed {
+            if matches!(change.kind(), ChangeKind::Lapsed | ChangeKind::Restore) {
                 self.handle_gap(shard, change.position - 1, was_confirmed, Some(change));
                 continue;
             }
@@ -113,7 +113,7 @@ impl Hub {
         }
     }
 
-    /// Has the watchers leave a feed that has missed something behind a position: all, or those that a lapse concerns.
+    /// Has the watchers leave a feed that has missed something behind a position: all, or those that a lapse or a restore concerns.
     fn handle_gap(
         &mut self,
         shard: usize,

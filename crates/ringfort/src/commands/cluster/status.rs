@@ -56,6 +56,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         "tables": overview.tables,
         "recoveries": overview.recoveries,
         "upgrade": overview.upgrade,
+        "backups": overview.backups,
     })
 }
 
@@ -83,6 +84,14 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
     }
     if let Some(recovery) = overview.recoveries.last() {
         text += &format!("{}\n", recovery_text(recovery));
+    }
+    if let Some(backups) =
+        overview.backups.clone().and_then(|json| serde_json::from_value(json).ok())
+    {
+        text += &format!(
+            "{}\n",
+            crate::commands::backup::schedule::summary(&backups, ringfort_backup::now_ms())
+        );
     }
     text += &format!("\n{}", nodes(overview));
     let conditions = conditions::text(&overview.conditions, conditions::now_unix_ms());

@@ -1,0 +1,278 @@
+//! The schedule of backups, and how they went: the record in the catalog, and its rules. Times are milliseconds of Unix time.
+//!
+//! Each node with a target applies [`BackupsView::is_due_on`] to its copy of the record. The one whose change reaches the catalog first
+//! makes the backup.
+
+use std::time::Duration;
+
+use ringfort_types::format_duration;
+use serde::{Deserialize, Serialize};
+
+const SECOND: u64 = 1000;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+/// The pause after a failure. It doubles with each further one.
+const RETRY_MS: u64 = 5 * SECOND;
+/// The head start of the node whose run has succeeded, or of the others if it has failed.
+const HEAD_START_MS: u64 = 3 * SECOND;
+/// A continuous backup reports at least every 6 minutes.
+const CONTINUOUS_AGE_MS: u64 = 15 * MINUTE;
+
+/// The record of the backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct BackupsView {
+    /// `None`: none was set, and no node has had a target.
+    pub schedule: Option<Schedule>,
+    /// When the schedule was set.
+    pub scheduled_unix_ms: u64,
+    /// The latest run of the schedule.
+    pub run: Option<BackupRun>,
+    /// The latest backup that was reported, scheduled or not.
+    pub last_good: Option<GoodBackup>,
+    /// When a continuous backup last lost its position.
+    pub gap_unix_ms: Option<u64>,
+}
+
+/// When the nodes make backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Schedule {
+    /// Otherwise they make none.
+    pub enabled: bool,
+    /// The time between two full backups.
+    pub every_ms: u64,
+    /// One of them begins this long after midnight, UTC.
+    pub start_ms: u64,
+    /// So many full backups stay.
+    pub keep: u32,
+    /// The changes between them are stored too.
+    pub continuous: bool,
+}
+
+/// One run of the schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct BackupRun {
+    /// The node that makes it.
+    pub node: String,
+    /// When it began.
+    pub began_unix_ms: u64,
+    /// `None`: it is under way.
+    pub ended_unix_ms: Option<u64>,
+    /// It has ended without a result, because its node has restarted or the schedule has changed.
+    #[serde(rename = "interrupted")]
+    pub is_interrupted: bool,
+    /// How many runs in a row have failed.
+    pub failures: u32,
+    /// Why the last of them has.
+    pub reason: String,
+}
+
+/// A restore point that is stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct GoodBackup {
+    /// The name of its full backup.
+    pub name: String,
+    /// When it was reported.
+    pub unix_ms: u64,
+}
+
+impl Default for Schedule {
+    fn default() -> Self {
+        Self { enabled: true, every_ms: DAY, start_ms: 2 * HOUR, keep: 7, continuous: false }
+    }
+}
+
+impl Schedule {
+    /// # Errors
+    /// A value is out of range.
+    pub fn check(&self) -> Result<(), &'static str> {
+        if !(SECOND..=366 * DAY).contains(&self.every_ms) {
+            Err("the time between two backups is 1s to 366d")
+        } else if self.start_ms >= DAY {
+            Err("the start is a time of the day, before 24:00")
+        } else if !(1..=10_000).contains(&self.keep) {
+            Err("1 to 10,000 backups are kept")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The first time of the schedule after this one.
+    fn next_after(&self, unix_ms: u64) -> u64 {
+        let every = self.every_ms.max(1);
+        unix_ms + every - (unix_ms + every - self.start_ms % every) % every
+    }
+}
+
+impl BackupsView {
+    /// The schedule, if it is on.
+    #[must_use]
+    pub fn active(&self) -> Option<Schedule> {
+        self.schedule.filter(|schedule| schedule.enabled)
+    }
+
+    /// The node whose run is under way.
+    #[must_use]
+    pub fn runner(&self) -> Option<&str> {
+        self.run.as_ref().filter(|run| run.ended_unix_ms.is_none()).map(|run| &*run.node)
+    }
+
+    /// When the next run is due. `None`: the schedule is off, or a run is under way.
+    #[must_use]
+    pub fn due_ms(&self, now_ms: u64) -> Option<u64> {
+        let schedule = self.active()?;
+        let Some(run) = &self.run else { return Some(self.scheduled_unix_ms.min(now_ms)) };
+        let ended = run.ended_unix_ms?;
+        let due = match run.failures.checked_sub(1) {
+            // A new schedule may be the remedy.
+            Some(_) if self.scheduled_unix_ms > ended => self.scheduled_unix_ms,
+            Some(doublings) => {
+                ended + (RETRY_MS << doublings.min(20)).min(schedule.every_ms).min(HOUR)
+            }
+            None if schedule.continuous || run.is_interrupted => ended.max(self.scheduled_unix_ms),
+            None => schedule.next_after(run.began_unix_ms),
+        };
+        // The clock of the last run was far ahead.
+        Some(if due > now_ms + schedule.every_ms + MINUTE { 0 } else { due })
+    }
+
+    /// Whether a node with a target should begin a run. `is_down` says whether another node is known not to run.
+    #[must_use]
+    pub fn is_due_on(&self, node: &str, now_ms: u64, is_down: impl Fn(&str) -> bool) -> bool {
+        if let Some(runner) = self.runner() {
+            return self.active().is_some() && is_down(runner);
+        }
+        // Backups to a local directory thus stay on one node.
+        let waits = self.run.as_ref().is_some_and(|run| (run.node == node) == (run.failures > 0));
+        self.due_ms(now_ms).is_some_and(|due| now_ms >= due + if waits { HEAD_START_MS } else { 0 })
+    }
+
+    /// Whether the schedule is on, and its last good backup is too old.
+    #[must_use]
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        let Some(schedule) = self.active() else { return false };
+        let good = self.last_good.as_ref().map_or(0, |good| good.unix_ms);
+        let is_following = schedule.continuous
+            && good >= self.scheduled_unix_ms.max(self.gap_unix_ms.unwrap_or(0))
+            && self.run.as_ref().is_some_and(|run| good >= run.began_unix_ms);
+        let age_max = if is_following {
+            CONTINUOUS_AGE_MS
+        } else {
+            (schedule.every_ms + schedule.every_ms / 2).max(CONTINUOUS_AGE_MS)
+        };
+        now_ms.saturating_sub(good.max(self.scheduled_unix_ms)) > age_max
+    }
+
+    /// What the operator has to know, each with its remedy behind a colon.
+    #[must_use]
+    pub fn warnings(&self, now_ms: u64) -> Vec<String> {
+        let ago = |unix_ms: u64| {
+            format_duration(Duration::from_secs(now_ms.saturating_sub(unix_ms) / MINUTE * 60))
+        };
+        let mut warnings = Vec::new();
+        if let Some(run) =
+            self.run.as_ref().filter(|run| run.failures > 0 && self.active().is_some())
+        {
+            warnings.push(format!(
+                "the scheduled backup has failed, and is tried again: {}",
+                run.reason
+            ));
+        }
+        if self.due_ms(now_ms).is_some_and(|due| due > 0 && now_ms > due + MINUTE) {
+            warnings.push("no node has begun the backup that is due: set backup.target on the nodes, or run `ringfort backup schedule --off`".into());
+        }
+        if self.is_overdue(now_ms) {
+            let age = self.last_good.as_ref().map_or("there is no good backup".into(), |good| {
+                format!("the last good backup is {} old", ago(good.unix_ms))
+            });
+            warnings.push(format!("{age}: see `ringfort backup schedule`"));
+        }
+        if self.gap_unix_ms.is_some_and(|gap| now_ms.abs_diff(gap) < HOUR) {
+            warnings.push("a continuous backup has had a gap within the last hour, and has begun again: unless a restore or a recovery was the cause, raise history.max_bytes".into());
+        }
+        warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOON: u64 = 20_000 * DAY + 12 * HOUR;
+
+    fn after(ended_unix_ms: Option<u64>, failures: u32) -> BackupsView {
+        let run = BackupRun {
+            node: "a".into(),
+            began_unix_ms: NOON,
+            ended_unix_ms,
+            failures,
+            reason: "full".into(),
+            is_interrupted: false,
+        };
+        let last_good = Some(GoodBackup { name: String::new(), unix_ms: NOON });
+        BackupsView {
+            schedule: Some(Schedule::default()),
+            scheduled_unix_ms: NOON,
+            run: Some(run),
+            last_good,
+            gap_unix_ms: None,
+        }
+    }
+
+    fn due_on(view: &BackupsView, now_ms: u64) -> [bool; 2] {
+        ["a", "b"].map(|node| view.is_due_on(node, now_ms, |_| false))
+    }
+
+    #[test]
+    fn the_node_that_has_succeeded_goes_first_at_the_next_time_of_the_schedule() {
+        let (view, due) = (after(Some(NOON + MINUTE), 0), NOON + 14 * HOUR);
+        assert_eq!(
+            [due - 1, due, due + HEAD_START_MS].map(|now| due_on(&view, now)),
+            [[false; 2], [true, false], [true; 2]]
+        );
+        assert!(view.warnings(due).is_empty());
+        assert!(view.warnings(due + 2 * MINUTE)[0].starts_with("no node has begun"));
+        assert!(view.warnings(NOON + 37 * HOUR)[1].starts_with("the last good backup is"));
+        // A clock that was a year ahead does not stop the backups for a year.
+        assert_eq!(due_on(&view, NOON - 365 * DAY), [true; 2]);
+    }
+
+    #[test]
+    fn after_failures_another_node_goes_first_with_growing_pauses() {
+        for (failures, pause) in [(1, RETRY_MS), (3, 4 * RETRY_MS), (u32::MAX, HOUR)] {
+            let view = after(Some(NOON), failures);
+            assert_eq!(
+                [pause - 1, pause].map(|time| due_on(&view, NOON + time)),
+                [[false; 2], [false, true]]
+            );
+            assert_eq!(
+                view.warnings(NOON),
+                ["the scheduled backup has failed, and is tried again: full"]
+            );
+        }
+    }
+
+    #[test]
+    fn a_run_is_taken_over_only_from_a_node_that_is_down() {
+        let mut view = after(None, 0);
+        assert_eq!(due_on(&view, NOON + 9 * DAY), [false; 2]);
+        assert!(view.is_overdue(NOON + 9 * DAY) && view.is_due_on("b", NOON, |node| node == "a"));
+        view.schedule = Some(Schedule { enabled: false, ..Schedule::default() });
+        assert!(!view.is_due_on("b", NOON, |_| true) && view.warnings(NOON + 9 * DAY).is_empty());
+    }
+
+    #[test]
+    fn a_continuous_backup_is_soon_overdue_unless_it_copies() {
+        let mut view = BackupsView {
+            schedule: Some(Schedule { continuous: true, ..Schedule::default() }),
+            ..after(None, 0)
+        };
+        assert_eq!([10, 20].map(|minutes| view.is_overdue(NOON + minutes * MINUTE)), [false, true]);
+        view.gap_unix_ms = Some(NOON + 1);
+        assert_eq!([20 * MINUTE, 2 * HOUR].map(|time| view.warnings(NOON + time).len()), [1, 0]);
+    }
+}

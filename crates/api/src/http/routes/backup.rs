@@ -1,0 +1,144 @@
+//! `POST /v1/backup`: the calls of backups and restores, in protobuf. `/v1/backup/schedule`: the schedule.
+
+use bytes::Bytes;
+use http::Method;
+use http::header::CONTENT_TYPE;
+use prost::Message;
+use ringfort_auth::Verb;
+use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Code, Context, Refusal};
+use serde::Deserialize;
+
+use super::change::{LIMIT, invalid};
+use super::cluster::render;
+use super::relay;
+use crate::access::Access;
+use crate::http::request::call::Call;
+use crate::http::request::head::Head;
+use crate::http::request::json_body;
+use crate::http::request::object::Object;
+use crate::http::request::upload::Arriving;
+use crate::http::response::body::Body;
+use crate::http::response::reply::{Content, Reply};
+use crate::rules::admission::Limit;
+use crate::rules::{held, restore};
+use crate::{Administration, Schedule};
+
+pub(super) async fn serve<B: Administration>(
+    backend: &B,
+    call: &Call<'_>,
+    head: &Head<'_>,
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    head.refuse_conditions()?;
+    head.refuse_coding()?;
+    // The type also keeps web pages out.
+    if call.parts.headers.get(CONTENT_TYPE).is_none_or(|given| given != BACKUP_MEDIA_TYPE) {
+        let detail = format!("this route serves `ringfort backup`, and takes {BACKUP_MEDIA_TYPE}");
+        return Err(Refusal::not_applied(Code::UnsupportedMediaType, detail));
+    }
+    let upload =
+        body.read(backend, Limit::of_request(backend.limits()), call.deadline(head)).await?;
+    let context = call.hand_over(backend, head).await?;
+    let answer = match backend.upstream() {
+        Some(upstream) => relay::body_of(upstream, call, &context, upload.bytes.clone()).await?,
+        None => {
+            let asked = BackupCall::decode(upload.bytes.clone());
+            let asked =
+                asked.map_err(|error| invalid(format!("the body is not a call: {error}")))?;
+            execute(backend, &call.access, &context, asked).await?
+        }
+    };
+    let reservation = held::admit(backend, answer.len())?;
+    let body = Body::Full(held::with_reservation(answer, reservation));
+    Ok(Reply {
+        is_secret: true,
+        is_relayed: backend.upstream().is_some(),
+        ..Reply::new(Content::Backup, body)
+    })
+}
+
+async fn execute<B: Administration>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    asked: BackupCall,
+) -> Result<Bytes, Refusal> {
+    let caller = access.caller()?;
+    match &asked.step {
+        Some(BackupStep::Describe(intent)) => {
+            intent.restores.iter().try_for_each(|range| caller.check(Verb::Write, range))?;
+            if intent.puts_controls {
+                caller.check(Verb::Auth, b"")?;
+            }
+        }
+        Some(BackupStep::Restore(step)) => {
+            let step = restore::check_step(backend, asked.shard, step)?;
+            caller.check(Verb::Write, &step.prefix)?;
+            if step.load.is_none() && asked.shard == 0 {
+                let verb = if step.plan.is_some() { "close" } else { "open" };
+                let attempt = access.audit(format!(
+                    "{verb} the prefix '{}' for a restore",
+                    step.prefix.escape_ascii()
+                ));
+                return attempt.end(backend.backup(context, asked).await);
+            }
+        }
+        Some(BackupStep::PutControls(controls)) => {
+            caller.check(Verb::Auth, b"")?;
+            backend.backup(context, asked.clone()).await?;
+            return Ok(restore::put_controls(backend, access, context, controls)
+                .await?
+                .encode_to_vec()
+                .into());
+        }
+        Some(
+            BackupStep::GetControls(())
+            | BackupStep::Read(_)
+            | BackupStep::Cut(())
+            | BackupStep::Report(_)
+            | BackupStep::Inspect(()),
+        )
+        | None => {}
+    }
+    backend.backup(context, asked).await
+}
+
+pub(super) async fn schedule<B: Administration>(
+    backend: &B,
+    call: &Call<'_>,
+    head: &Head<'_>,
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Given {
+        enabled: Option<bool>,
+        every_ms: Option<u64>,
+        start_ms: Option<u64>,
+        keep: Option<u32>,
+        continuous: Option<bool>,
+    }
+
+    head.refuse_conditions()?;
+    if call.parts.method != Method::PUT {
+        body.expect_none(backend, call.deadline(head)).await?;
+        let context = call.hand_over(backend, head).await?;
+        return Ok(Reply::json(render(&backend.schedule(&context, None).await?)));
+    }
+    let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
+    let Object::<Given>(given) = json_body::parse(&upload.bytes, "the body is not a schedule")?;
+    let usual = Schedule::default();
+    let schedule = Schedule {
+        enabled: given.enabled.unwrap_or(usual.enabled),
+        every_ms: given.every_ms.unwrap_or(usual.every_ms),
+        start_ms: given.start_ms.unwrap_or(usual.start_ms),
+        keep: given.keep.unwrap_or(usual.keep),
+        continuous: given.continuous.unwrap_or(usual.continuous),
+    };
+    schedule.check().map_err(invalid)?;
+    let context = call.hand_over(backend, head).await?;
+    let attempt = call
+        .access
+        .audit(format!("set the schedule of backups to {}", serde_json::json!(schedule)));
+    Ok(Reply::json(render(&attempt.end(backend.schedule(&context, Some(schedule)).await)?)))
+}

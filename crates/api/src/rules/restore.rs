@@ -1,0 +1,124 @@
+//! The limits of a restore's steps, and what it does with users and settings.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_auth::{Accounts, Change as AccountsChange};
+use ringfort_request::{
+    Change, ChangeKind, ClusterSettingsChange, Code, Context, Controls, FLOOR_LIMIT,
+    GROUP_BYTES_MAX, GroupState, MARKS_STREAM, Refusal, Remarks, RestoreStep, SettingsUpdate,
+};
+use ringfort_types::Key;
+use ringfort_types::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VERSION_MAX};
+
+use super::cluster::change_settings;
+use super::operation::{check_value, refuse_key};
+use crate::access::Access;
+use crate::{Administration, ClusterSettingsView, Serving};
+
+const PLAN_BYTES_MAX: usize = 16 << 10;
+/// A group has at most 1,000 pending messages.
+const GROUP_STATE_BYTES_MAX: usize = 24 << 10;
+const ACCOUNTS_BYTES_MAX: usize = 256 << 10;
+
+/// Checks a step for a shard, and returns it.
+pub(crate) fn check_step(
+    backend: &impl Serving,
+    shard: u32,
+    step: &Bytes,
+) -> Result<RestoreStep, Refusal> {
+    let step = RestoreStep::decode_bounded(step.clone())
+        .ok_or_else(|| invalid("the step is malformed, or has more than 4,096 changes"))?;
+    if step.floor >= FLOOR_LIMIT {
+        return Err(invalid("the floor of the versions is 2^53 - 2^44 or more"));
+    }
+    if step.prefix.len() > KEY_BYTES_MAX
+        || step.plan.as_ref().is_some_and(|plan| plan.len() > PLAN_BYTES_MAX)
+    {
+        return Err(invalid("the prefix or the plan is too long"));
+    }
+    for change in step.changes() {
+        let key = Key::new(change.key.clone()).map_err(|error| refuse_key(&error))?;
+        if !change.key.starts_with(&step.prefix) || backend.shard_of(&key).0 != shard {
+            return Err(invalid("a change is outside the range or the shard"));
+        }
+        check_change(change, backend.limits().value_bytes_max)?;
+    }
+    Ok(step)
+}
+
+fn check_change(change: &Change, value_bytes_max: usize) -> Result<(), Refusal> {
+    let is_group = || {
+        let state = (change.value.len() <= GROUP_STATE_BYTES_MAX)
+            .then(|| GroupState::decode(change.value.clone()));
+        matches!(state, Some(Ok(state)) if (1..=GROUP_BYTES_MAX).contains(&state.name.len()))
+    };
+    let is_valid = match ChangeKind::try_from(change.kind) {
+        Ok(kind) if kind.is_of_stream() && change.key == MARKS_STREAM => false,
+        Ok(ChangeKind::Put | ChangeKind::Appended) => {
+            check_value(&change.value, value_bytes_max).map(|()| true)?
+        }
+        Ok(ChangeKind::Group | ChangeKind::GroupDeleted) => is_group(),
+        Ok(
+            ChangeKind::Delete
+            | ChangeKind::MessageDeleted
+            | ChangeKind::Stream
+            | ChangeKind::StreamDeleted,
+        ) => change.value.is_empty(),
+        _ => false,
+    };
+    let is_bounded = change.version <= VERSION_MAX
+        && change.txn.is_empty()
+        && change.ttl_ms.is_none_or(|ttl| (1..=TTL_MS_MAX).contains(&ttl));
+    if is_valid && is_bounded {
+        Ok(())
+    } else {
+        Err(invalid("a change is malformed, or has the name of a reserved stream"))
+    }
+}
+
+/// Restores settings, users and roles. It weakens nothing: authentication stays as it is, and the replication factor only rises.
+pub(crate) async fn put_controls<B: Administration>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    controls: &Controls,
+) -> Result<Remarks, Refusal> {
+    let accounts = Some(&controls.accounts)
+        .filter(|bytes| bytes.len() <= ACCOUNTS_BYTES_MAX)
+        .and_then(|bytes| Accounts::from_bytes(bytes));
+    let settings = serde_json::from_slice::<ClusterSettingsView>(&controls.settings).ok();
+    let (accounts, settings) =
+        accounts.zip(settings).ok_or_else(|| invalid("the users or the settings are malformed"))?;
+    let (cluster, mut lines) = (backend.cluster(context).await?, Vec::new());
+    let (present, factor) = (cluster.settings.replication_factor, settings.replication_factor);
+    let rises = factor > present && factor as usize <= cluster.nodes.len();
+    if factor != present && !rises {
+        lines.push(format!(
+            "the replication factor stays {present}; that of the backup is {factor}"
+        ));
+    }
+    let mut update = SettingsUpdate::from(ClusterSettingsChange {
+        replication_factor: rises.then_some(factor),
+        balancer_paused: Some(settings.balancer == "paused"),
+        move_bytes_per_second: Some(settings.move_bytes_per_second),
+        moves_max: Some(settings.moves_max),
+    });
+    update.repair_after_ms = settings.repair_after_ms;
+    change_settings(backend, access, context, update, false).await?;
+    if accounts.is_enabled && !backend.authenticator().accounts().is_enabled {
+        lines.push("authentication was on in the backup, and is off here: turn it on with `ringfort auth enable`".into());
+    }
+    let caller = access.caller()?;
+    let change = AccountsChange::Restore {
+        accounts: accounts.into(),
+        kept: caller.principal.as_str().into(),
+    };
+    access
+        .audit(change.to_string())
+        .end(backend.change_accounts(context, &caller, change).await)?;
+    Ok(Remarks { lines })
+}
+
+fn invalid(detail: &'static str) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}

@@ -1,0 +1,105 @@
+//! The calls to a cluster, with their retries.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Description, Intent, Origin};
+use ringfort_types::limits::SHARDS_MAX;
+use tokio::time::Instant;
+
+use crate::Error;
+
+/// The media type of calls and answers.
+pub const MEDIA_TYPE: &str = BACKUP_MEDIA_TYPE;
+
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A node that is full may get room from its next flush.
+const FULL_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The encoded answer to a call.
+pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + 'a>>;
+
+/// Carries the calls of `POST /v1/backup`.
+pub trait Cluster {
+    /// Makes one attempt, in bounded time.
+    fn call(&self, body: Bytes) -> Reply<'_>;
+}
+
+/// A call that has failed.
+#[derive(Clone, Debug)]
+pub struct CallError {
+    /// The HTTP status. `None`: there was no answer.
+    pub status: Option<u16>,
+    /// The reason, for people.
+    pub message: String,
+}
+
+/// Calls to one cluster. They fail when it is replaced or recovered.
+#[derive(Clone)]
+pub(crate) struct Calls<'a> {
+    cluster: &'a dyn Cluster,
+    origin: Option<Origin>,
+    /// How long a call is repeated.
+    pub(crate) patience: Duration,
+}
+
+impl<'a> Calls<'a> {
+    /// Asks a cluster what it is.
+    pub(crate) async fn open(
+        cluster: &'a dyn Cluster,
+        intent: Intent,
+        patience: Duration,
+    ) -> Result<(Self, Description), Error> {
+        let mut calls = Self { cluster, origin: None, patience };
+        let description: Description = calls.call(0, BackupStep::Describe(intent)).await?;
+        if !(1..=SHARDS_MAX).contains(&description.shards) {
+            return Err(malformed());
+        }
+        calls.origin = Some(description.origin.clone());
+        Ok((calls, description))
+    }
+
+    pub(crate) async fn call<M: Message + Default>(
+        &self,
+        shard: u32,
+        step: BackupStep,
+    ) -> Result<M, Error> {
+        let call = BackupCall { origin: self.origin.clone(), shard, step: Some(step) };
+        let (body, began, mut pause) =
+            (Bytes::from(call.encode_to_vec()), Instant::now(), PAUSE_MIN);
+        drop(call);
+        loop {
+            let CallError { status, message } = match self.cluster.call(body.clone()).await {
+                Ok(answer) => return M::decode(answer).map_err(|_| malformed()),
+                Err(error) => error,
+            };
+            let patience = match status {
+                Some(410) => return Err(Error::Gap(message)),
+                Some(404) => {
+                    return Err(Error::Cluster(format!(
+                        "backups need version 0.2 or later on all nodes and routers: {message}"
+                    )));
+                }
+                // A wrong address is reported at once.
+                None if self.origin.is_none() => Duration::ZERO,
+                None | Some(429 | 502..=504) => self.patience,
+                Some(507) => self.patience.min(FULL_PATIENCE),
+                Some(_) => Duration::ZERO,
+            };
+            if began.elapsed() >= patience {
+                return Err(Error::Cluster(message));
+            }
+            tokio::time::sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+    }
+}
+
+pub(crate) fn malformed() -> Error {
+    Error::Cluster(
+        "the cluster's answer is malformed: check the endpoint, and any proxy before it".into(),
+    )
+}

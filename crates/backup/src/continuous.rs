@@ -1,0 +1,125 @@
+//! A continuous backup: full backups, each followed by files of changes that end at a cut.
+//!
+//! The changes of one backup are followed until the next one is complete, so the restore points have no pause.
+
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use ringfort_request::Intent;
+use tokio::time::{Instant, sleep};
+
+use crate::calls::Calls;
+use crate::copier::Copier;
+use crate::create::{Full, full, report};
+use crate::format::{Manifest, Start, Writer};
+use crate::{Backup, Error, Event, shelf};
+
+/// A cluster without changes gets a restore point this often.
+const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
+/// Each report is a change of the catalog.
+const REPORT_EVERY: Duration = Duration::from_secs(60);
+
+/// The intervals of a continuous backup.
+#[derive(Clone, Copy, Debug)]
+pub struct Continuous {
+    /// Between two restore points.
+    pub point_every: Duration,
+    /// Between two full backups.
+    pub full_every: Duration,
+}
+
+type Following<'a> = Pin<Box<dyn Future<Output = Result<Infallible, Error>> + 'a>>;
+
+/// Runs a continuous backup until it is dropped. A gap begins a new full backup.
+///
+/// # Errors
+/// The cluster or the target has failed. All restore points so far stay usable.
+pub async fn continuously(backup: Backup<'_>, intervals: Continuous) -> Result<Infallible, Error> {
+    let mut following: Option<Following<'_>> = None;
+    loop {
+        let mut next = pin!(full(backup, true));
+        let made = match beside(backup, &mut following, &mut next).await? {
+            Some(made) => made,
+            None => next.await,
+        };
+        let Full { copier, start, stored } = match made {
+            Err(Error::Gap(why)) => {
+                note_gap(backup, &why).await?;
+                beside(backup, &mut following, sleep(intervals.point_every)).await?;
+                continue;
+            }
+            made => made?,
+        };
+        following = Some(Box::pin(follow(backup, copier, start, intervals.point_every)));
+        let concluding = async {
+            stored.conclude(backup).await?;
+            sleep(intervals.full_every).await;
+            Ok(())
+        };
+        beside(backup, &mut following, concluding).await?.transpose()?;
+    }
+}
+
+/// Does some work while changes are followed. `None`: they have a gap, and the work is not done.
+async fn beside<T>(
+    backup: Backup<'_>,
+    following: &mut Option<Following<'_>>,
+    work: impl Future<Output = T>,
+) -> Result<Option<T>, Error> {
+    let Some(changes) = following else { return Ok(Some(work.await)) };
+    let error = tokio::select! {
+        done = work => return Ok(Some(done)),
+        Err(error) = changes => error,
+    };
+    let Error::Gap(why) = error else { return Err(error) };
+    *following = None;
+    note_gap(backup, &why).await.map(|()| None)
+}
+
+async fn note_gap(backup: Backup<'_>, why: &str) -> Result<(), Error> {
+    (backup.observer)(Event::Warning(format!(
+        "{why}. A new full backup begins, and there is no restore point until it is complete"
+    )));
+    // The cluster may have another origin now.
+    let (calls, _) = Calls::open(backup.cluster, Intent::default(), backup.patience).await?;
+    report(&calls, backup.observer, "", true).await;
+    Ok(())
+}
+
+async fn follow(
+    backup: Backup<'_>,
+    mut copier: Copier<'_>,
+    mut start: Start,
+    every: Duration,
+) -> Result<Infallible, Error> {
+    let (calls, mut reported) = (copier.calls.clone(), Instant::now());
+    loop {
+        start.sequence += 1;
+        let sink = backup.target.create(&shelf::path_of(&start.name, start.sequence), true).await?;
+        let (mut writer, began) = (Writer::new(sink, backup.key, &start)?, Instant::now());
+        let manifest = loop {
+            copier.read_during(&mut writer, sleep(every)).await?;
+            let manifest = copier.reach_cut(&mut writer).await?;
+            let is_new = copier.last.as_ref().is_none_or(|last| differs(last, &manifest));
+            let has_keys = manifest.incomplete().is_none_or(|prefix| !prefix.is_empty());
+            if has_keys && (is_new || began.elapsed() >= IDLE_POINT_EVERY) {
+                break manifest;
+            }
+        };
+        writer.finish(&manifest).await?;
+        if manifest.incomplete().is_none() && reported.elapsed() >= REPORT_EVERY {
+            reported = Instant::now();
+            report(&calls, backup.observer, &start.name, false).await;
+        }
+        copier.last = Some(manifest);
+    }
+}
+
+/// Whether a restore of the two points would differ in more than times to live.
+fn differs(one: &Manifest, other: &Manifest) -> bool {
+    let mut shards = one.cut.shards.iter().zip(&other.cut.shards);
+    one.controls != other.controls
+        || one.incomplete() != other.incomplete()
+        || shards.any(|(one, other)| (one.position, &one.late) != (other.position, &other.late))
+}

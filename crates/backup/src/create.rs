@@ -1,0 +1,149 @@
+//! Makes a full backup.
+
+use std::time::Duration;
+
+use ringfort_request::{BackupReport, BackupStep, Intent};
+
+use crate::calls::Calls;
+use crate::copier::Copier;
+use crate::format::{Start, Writer};
+use crate::target::Stored;
+use crate::{
+    Cluster, EncryptionKey, Error, Event, Observer, Phase, Point, Target, now_ms, shelf, verify,
+};
+
+/// After a single backup, shards soon stop recording.
+const KEEP_MS: u64 = 120_000;
+/// A report is not worth a long wait.
+const REPORT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// What a backup reads and writes.
+#[derive(Clone, Copy)]
+pub struct Backup<'a> {
+    /// The cluster.
+    pub cluster: &'a dyn Cluster,
+    /// Where the files go.
+    pub target: &'a Target,
+    /// `None`: they are not encrypted.
+    pub key: Option<&'a EncryptionKey>,
+    /// The most bytes of keys and values that it copies in a second. Changes are not limited.
+    pub rate: Option<u64>,
+    /// Each full backup is verified, and then so many stay of those that were made in this way.
+    pub keep: Option<usize>,
+    /// How long a call is repeated.
+    pub patience: Duration,
+    /// Takes the events.
+    pub observer: Observer<'a>,
+}
+
+/// A complete full backup.
+#[derive(Clone, Debug)]
+pub struct Made {
+    /// Its name.
+    pub name: String,
+    /// Its path or URL.
+    pub location: String,
+    /// The label of its restore point.
+    pub unix_ms: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of the file.
+    pub bytes: u64,
+}
+
+/// A full backup, and the copier that can continue it.
+pub(crate) struct Full<'a> {
+    pub(crate) copier: Copier<'a>,
+    pub(crate) start: Start,
+    pub(crate) stored: Complete<'a>,
+}
+
+/// A full backup that is stored.
+pub(crate) struct Complete<'a> {
+    calls: Calls<'a>,
+    made: Made,
+    file: Stored,
+    lacks_range: bool,
+}
+
+/// Makes a full backup.
+///
+/// # Errors
+/// The target then has no part of it, unless only its verification or the retention has failed.
+pub async fn create(backup: Backup<'_>) -> Result<Made, Error> {
+    let Full { stored, .. } = full(backup, false).await?;
+    stored.conclude(backup).await
+}
+
+pub(crate) async fn full(backup: Backup<'_>, is_continuous: bool) -> Result<Full<'_>, Error> {
+    let Backup { cluster, target, key, observer, .. } = backup;
+    let (calls, description) = Calls::open(cluster, Intent::default(), backup.patience).await?;
+    let name = shelf::new_name(now_ms(), &description.origin.cluster_id, backup.keep.is_some())?;
+    let path = target.file.clone().unwrap_or_else(|| shelf::path_of(&name, 0));
+    let start = Start { origin: description.origin, shards: description.shards, name, sequence: 0 };
+    let mut writer = Writer::new(target.create(&path, target.file.is_none()).await?, key, &start)?;
+    observer(Event::Began(Phase::Copy, Some(start.shards.into())));
+    let keep_ms = if is_continuous { u64::MAX } else { KEEP_MS };
+    let mut copier = Copier::new(calls.clone(), observer, start.shards, keep_ms, backup.rate);
+    let mut manifest = copier.reach_cut(&mut writer).await?;
+    while manifest.incomplete().is_some_and(bytes::Bytes::is_empty) {
+        if !is_continuous {
+            return Err(Error::Cluster("all keys are closed by a restore: wait for it, or end it with `ringfort backup restore` and --resume or --abandon".into()));
+        }
+        copier.read_during(&mut writer, tokio::time::sleep(REPORT_PATIENCE)).await?;
+        manifest = copier.reach_cut(&mut writer).await?;
+    }
+    let bytes = writer.finish(&manifest).await?;
+    if let Some(prefix) = manifest.incomplete() {
+        observer(Event::Warning(format!(
+            "the backup lacks the prefix \"{}\", which a restore has closed. No older backup is deleted",
+            prefix.escape_ascii()
+        )));
+    }
+    let made = Made {
+        name: start.name.clone(),
+        location: target.name_of(&path),
+        unix_ms: manifest.unix_ms,
+        keys: manifest.keys(),
+        bytes,
+    };
+    let stored = Complete {
+        calls,
+        made,
+        file: Stored { path, bytes },
+        lacks_range: manifest.incomplete().is_some(),
+    };
+    copier.last = Some(manifest);
+    Ok(Full { copier, start, stored })
+}
+
+impl Complete<'_> {
+    /// Verifies it if older ones are to go, tells the cluster and the observer, and then deletes those.
+    pub(crate) async fn conclude(self, backup: Backup<'_>) -> Result<Made, Error> {
+        if backup.keep.is_some() {
+            verify(backup.target, &Point { files: vec![self.file] }, backup.key, backup.observer)
+                .await?;
+        }
+        if !self.lacks_range {
+            report(&self.calls, backup.observer, &self.made.name, false).await;
+        }
+        (backup.observer)(Event::Made(&self.made));
+        if let Some(keep) = backup.keep.filter(|_| !self.lacks_range) {
+            shelf::rotate(backup.target, &self.made.name, keep).await?;
+        }
+        Ok(self.made)
+    }
+}
+
+/// Tells the cluster of a restore point or a gap. The backup does not depend on that.
+pub(crate) async fn report(calls: &Calls<'_>, observer: Observer<'_>, name: &str, is_gap: bool) {
+    let mut calls = calls.clone();
+    calls.patience = REPORT_PATIENCE;
+    if let Err(error) =
+        calls.call::<()>(0, BackupStep::Report(BackupReport { name: name.into(), is_gap })).await
+    {
+        observer(Event::Warning(format!(
+            "the cluster's status does not show this backup: {error}"
+        )));
+    }
+}

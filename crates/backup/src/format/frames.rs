@@ -1,0 +1,183 @@
+//! The bytes of header, frames and footer.
+//!
+//! ```text
+//! header   magic(16)  version(2)  flags(2)  salt(32)  key check(8)  checksum(8)
+//! frame    length(4)  kind(1)  payload(length)  checksum(8)
+//! footer   time(8)  keys(8)  checksum(8)  magic(8)
+//! ```
+
+use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
+use bytes::{Buf, BufMut, Bytes};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::EncryptionKey;
+use crate::Error;
+
+pub(super) const MAGIC: &[u8; 16] = b"Ringfort backup\n";
+const END_MAGIC: &[u8; 8] = b"RFB end\n";
+const VERSION: u16 = 1;
+const ENCRYPTED: u16 = 1;
+pub(super) const HEADER_BYTES: usize = 68;
+pub(super) const FRAME_HEAD_BYTES: usize = 5;
+pub(super) const CHECKSUM_BYTES: usize = 8;
+pub(crate) const FOOTER_BYTES: usize = 32;
+/// Of a payload, compressed or not. A block has at most one large value.
+pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 20;
+const LEVEL: i32 = 1;
+
+/// What a frame has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Start = 1,
+    Block = 2,
+    Manifest = 3,
+}
+
+/// Why a header is refused.
+pub(super) enum Unfit {
+    Damaged,
+    /// The sentence continues the name of the file.
+    Usage(String),
+}
+
+/// Seals or opens the frames of one file, in order. A checksum covers the file and the place of its frame.
+pub(super) struct Frames {
+    cipher: Option<LessSafeKey>,
+    /// The checksum of the header.
+    pub(super) id: u64,
+    number: u64,
+}
+
+impl Frames {
+    /// Begins a file, and returns its header.
+    pub(super) fn create(key: Option<&EncryptionKey>) -> Result<(Self, Vec<u8>), Error> {
+        let mut salt = [0; 32];
+        aws_lc_rs::rand::fill(&mut salt)
+            .map_err(|_| Error::Target("the system has no random numbers".into()))?;
+        let (cipher, check) = key.map(|key| key.derive(&salt)).unzip();
+        let mut header = MAGIC.to_vec();
+        header.put_u16_le(VERSION);
+        header.put_u16_le(if key.is_some() { ENCRYPTED } else { 0 });
+        header.put_slice(&salt);
+        header.put_slice(&check.unwrap_or_default());
+        let id = xxh3_64(&header);
+        header.put_u64_le(id);
+        Ok((Self { cipher, id, number: 0 }, header))
+    }
+
+    /// `header` has [`HEADER_BYTES`].
+    pub(super) fn open(header: &[u8], key: Option<&EncryptionKey>) -> Result<Self, Unfit> {
+        let (covered, mut checksum) = header.split_at(HEADER_BYTES - CHECKSUM_BYTES);
+        let (id, mut rest) = (checksum.get_u64_le(), &covered[MAGIC.len()..]);
+        if xxh3_64(covered) != id {
+            return Err(Unfit::Damaged);
+        }
+        let (version, flags) = (rest.get_u16_le(), rest.get_u16_le());
+        let usage = |why: &str| Err(Unfit::Usage(why.into()));
+        if version != VERSION || flags & !ENCRYPTED != 0 {
+            return usage(&format!(
+                "has the format {version}, and this version reads {VERSION}: use a newer one"
+            ));
+        }
+        let (salt, check) = rest.split_at(32);
+        let cipher = match (flags == ENCRYPTED, key.map(|key| key.derive(salt))) {
+            (false, None) => None,
+            (true, Some((cipher, own))) if own == check => Some(cipher),
+            (true, Some(_)) => return usage("was encrypted with another key"),
+            (true, None) => return usage("is encrypted: give its key with --key-file"),
+            // Otherwise a forged file could pass for an encrypted one.
+            (false, Some(_)) => {
+                return usage("is not encrypted: if you expect that, leave out --key-file");
+            }
+        };
+        Ok(Self { cipher, id, number: 0 })
+    }
+
+    /// Appends a frame.
+    pub(super) fn seal(
+        &mut self,
+        kind: Kind,
+        content: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        let failed = |error: &dyn std::fmt::Display| {
+            Error::Target(format!("a block cannot be encoded: {error}"))
+        };
+        let mut payload = zstd::bulk::compress(content, LEVEL).map_err(|error| failed(&error))?;
+        if let Some(cipher) = &self.cipher {
+            let sealed = cipher.seal_in_place_append_tag(
+                self.nonce(),
+                Aad::from([kind as u8]),
+                &mut payload,
+            );
+            sealed.map_err(|error| failed(&error))?;
+        }
+        let len = u32::try_from(payload.len())
+            .ok()
+            .filter(|_| payload.len().max(content.len()) <= PAYLOAD_BYTES_MAX);
+        let start = out.len();
+        out.put_u32_le(len.ok_or_else(|| failed(&"it is too large"))?);
+        out.put_u8(kind as u8);
+        out.put_slice(&payload);
+        let checksum = self.checksum(&out[start..]);
+        out.put_u64_le(checksum);
+        self.number += 1;
+        Ok(())
+    }
+
+    /// The content of a whole frame. `None`: it is damaged, or is not the next one of this file.
+    pub(super) fn unseal(&mut self, mut frame: Vec<u8>) -> Option<(Kind, Bytes)> {
+        let (covered, checksum) = frame.split_last_chunk_mut()?;
+        if self.checksum(covered) != u64::from_le_bytes(*checksum) {
+            return None;
+        }
+        let (head, mut payload) = covered.split_at_mut_checked(FRAME_HEAD_BYTES)?;
+        let kind = [Kind::Start, Kind::Block, Kind::Manifest]
+            .into_iter()
+            .find(|kind| *kind as u8 == head[4])?;
+        if let Some(cipher) = &self.cipher {
+            payload = cipher.open_in_place(self.nonce(), Aad::from([kind as u8]), payload).ok()?;
+        }
+        let len = usize::try_from(zstd::zstd_safe::get_frame_content_size(payload).ok()??).ok()?;
+        let len_max = if kind == Kind::Block { PAYLOAD_BYTES_MAX } else { PAYLOAD_BYTES_MAX / 8 };
+        self.number += 1;
+        Some((
+            kind,
+            zstd::bulk::decompress(payload, Some(len).filter(|len| *len <= len_max)?).ok()?.into(),
+        ))
+    }
+
+    fn checksum(&self, covered: &[u8]) -> u64 {
+        xxh3_64_with_seed(covered, self.id.wrapping_add(self.number))
+    }
+
+    /// Each file has a key of its own, so the number of a frame is unique.
+    fn nonce(&self) -> Nonce {
+        let mut nonce = [0; 12];
+        nonce[..8].copy_from_slice(&self.number.to_le_bytes());
+        Nonce::assume_unique_for_key(nonce)
+    }
+}
+
+/// What a listing shows without a key. It repeats parts of the manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Footer {
+    pub(crate) unix_ms: u64,
+    pub(crate) keys: u64,
+}
+
+impl Footer {
+    pub(super) fn encode(self) -> Vec<u8> {
+        let mut out = [self.unix_ms.to_le_bytes(), self.keys.to_le_bytes()].concat();
+        out.put_u64_le(xxh3_64(&out));
+        out.put_slice(END_MAGIC);
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut rest = bytes;
+        let footer =
+            Self { unix_ms: rest.try_get_u64_le().ok()?, keys: rest.try_get_u64_le().ok()? };
+        (footer.encode() == bytes).then_some(footer)
+    }
+}

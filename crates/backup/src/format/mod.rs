@@ -1,0 +1,17 @@
+//! The files of backups (`docs/formats/backup.md`).
+//!
+//! ```text
+//!   header   frame: start   frame: block…   frame: manifest   footer
+//! ```
+
+mod frames;
+mod key;
+mod reader;
+mod records;
+mod writer;
+
+pub(crate) use frames::{FOOTER_BYTES, Footer};
+pub use key::EncryptionKey;
+pub(crate) use reader::Reader;
+pub(crate) use records::{Entry, Manifest, Start};
+pub(crate) use writer::Writer;

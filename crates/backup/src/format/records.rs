@@ -1,0 +1,87 @@
+//! The contents of frames.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_request::{Change, Controls, Cut, Origin};
+
+/// A block ends with the entry that reaches this size, in [`Change::bytes`].
+pub(super) const BLOCK_BYTES: usize = 2 << 20;
+/// No block has more entries.
+const ENTRIES_MAX: usize = 1 << 16;
+
+/// What a file belongs to.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Start {
+    #[prost(message, required, tag = 1)]
+    pub(crate) origin: Origin,
+    #[prost(uint32, tag = 2)]
+    pub(crate) shards: u32,
+    /// The name of the full backup.
+    #[prost(string, tag = 3)]
+    pub(crate) name: String,
+    /// 0: it is the full backup. From 1: it has the changes since the file before.
+    #[prost(uint64, tag = 4)]
+    pub(crate) sequence: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Block {
+    #[prost(message, repeated, tag = 1)]
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// A change or an item of a shard.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Entry {
+    #[prost(uint32, tag = 1)]
+    pub(crate) shard: u32,
+    /// How often the copy of its shard had begun again.
+    #[prost(uint32, tag = 2)]
+    pub(crate) copy: u32,
+    #[prost(message, required, tag = 3)]
+    pub(crate) change: Change,
+}
+
+/// The restore point at the end of a file.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Manifest {
+    /// A time at which the cut had been taken.
+    #[prost(uint64, tag = 1)]
+    pub(crate) unix_ms: u64,
+    #[prost(message, required, tag = 2)]
+    pub(crate) cut: Cut,
+    /// For each shard, the copy whose entries count.
+    #[prost(uint32, repeated, tag = 3)]
+    pub(crate) copies: Vec<u32>,
+    #[prost(message, required, tag = 4)]
+    pub(crate) controls: Controls,
+}
+
+impl Block {
+    /// `None`: it is malformed, or would take far more memory than its bytes.
+    pub(super) fn decode_bounded(bytes: Bytes) -> Option<Self> {
+        #[derive(Message)]
+        struct Outline {
+            #[prost(message, repeated, tag = 1)]
+            entries: Vec<()>,
+        }
+
+        let count = Outline::decode(bytes.clone()).ok()?.entries.len();
+        (count <= ENTRIES_MAX).then(|| Self::decode(bytes).ok())?
+    }
+}
+
+impl Manifest {
+    pub(crate) fn keys(&self) -> u64 {
+        self.cut.shards.iter().fold(0, |sum, shard| sum.saturating_add(shard.figures.keys))
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.cut.shards.iter().fold(0, |sum, shard| sum.saturating_add(shard.figures.bytes))
+    }
+
+    /// The range that was being restored, and that the point therefore lacks.
+    pub(crate) fn incomplete(&self) -> Option<&Bytes> {
+        self.cut.shards.iter().find_map(|shard| shard.figures.restoring.as_ref())
+    }
+}

@@ -1,0 +1,67 @@
+//! Writes one file.
+
+use prost::Message;
+
+use super::frames::{Footer, Frames, Kind};
+use super::records::BLOCK_BYTES;
+use super::{EncryptionKey, Entry, Manifest, Start};
+use crate::Error;
+use crate::target::Sink;
+
+/// A file that is being written. If it is dropped, the target has nothing of it.
+pub(crate) struct Writer {
+    sink: Sink,
+    frames: Frames,
+    /// The entries of the next block, encoded, and their size by [`ringfort_request::Change::bytes`].
+    block: Vec<u8>,
+    block_bytes: usize,
+    /// Frames that the sink does not have yet.
+    out: Vec<u8>,
+    written: u64,
+}
+
+impl Writer {
+    pub(crate) fn new(
+        sink: Sink,
+        key: Option<&EncryptionKey>,
+        start: &Start,
+    ) -> Result<Self, Error> {
+        let (mut frames, mut out) = Frames::create(key)?;
+        frames.seal(Kind::Start, &start.encode_to_vec(), &mut out)?;
+        Ok(Self { sink, frames, block: Vec::new(), block_bytes: 0, out, written: 0 })
+    }
+
+    pub(crate) async fn add(&mut self, entry: &Entry) -> Result<(), Error> {
+        prost::encoding::message::encode(1, entry, &mut self.block);
+        self.block_bytes += entry.change.bytes();
+        if self.block_bytes >= BLOCK_BYTES {
+            self.end_block()?;
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the file durable under its name, and returns its size.
+    pub(crate) async fn finish(mut self, manifest: &Manifest) -> Result<u64, Error> {
+        self.end_block()?;
+        self.frames.seal(Kind::Manifest, &manifest.encode_to_vec(), &mut self.out)?;
+        self.out.extend(Footer { unix_ms: manifest.unix_ms, keys: manifest.keys() }.encode());
+        self.flush().await?;
+        self.sink.finish().await?;
+        Ok(self.written)
+    }
+
+    fn end_block(&mut self) -> Result<(), Error> {
+        if !self.block.is_empty() {
+            self.frames.seal(Kind::Block, &self.block, &mut self.out)?;
+        }
+        self.block.clear();
+        self.block_bytes = 0;
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        self.written += self.out.len() as u64;
+        self.sink.write(std::mem::take(&mut self.out)).await
+    }
+}

@@ -1,0 +1,42 @@
+//! Backups of a cluster: their files, their targets, and how they are made and restored (`docs/rfd/0030-backups.md`).
+//!
+//! ```text
+//!   Cluster ──▶ copier ──▶ format::Writer ──▶ Target ──▶ format::Reader ──▶ loader ──▶ Cluster
+//!              (create, continuous)          (shelf)        (replay)       (restore)
+//! ```
+//!
+//! The command line and the nodes run the same code. Each gives it a [`Cluster`] that carries its calls.
+//!
+//! # Invariants
+//!
+//! - A file gets its name only when it is complete and durable. No name is used twice.
+//! - A restore point is a cut whose changes are all in complete files.
+//! - A restore writes nothing before it has read all of its files, and applies each change once.
+//! - Memory depends on the number of shards and on the largest value, not on the amount of data.
+
+mod calls;
+mod continuous;
+mod copier;
+mod create;
+mod error;
+mod event;
+mod format;
+mod replay;
+mod restore;
+mod shelf;
+mod target;
+#[cfg(test)]
+mod tests;
+mod time;
+
+pub use calls::{CallError, Cluster, MEDIA_TYPE, Reply};
+pub use continuous::{Continuous, continuously};
+pub use create::{Backup, Made, create};
+pub use error::Error;
+pub use event::{Event, Observer, Phase};
+pub use format::EncryptionKey;
+pub use replay::{Verified, verify};
+pub use restore::{Abandoned, Prepared, Restore, Restored, abandon, prepare};
+pub use shelf::{Choice, Listed, Point, choose, list};
+pub use target::{Place, Target};
+pub use time::{format_time, now_ms, parse_time};

@@ -1,0 +1,253 @@
+//! The claims of one restore in all shards.
+//!
+//! The first shard is closed first and opened last, so its claim says whether a restore is under way, and how far it is. Each change
+//! of a claim needs the shard's serial as it was before the first shard was taken. A process that was taken over can therefore do nothing.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use prost::Message;
+use ringfort_request::{BackupStep, FLOOR_LIMIT, Load, RestoreState, RestoreStep};
+
+use super::Restore;
+use crate::calls::Calls;
+use crate::{Error, Verified, now_ms};
+
+/// The most calls at a time.
+pub(super) const CALLS_MAX: usize = 8;
+const REMEDY: &str = "Continue it with `ringfort backup restore SOURCE --resume`, or give it up with `ringfort backup restore --abandon`";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub(super) enum Stage {
+    /// No key was changed.
+    Closing = 0,
+    Loading = 1,
+    /// All keys are written.
+    Opening = 2,
+    Abandoning = 3,
+}
+
+/// The content of a claim.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Plan {
+    /// A random number of the process that has the claim.
+    #[prost(fixed64, tag = 1)]
+    pub(super) owner: u64,
+    #[prost(enumeration = "Stage", tag = 2)]
+    pub(super) stage: i32,
+    /// The point: the name of its full backup, and the sequence and the id of its last file.
+    #[prost(string, tag = 3)]
+    pub(super) backup: String,
+    #[prost(uint64, tag = 4)]
+    pub(super) sequence: u64,
+    #[prost(fixed64, tag = 5)]
+    pub(super) file: u64,
+    /// The range in the backup.
+    #[prost(bytes = "bytes", tag = 6)]
+    pub(super) prefix: Bytes,
+    #[prost(bool, tag = 7)]
+    pub(super) replaces: bool,
+    #[prost(bool, tag = 8)]
+    pub(super) with_users: bool,
+    /// The part of the range that is neither deleted nor written.
+    #[prost(bytes = "bytes", optional, tag = 9)]
+    pub(super) left_out: Option<Bytes>,
+    /// It was given up after it had begun to delete earlier keys.
+    #[prost(bool, tag = 10)]
+    pub(super) has_deleted: bool,
+}
+
+pub(super) struct Claims<'a> {
+    pub(super) calls: Calls<'a>,
+    /// By shard, as of the last change of its claim.
+    pub(super) states: Vec<RestoreState>,
+    range: Bytes,
+    /// This process may have closed the range, and has not opened it.
+    is_closed: bool,
+}
+
+impl<'a> Claims<'a> {
+    pub(super) async fn inspect(calls: Calls<'a>, shards: u32) -> Result<Self, Error> {
+        let inspect = |shard| calls.call(shard, BackupStep::Inspect(()));
+        let states = stream::iter(0..shards).map(inspect).buffered(CALLS_MAX).try_collect().await?;
+        Ok(Self { calls, states, range: Bytes::new(), is_closed: false })
+    }
+
+    /// The range and the plan of the restore that is under way.
+    pub(super) fn present(&self) -> Result<Option<(Bytes, Plan)>, Error> {
+        // A recovery from a lost majority may have taken the claim of the first shard.
+        let Some(claim) = self.states.iter().find_map(|state| state.claim.as_ref()) else {
+            return Ok(None);
+        };
+        let mut plan = Plan::decode(claim.plan.clone()).map_err(|_| crate::calls::malformed())?;
+        if self.states[0].claim.is_none() {
+            plan.set_stage(Stage::Abandoning);
+        }
+        Ok(Some((claim.prefix.clone(), plan)))
+    }
+
+    /// The plan that a restore continues, and its range.
+    pub(super) fn to_continue(
+        &self,
+        restore: &Restore<'_>,
+    ) -> Result<(Option<Plan>, Bytes), Error> {
+        let wanted = restore.into.as_ref().unwrap_or(&restore.prefix);
+        let Some((range, plan)) = self.present()? else {
+            return match restore.resumes {
+                true => Err(Error::Cluster(
+                    "no restore is under way: it has ended, or has not begun to write".into(),
+                )),
+                false => Ok((None, wanted.clone())),
+            };
+        };
+        let which = format!(
+            "a restore of {} into the prefix \"{}\"",
+            plan.backup.escape_debug(),
+            range.escape_ascii()
+        );
+        let has_range = !restore.prefix.is_empty() || restore.into.is_some();
+        if plan.stage() == Stage::Abandoning {
+            Err(Error::Cluster(format!(
+                "{which} is being given up: complete that with `ringfort backup restore --abandon`"
+            )))
+        } else if !restore.resumes {
+            Err(Error::Cluster(format!(
+                "{which} is under way, or was interrupted. Wait for it. If its process has ended: {REMEDY}"
+            )))
+        } else if has_range && (&restore.prefix, wanted) != (&plan.prefix, &range)
+            || restore.replaces && !plan.replaces
+            || restore.with_users && !plan.with_users
+        {
+            Err(Error::Usage(format!(
+                "{which} was interrupted, and had other options: give only the source and --resume"
+            )))
+        } else {
+            Ok((Some(plan), range))
+        }
+    }
+
+    /// Restored keys get versions above this, so that none has occurred before.
+    pub(super) fn floor(&self, verified: &Verified) -> Result<u64, Error> {
+        let of_backup = verified
+            .manifest
+            .cut
+            .shards
+            .iter()
+            .map(|shard| shard.figures.revision.saturating_add(1 << 40));
+        let floor = of_backup
+            .chain(self.states.iter().map(|state| state.revision))
+            .fold((now_ms() / 1000 + 1).saturating_mul(1 << 20), u64::max);
+        if floor >= FLOOR_LIMIT {
+            return Err(Error::Cluster(format!(
+                "restored keys would need versions above {floor}, which leaves too few. Check this machine's clock"
+            )));
+        }
+        Ok(floor)
+    }
+
+    /// Makes this process the owner: of all shards until the load is over, and later of those that are still closed.
+    pub(super) async fn take_over(&mut self, range: &Bytes, plan: &mut Plan) -> Result<(), Error> {
+        let mut random = [0; 8];
+        aws_lc_rs::rand::fill(&mut random)
+            .map_err(|_| Error::Target("the system has no random numbers".into()))?;
+        (plan.owner, self.range, self.is_closed) =
+            (u64::from_le_bytes(random), range.clone(), true);
+        let (stage, plan) = (plan.stage(), Some(Bytes::from(plan.encode_to_vec())));
+        if stage == Stage::Loading && self.states.iter().any(|state| state.claim.is_none()) {
+            self.is_closed = false;
+            return Err(Error::Cluster("a shard has lost the claim of the restore: give it up with --abandon, and begin again".into()));
+        }
+        self.states[0] = self.set(0, plan.clone(), 0).await?;
+        let is_meant = |state: &RestoreState| stage == Stage::Closing || state.claim.is_some();
+        self.set_others(is_meant, plan, 0).await
+    }
+
+    pub(super) async fn enter(&mut self, plan: &mut Plan, stage: Stage) -> Result<(), Error> {
+        plan.set_stage(stage);
+        self.states[0] = self.set(0, Some(plan.encode_to_vec().into()), 0).await?;
+        Ok(())
+    }
+
+    pub(super) async fn open(&mut self, floor: u64) -> Result<(), Error> {
+        self.set_others(|state| state.claim.is_some(), None, floor).await?;
+        self.states[0] = self.set(0, None, floor).await?;
+        self.is_closed = false;
+        Ok(())
+    }
+
+    pub(super) async fn load(
+        &self,
+        shard: u32,
+        floor: u64,
+        load: Load,
+    ) -> Result<RestoreState, Error> {
+        let (serial, through) = (self.states[shard as usize].serial, load.through);
+        let state = self
+            .step(shard, RestoreStep { floor, load: Some(load), ..RestoreStep::default() })
+            .await?;
+        if (state.serial, state.loaded) == (serial, through) {
+            Ok(state)
+        } else {
+            Err(taken_over())
+        }
+    }
+
+    /// Adds what an error means for the range.
+    pub(super) fn explain<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        result.map_err(|error| match self.is_closed && error != taken_over() {
+            true => Error::Interrupted(format!(
+                "{error}\nThe restore is interrupted, and its range stays closed. {REMEDY}"
+            )),
+            false => error,
+        })
+    }
+
+    async fn set_others(
+        &mut self,
+        is_meant: impl Fn(&RestoreState) -> bool,
+        plan: Option<Bytes>,
+        floor: u64,
+    ) -> Result<(), Error> {
+        let shards = (0..).zip(&self.states).skip(1).filter(|(_, state)| is_meant(state));
+        let set =
+            async |(shard, _)| Ok::<_, Error>((shard, self.set(shard, plan.clone(), floor).await?));
+        let changed: Vec<(u32, _)> =
+            stream::iter(shards).map(set).buffer_unordered(CALLS_MAX).try_collect().await?;
+        for (shard, state) in changed {
+            self.states[shard as usize] = state;
+        }
+        Ok(())
+    }
+
+    async fn set(
+        &self,
+        shard: u32,
+        plan: Option<Bytes>,
+        floor: u64,
+    ) -> Result<RestoreState, Error> {
+        let state = self
+            .step(shard, RestoreStep { floor, plan: plan.clone(), ..RestoreStep::default() })
+            .await?;
+        // The answer to a repetition is the same.
+        let is_set = state.serial == self.states[shard as usize].serial + 1
+            && state.claim.as_ref().map(|claim| &claim.plan) == plan.as_ref();
+        if is_set { Ok(state) } else { Err(taken_over()) }
+    }
+
+    async fn step(&self, shard: u32, step: RestoreStep) -> Result<RestoreState, Error> {
+        let step = RestoreStep {
+            serial: self.states[shard as usize].serial,
+            prefix: self.range.clone(),
+            ..step
+        };
+        let call = BackupStep::Restore(step.encode_to_vec().into());
+        drop(step);
+        self.calls.call(shard, call).await
+    }
+}
+
+fn taken_over() -> Error {
+    Error::Cluster(
+        "another process has begun, resumed or abandoned a restore meanwhile, so this one ends"
+            .into(),
+    )
+}

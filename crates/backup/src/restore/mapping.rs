@@ -1,0 +1,87 @@
+//! Turns the entries of a backup into the changes of a restore.
+
+use bytes::Bytes;
+use ringfort_request::{Change, ChangeKind};
+
+use super::claims::Plan;
+use crate::format::{Entry, Manifest};
+use crate::{Error, Verified};
+
+pub(super) struct Mapping {
+    /// The range in the backup, and in the cluster.
+    pub(super) prefix: Bytes,
+    pub(super) range: Bytes,
+    /// The part of `range` that the point lacks.
+    pub(super) left_out: Option<Bytes>,
+}
+
+impl Mapping {
+    pub(super) fn new(verified: &Verified, prefix: Bytes, range: Bytes) -> Result<Self, Error> {
+        let mut mapping = Self { prefix, range, left_out: None };
+        if let Some(lacking) = &verified.incomplete {
+            if mapping.prefix.starts_with(lacking) {
+                let lacking = lacking.escape_ascii();
+                return Err(Error::Damaged(format!(
+                    "this point lacks the prefix \"{lacking}\", which was being restored at the time: choose another one with --at"
+                )));
+            }
+            mapping.left_out = mapping.name(lacking);
+        }
+        Ok(mapping)
+    }
+
+    pub(super) fn abandoned(range: &Bytes, plan: &Plan) -> Self {
+        Self { prefix: plan.prefix.clone(), range: range.clone(), left_out: plan.left_out.clone() }
+    }
+
+    /// Whether a name in the cluster is restored.
+    pub(super) fn covers(&self, name: &[u8]) -> bool {
+        self.left_out.as_ref().is_none_or(|prefix| !name.starts_with(prefix))
+    }
+
+    /// `None`: the entry is not a part of the restore.
+    pub(super) fn change(
+        &self,
+        manifest: &Manifest,
+        Entry { shard, copy, change }: Entry,
+    ) -> Option<Change> {
+        let cut = manifest.cut.shards.get(shard as usize)?;
+        if manifest.copies.get(shard as usize) != Some(&copy)
+            || !cut.has(change.position, &change.txn)
+        {
+            return None;
+        }
+        let key = self.name(&change.key).filter(|name| self.covers(name))?;
+        let now_ms = if change.kind().is_of_stream() { cut.figures.clock_ms } else { cut.time_ms };
+        let ttl_ms = change
+            .due_ms
+            .map(|due| due.saturating_sub(now_ms).min(ringfort_types::limits::TTL_MS_MAX));
+        let (kind, value) = match (change.kind(), ttl_ms) {
+            (ChangeKind::Put, Some(0)) | (ChangeKind::Expire, _) => {
+                (ChangeKind::Delete, Bytes::new())
+            }
+            // Its id stays taken.
+            (ChangeKind::Appended, Some(0)) => (ChangeKind::Stream, Bytes::new()),
+            (kind, _) => (kind, change.value),
+        };
+        let version = if kind.is_of_stream() { change.version } else { 0 };
+        Some(Change {
+            kind: kind.into(),
+            key,
+            version,
+            ttl_ms: ttl_ms.filter(|ttl| *ttl > 0),
+            value,
+            ..Change::default()
+        })
+    }
+
+    /// The name in the cluster. `None`: it is outside the range.
+    fn name(&self, name: &Bytes) -> Option<Bytes> {
+        let rest = name.strip_prefix(&self.prefix[..])?;
+        Some(if self.prefix == self.range {
+            name.clone()
+        } else {
+            [&self.range, rest].concat().into()
+        })
+    }
+}

@@ -1,0 +1,112 @@
+//! What a restore point needs of a cluster, and whether the cluster has it.
+
+use ringfort_request::{ChangeKind, Description};
+use ringfort_types::limits::KEY_BYTES_MAX;
+
+use super::mapping::Mapping;
+use super::range::Present;
+use crate::replay::Replay;
+use crate::{Error, Verified};
+
+/// What a key takes in a store besides its own bytes and its value, roughly.
+const OVERHEAD_BYTES: u64 = 96;
+/// What a call takes besides one key with its value, and the range.
+pub(super) const CALL_BYTES: u64 = 256;
+
+/// Of the entries with a prefix.
+#[derive(Default)]
+pub(super) struct Needs {
+    /// The shortest and the longest name behind the prefix.
+    rests: Option<(usize, usize)>,
+    value_bytes_max: u64,
+    /// The room of the items, without later changes.
+    copied_bytes: u64,
+}
+
+/// Reads all files.
+pub(super) async fn read(
+    mut replay: Replay<'_>,
+    prefix: &[u8],
+) -> Result<(Verified, Needs), Error> {
+    let mut needs = Needs::default();
+    while let Some(entries) = replay.next().await? {
+        for change in entries.iter().map(|entry| &entry.change) {
+            let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };
+            let (least, most) = needs.rests.unwrap_or((rest, rest));
+            needs.rests = Some((least.min(rest), most.max(rest)));
+            if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {
+                needs.value_bytes_max = needs.value_bytes_max.max(change.value.len() as u64);
+            }
+            if change.position == 0 {
+                needs.copied_bytes +=
+                    (change.key.len() + change.value.len()) as u64 + OVERHEAD_BYTES;
+            }
+        }
+    }
+    Ok((replay.finish()?, needs))
+}
+
+impl Needs {
+    pub(super) fn check_limits(
+        &self,
+        mapping: &Mapping,
+        cluster: &Description,
+    ) -> Result<(), Error> {
+        let Some((least, most)) = self
+            .rests
+            .map(|(least, most)| (least + mapping.range.len(), most + mapping.range.len()))
+        else {
+            // With --replace, a typing error would empty the range.
+            return match mapping.prefix.is_empty() {
+                true => Ok(()),
+                false => Err(Error::Damaged(format!(
+                    "the backup has nothing with the prefix \"{}\"",
+                    mapping.prefix.escape_ascii()
+                ))),
+            };
+        };
+        if least == 0 || most > KEY_BYTES_MAX {
+            let bytes = if least == 0 { least } else { most };
+            return Err(Error::Usage(format!(
+                "with --into, a key would have {bytes} bytes; keys have 1 to {KEY_BYTES_MAX}"
+            )));
+        }
+        let value = self.value_bytes_max;
+        let call = value + (most + mapping.range.len()) as u64 + CALL_BYTES;
+        let limits = [
+            (value, cluster.value_bytes_max, "value"),
+            (call, cluster.request_bytes_max, "request"),
+        ];
+        match limits.into_iter().find(|(needed, limit, _)| needed > limit) {
+            Some((needed, limit, name)) => Err(Error::Cluster(format!(
+                "the backup has a value of {value} bytes: raise limits.max_{name}_bytes from {limit} to at least {needed}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Keys are taken to be spread evenly over the shards.
+    pub(super) fn check_room(
+        &self,
+        verified: &Verified,
+        mapping: &Mapping,
+        cluster: &Description,
+        present: Present,
+    ) -> Result<(), Error> {
+        let whole =
+            verified.manifest.bytes().saturating_add(verified.keys.saturating_mul(OVERHEAD_BYTES));
+        let needed = if mapping.prefix.is_empty() { whole } else { self.copied_bytes.min(whole) };
+        let growth = needed.saturating_sub(present.bytes + present.items * OVERHEAD_BYTES);
+        for node in &cluster.nodes {
+            let share = (growth / u64::from(cluster.shards)).saturating_mul(node.replicas.into());
+            if share > node.room_bytes {
+                let (id, needs, has) =
+                    (node.id.escape_debug(), share.div_ceil(1 << 20), node.room_bytes >> 20);
+                return Err(Error::Cluster(format!(
+                    "the cluster is too small: node {id} would get about {needs} MiB, and has room for {has} MiB. Add nodes, memory or disk space, or restore a part with --prefix"
+                )));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,320 @@
+//! Where backups are: a file, a directory, a bucket, or a standard stream.
+
+mod files;
+mod s3;
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::Error;
+use files::{FileSink, FileSource};
+use s3::{Bucket, Download, Upload};
+
+/// The end of the name of every file.
+pub(crate) const EXTENSION: &str = ".rfb";
+
+/// A target as the user names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// Standard output or input.
+    Standard,
+    /// A file or a directory.
+    Local(PathBuf),
+    /// An object, or the objects below a path.
+    S3 {
+        /// The bucket.
+        bucket: String,
+        /// Without slashes at its ends.
+        path: String,
+    },
+}
+
+impl Place {
+    /// # Errors
+    /// It is a URL of another kind, or lacks its bucket.
+    pub fn parse(given: &Path) -> Result<Self, &'static str> {
+        let Some((scheme, rest)) = given.to_str().and_then(|text| text.split_once("://")) else {
+            return match given.as_os_str().as_encoded_bytes() {
+                b"" => Err("it is empty"),
+                b"-" => Ok(Self::Standard),
+                _ => Ok(Self::Local(given.into())),
+            };
+        };
+        let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_name = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
+        match scheme.eq_ignore_ascii_case("s3") && !bucket.is_empty() && bucket.chars().all(is_name)
+        {
+            true => Ok(Self::S3 { bucket: bucket.into(), path: path.trim_matches('/').into() }),
+            false => Err(
+                "give a path, - or s3://bucket/path. Server and credentials of S3 go into the AWS_ variables",
+            ),
+        }
+    }
+}
+
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Standard => f.write_str("-"),
+            Self::Local(path) => path.display().fmt(f),
+            Self::S3 { bucket, path } => write!(f, "s3://{bucket}/{path}"),
+        }
+    }
+}
+
+/// An open target.
+pub struct Target {
+    store: Store,
+    /// It is this one file of the store. Otherwise it has any number of backups.
+    pub(crate) file: Option<PathBuf>,
+}
+
+enum Store {
+    Standard,
+    /// Standard input, in a file without a name.
+    Spooled(File),
+    Directory(PathBuf),
+    S3(Bucket),
+}
+
+/// A file in a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stored {
+    /// Relative to the store.
+    pub(crate) path: PathBuf,
+    pub(crate) bytes: u64,
+}
+
+impl Target {
+    /// A local path is a directory if it is one, ends with `/`, or `wants_many` and does not exist. A path in a bucket is a file if it ends
+    /// with `.rfb`. With `instance_role`, S3 without credentials asks the machine's metadata service for some.
+    ///
+    /// # Errors
+    /// It is not a directory although it `wants_many`, or the variables for S3 are wrong.
+    pub fn open(place: &Place, wants_many: bool, instance_role: bool) -> Result<Self, Error> {
+        let target = match place {
+            Place::Standard => Self { store: Store::Standard, file: Some(PathBuf::new()) },
+            Place::Local(path) => {
+                let has_slash = path.as_os_str().as_encoded_bytes().ends_with(b"/");
+                match path
+                    .file_name()
+                    .filter(|_| !(path.is_dir() || has_slash || wants_many && !path.exists()))
+                {
+                    Some(name) => Self {
+                        store: Store::Directory(path.with_file_name("")),
+                        file: Some(name.into()),
+                    },
+                    None => Self { store: Store::Directory(path.clone()), file: None },
+                }
+            }
+            Place::S3 { bucket, path } => {
+                let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+                let file = name.ends_with(EXTENSION).then(|| name.into());
+                let root = if file.is_some() { parent } else { path };
+                Self { store: Store::S3(Bucket::open(bucket, root, instance_role)?), file }
+            }
+        };
+        if wants_many && target.file.is_some() {
+            return Err(Error::Usage(format!(
+                "{place} is one file, and this needs a directory or a path in a bucket"
+            )));
+        }
+        Ok(target)
+    }
+
+    /// Copies standard input to a temporary file, so that it can be read twice. Other targets stay as they are.
+    ///
+    /// # Errors
+    /// The temporary directory is full.
+    pub async fn spool(&mut self) -> Result<(), Error> {
+        let input: Box<dyn io::Read + Send> = match (&self.store, &self.file) {
+            (Store::Standard, _) => Box::new(io::stdin()),
+            (Store::Directory(root), Some(file)) if files::is_pipe(&root.join(file)) => Box::new(
+                File::open(root.join(file)).map_err(|error| self.unreadable(file, &error))?,
+            ),
+            _ => return Ok(()),
+        };
+        let spooled = files::spool(input).await.map_err(|error| {
+            let directory = std::env::temp_dir();
+            Error::Target(format!(
+                "the input cannot be kept in {} (TMPDIR): {error}",
+                directory.display()
+            ))
+        })?;
+        self.store = Store::Spooled(spooled);
+        Ok(())
+    }
+
+    /// Waits until the uploads that were given up are removed.
+    pub async fn settle(&self) {
+        if let Store::S3(bucket) = &self.store {
+            bucket.settle().await;
+        }
+    }
+
+    /// How messages name a file.
+    pub(crate) fn name_of(&self, path: &Path) -> String {
+        match &self.store {
+            Store::Standard | Store::Spooled(_) => "-".into(),
+            Store::Directory(root) => root.join(path).display().to_string(),
+            Store::S3(bucket) => bucket.url(path),
+        }
+    }
+
+    /// Begins a file. An existing one is never replaced.
+    pub(crate) async fn create(&self, path: &Path, is_new_name: bool) -> Result<Sink, Error> {
+        let name = self.name_of(path);
+        if !is_new_name
+            && !matches!(self.store, Store::Standard)
+            && self.size(path).await?.is_some()
+        {
+            return Err(Error::Usage(format!(
+                "{name} exists, and a backup replaces no file: give a new name, a directory, or - for standard output"
+            )));
+        }
+        let sink = match &self.store {
+            Store::S3(bucket) => return Ok(Sink::S3(bucket.create(path))),
+            Store::Directory(root) => FileSink::create(root.join(path), self.file.is_none()).await,
+            _ => io::stdout().as_fd().try_clone_to_owned().map(FileSink::of_stream),
+        };
+        Ok(Sink::File(sink.map_err(|error| unwritable(&name, &error))?, name))
+    }
+
+    pub(crate) fn read(&self, file: &Stored) -> Result<Source, Error> {
+        let opened = match &self.store {
+            Store::S3(bucket) => {
+                return Ok(Source::S3(bucket.read(file), self.name_of(&file.path)));
+            }
+            Store::Standard => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            Store::Spooled(spooled) => files::rewound(spooled),
+            Store::Directory(root) => File::open(root.join(&file.path)),
+        };
+        let opened = opened.map_err(|error| self.unreadable(&file.path, &error))?;
+        let is_local = matches!(self.store, Store::Directory(_));
+        let name = if is_local { self.name_of(&file.path) } else { "the input".into() };
+        Ok(Source::File(FileSource::new(opened), name))
+    }
+
+    /// `None`: the file does not exist. A stream has the size 0.
+    pub(crate) async fn size(&self, path: &Path) -> Result<Option<u64>, Error> {
+        let metadata = match &self.store {
+            Store::S3(bucket) => return bucket.size(path).await,
+            Store::Standard => return Ok(Some(0)),
+            Store::Spooled(file) => file.metadata(),
+            Store::Directory(root) => root.join(path).metadata(),
+        };
+        match metadata {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            other => other
+                .map(|metadata| Some(metadata.len()))
+                .map_err(|error| self.unreadable(path, &error)),
+        }
+    }
+
+    /// The last bytes of a file. A stream has none.
+    pub(crate) async fn tail(&self, file: &Stored, count: usize) -> Result<Bytes, Error> {
+        let range = file.bytes.saturating_sub(count as u64)..file.bytes;
+        match &self.store {
+            Store::S3(bucket) if !range.is_empty() => bucket.range(&file.path, range).await,
+            Store::Directory(root) if !range.is_empty() => {
+                files::range(&root.join(&file.path), range)
+                    .map_err(|error| self.unreadable(&file.path, &error))
+            }
+            _ => Ok(Bytes::new()),
+        }
+    }
+
+    /// The files of backups in a directory of the store, by name. A directory that does not exist has none.
+    pub(crate) async fn files(&self, directory: &Path) -> Result<Vec<Stored>, Error> {
+        let mut found = match &self.store {
+            Store::S3(bucket) => bucket.files(directory).await?,
+            Store::Directory(root) => {
+                files::list(root, directory).map_err(|error| self.unreadable(directory, &error))?
+            }
+            _ => Vec::new(),
+        };
+        found.retain(|file| file.path.to_str().is_some_and(|path| path.ends_with(EXTENSION)));
+        found.sort_by(|one, other| one.path.cmp(&other.path));
+        Ok(found)
+    }
+
+    /// Deletes files in this order, and the directories that this leaves empty.
+    pub(crate) async fn delete(&self, all: &[Stored]) -> Result<(), Error> {
+        match &self.store {
+            Store::S3(bucket) => bucket.delete(all).await,
+            Store::Directory(root) => all.iter().try_for_each(|file| {
+                let failed = |error| {
+                    Error::Target(format!(
+                        "{} cannot be deleted: {error}",
+                        self.name_of(&file.path)
+                    ))
+                };
+                files::delete(root, &file.path).map_err(failed)
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn unreadable(&self, path: &Path, error: &io::Error) -> Error {
+        Error::Target(format!("{} cannot be read: {error}", self.name_of(path)))
+    }
+}
+
+/// Takes the bytes of one file.
+pub(crate) enum Sink {
+    File(FileSink, String),
+    S3(Upload),
+}
+
+impl Sink {
+    pub(crate) async fn write(&mut self, bytes: Vec<u8>) -> Result<(), Error> {
+        match self {
+            Self::File(file, name) => {
+                file.write(bytes).await.map_err(|error| unwritable(name, &error))
+            }
+            Self::S3(upload) => upload.write(bytes).await,
+        }
+    }
+
+    pub(crate) async fn finish(self) -> Result<(), Error> {
+        match self {
+            Self::File(file, name) => {
+                file.finish().await.map_err(|error| unwritable(&name, &error))
+            }
+            Self::S3(upload) => upload.finish().await,
+        }
+    }
+}
+
+/// Gives the bytes of one file.
+pub(crate) enum Source {
+    File(FileSource, String),
+    S3(Download, String),
+}
+
+impl Source {
+    pub(crate) fn name(&self) -> &str {
+        let (Self::File(_, name) | Self::S3(_, name)) = self;
+        name
+    }
+
+    /// Appends so many bytes, or fewer at the end of the file.
+    pub(crate) async fn read(&mut self, count: usize, out: &mut Vec<u8>) -> Result<(), Error> {
+        match self {
+            Self::File(file, name) => file
+                .read(count, out)
+                .await
+                .map_err(|error| Error::Target(format!("{name} cannot be read: {error}"))),
+            Self::S3(download, _) => download.read(count, out).await,
+        }
+    }
+}
+
+fn unwritable(name: &str, error: &io::Error) -> Error {
+    let name = if name == "-" { "standard output" } else { name };
+    Error::Target(format!("{name} cannot be written: {error}"))
+}

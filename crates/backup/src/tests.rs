@@ -1,0 +1,157 @@
+//! Files and their targets, without a cluster.
+
+use std::path::{Path, PathBuf};
+
+use ringfort_request::{Change, Cut, ShardCut};
+
+use crate::format::{Entry, Manifest, Start, Writer};
+use crate::{Choice, EncryptionKey, Error, Place, Target, Verified, choose, list, shelf, verify};
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
+}
+
+fn open(path: &Path) -> Target {
+    Target::open(&Place::Local(path.into()), false, false).unwrap()
+}
+
+async fn read(
+    path: &Path,
+    at_ms: Option<u64>,
+    key: Option<&EncryptionKey>,
+) -> Result<Verified, Error> {
+    let target = open(path);
+    verify(&target, &choose(&target, &Choice { at_ms, cluster: None }).await?, key, &|_| {}).await
+}
+
+/// Writes a backup whose points have these labels.
+async fn write(directory: &Path, cluster: &str, is_automatic: bool, labels: &[u64]) -> String {
+    let (target, name) =
+        (open(directory), shelf::new_name(labels[0], cluster, is_automatic).unwrap());
+    for (sequence, unix_ms) in (0..).zip(labels.iter().copied()) {
+        let sink = target.create(&shelf::path_of(&name, sequence), true).await.unwrap();
+        let start = Start { shards: 1, name: name.clone(), sequence, ..Start::default() };
+        let mut writer = Writer::new(sink, None, &start).unwrap();
+        writer
+            .add(&Entry {
+                change: Change { key: "k".into(), ..Change::default() },
+                ..Entry::default()
+            })
+            .await
+            .unwrap();
+        let cut = Cut { shards: vec![ShardCut::default()], attempts: 1 };
+        writer
+            .finish(&Manifest { unix_ms, cut, copies: vec![0], ..Manifest::default() })
+            .await
+            .unwrap();
+    }
+    name
+}
+
+#[tokio::test]
+async fn every_changed_missing_or_added_byte_is_noticed() {
+    let (home, key) =
+        (tempfile::tempdir().unwrap(), EncryptionKey::read(&fixture("key.txt")).unwrap());
+    let encrypted = list(&open(&fixture("encrypted-v1"))).await.unwrap().remove(0).name;
+    for (name, key) in
+        [("plain-v1.rfb".into(), None), (format!("encrypted-v1/{encrypted}.rfb"), Some(&key))]
+    {
+        let (whole, path) = (std::fs::read(fixture(&name)).unwrap(), home.path().join("file"));
+        assert_eq!(read(&fixture(&name), None, key).await.unwrap().keys, 2);
+        let flipped = |at: usize| {
+            Vec::from_iter(
+                whole
+                    .iter()
+                    .enumerate()
+                    .map(|(place, byte)| byte ^ u8::from(place == at) << (at % 8)),
+            )
+        };
+        let changed = (0..whole.len()).flat_map(|at| [flipped(at), whole[..at].to_vec()]);
+        for bytes in changed.chain([[&whole[..], b"\n"].concat(), whole.repeat(2)]) {
+            std::fs::write(&path, &bytes).unwrap();
+            let result = read(&path, None, key).await;
+            assert!(matches!(result, Err(Error::Damaged(_))), "{result:?} of {bytes:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_time_chooses_the_newest_point_that_is_not_later() {
+    let home = tempfile::tempdir().unwrap();
+    write(home.path(), "aaaaaaaa", false, &[1000, 2000, 3000, 4000, 5500]).await;
+    write(home.path(), "aaaaaaaa", false, &[5000, 6000]).await;
+    for (at_ms, chosen) in [
+        (999, None),
+        (1000, Some(1000)),
+        (3999, Some(3000)),
+        (5200, Some(5000)),
+        (5600, Some(5500)),
+        (u64::MAX, Some(6000)),
+    ] {
+        assert_eq!(
+            read(home.path(), Some(at_ms), None).await.ok().map(|point| point.unix_ms),
+            chosen,
+            "{at_ms}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_missing_foreign_or_truncated_file_ends_the_usable_points() {
+    let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let names = [
+        write(home.path(), "aaaaaaaa", false, &[1000, 2000, 3000, 4000]).await,
+        write(other.path(), "aaaaaaaa", false, &[1, 2, 3]).await,
+    ];
+    let (third, foreign) = (
+        home.path().join(shelf::path_of(&names[0], 2)),
+        other.path().join(shelf::path_of(&names[1], 2)),
+    );
+    let whole = std::fs::read(&third).unwrap();
+    for (content, problem) in [
+        (Some(whole[..100].to_vec()), "is truncated"),
+        (std::fs::read(&foreign).ok(), "belongs to another backup"),
+        (None, "0000000002.rfb is missing"),
+    ] {
+        content
+            .map_or_else(|| std::fs::remove_file(&third), |content| std::fs::write(&third, content))
+            .unwrap();
+        let error = read(home.path(), None, None).await.unwrap_err().to_string();
+        assert!(
+            error.contains(problem) && error.ends_with("--at 1970-01-01T00:00:02.000Z"),
+            "{error}"
+        );
+        // The remedy works.
+        assert_eq!(read(home.path(), Some(2000), None).await.unwrap().unix_ms, 2000, "{problem}");
+    }
+    assert!(read(&foreign, None, None).await.unwrap_err().to_string().contains("has only changes"));
+}
+
+#[tokio::test]
+async fn retention_spares_other_clusters_manual_backups_and_the_verified_one() {
+    let home = tempfile::tempdir().unwrap();
+    let mut names = Vec::new();
+    // The clock was set back before the last one.
+    for (cluster, is_automatic, unix_ms) in [
+        ("b", true, 1000),
+        ("a", false, 2000),
+        ("a", true, 3000),
+        ("a", true, 4000),
+        ("a", true, 5000),
+        ("a", true, 0),
+    ] {
+        names.push(
+            write(home.path(), &cluster.repeat(8), is_automatic, &[unix_ms, unix_ms + 1]).await,
+        );
+    }
+    std::fs::write(home.path().join(shelf::path_of(&names[4], 0)), "damaged").unwrap();
+    for (keep, left) in [(3, &[5, 0, 1, 2, 3, 4][..]), (2, &[5, 0, 1, 3, 4]), (1, &[5, 0, 1])] {
+        shelf::rotate(&open(home.path()), &names[5], keep).await.unwrap();
+        let listed = list(&open(home.path())).await.unwrap().into_iter().map(|backup| backup.name);
+        assert_eq!(
+            Vec::from_iter(listed),
+            Vec::from_iter(left.iter().map(|at| names[*at].clone()))
+        );
+        assert_eq!(home.path().read_dir().unwrap().count(), 2 * left.len());
+    }
+}

@@ -1,0 +1,202 @@
+//! Applies the steps of a restore, and keeps clients out of its range.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_engine::StorageEngine;
+use ringfort_request::{
+    Change, ChangeKind, Done, FLOOR_LIMIT, GROUPS_MAX, GroupState, Operation, RestoreClaim,
+    RestoreState, RestoreStep,
+};
+use ringfort_types::NamespaceId;
+use ringfort_types::limits::VERSION_MAX;
+
+use super::operate::deadline;
+use super::{EntryContext, Machine, MachineError, Reply};
+use crate::command::{Action, CommandOperation};
+use crate::layout::{self, DATA_PREFIX_BYTES, Head};
+use crate::messages::{Group, Stream};
+
+impl Machine {
+    pub(super) fn load_restore(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
+        let Some(stored) = engine.get(self.group, layout::RESTORE)? else { return Ok(()) };
+        self.restore = RestoreState::decode(&stored[..])
+            .map_err(|_| MachineError::Malformed("claim of a restore"))?;
+        Ok(())
+    }
+
+    pub(crate) fn restore_state(&self) -> RestoreState {
+        RestoreState { revision: self.meta.revision, ..self.restore.clone() }
+    }
+
+    #[inline]
+    pub(crate) fn restore_claim(&self) -> Option<&RestoreClaim> {
+        self.restore.claim.as_ref()
+    }
+
+    /// Whether a restore has closed a name.
+    #[inline]
+    pub(crate) fn is_closed(&self, namespace: NamespaceId, name: &[u8]) -> bool {
+        self.restore_claim().is_some_and(|claim| {
+            let is_stream = namespace == Operation::STREAMS;
+            (is_stream || namespace == NamespaceId::default()) && claim.closes(is_stream, name)
+        })
+    }
+
+    #[inline]
+    pub(super) fn touches_closed(&self, operations: &[CommandOperation]) -> bool {
+        let is_closed =
+            |key: &Bytes| self.is_closed(layout::namespace_of(key), &key[DATA_PREFIX_BYTES..]);
+        self.restore.claim.is_some()
+            && operations.iter().any(|operation| match &operation.action {
+                Action::DeleteListed(listed) => listed.data_keys.iter().any(is_closed),
+                _ => is_closed(&operation.data_key),
+            })
+    }
+
+    /// Whether a transaction from before the claim still has a lock in the closed range.
+    pub(crate) fn has_lock_in_claim(&self) -> bool {
+        self.restore_claim().is_some_and(|RestoreClaim { prefix, .. }| {
+            [NamespaceId::default(), Operation::STREAMS].into_iter().any(|namespace| {
+                let end = layout::data_end_of_prefix(namespace, prefix);
+                self.locks.within(&layout::data_key(namespace, prefix), &end).next().is_some()
+            })
+        })
+    }
+
+    /// The answer is the state afterwards, also if the step had no effect.
+    pub(super) fn restore_step(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        step: &RestoreStep,
+    ) -> Result<Reply, MachineError> {
+        let (is_closed, loaded) = (self.restore.claim.is_some(), self.restore.loaded);
+        let applies = step.serial == self.restore.serial
+            && step.floor < FLOOR_LIMIT
+            && self.restore_claim().is_none_or(|claim| claim.prefix == step.prefix)
+            && step.load.as_ref().is_none_or(|load| is_closed && load.after == loaded);
+        if applies {
+            if step.load.is_some() && self.has_lock_in_claim() {
+                return Ok(Reply::Locked { operation: None });
+            }
+            self.meta.revision = self.meta.revision.max(step.floor);
+            match &step.load {
+                None => self.set_claim(step),
+                Some(load) => self.restore.loaded = load.through,
+            }
+            let keys = self.meta.keys;
+            for change in step.changes() {
+                self.restore_change(engine, at, change)?;
+            }
+            self.restore.keys = (self.restore.keys + self.meta.keys).saturating_sub(keys);
+            self.save(Bytes::from_static(layout::RESTORE), &self.restore.clone());
+        }
+        Ok(Reply::Done(Done::Encoded(self.restore_state().encode_to_vec().into())))
+    }
+
+    fn set_claim(&mut self, step: &RestoreStep) {
+        // A slice would keep its whole entry in memory.
+        let prefix = Bytes::copy_from_slice(&step.prefix);
+        if self.restore.claim.is_none() && step.plan.is_some() && !self.recording.is_empty() {
+            self.add_change(ChangeKind::Restore, prefix.clone(), Head::default(), Bytes::new());
+        }
+        let plan = step.plan.as_deref().map(Bytes::copy_from_slice);
+        let kept = if plan.is_some() { self.restore.clone() } else { RestoreState::default() };
+        let claim = plan.map(|plan| RestoreClaim { prefix, plan });
+        self.restore = RestoreState { serial: step.serial + 1, claim, ..kept };
+    }
+
+    /// A node has checked the change. One that is out of bounds nevertheless is left out.
+    fn restore_change(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        change: &Change,
+    ) -> Result<(), MachineError> {
+        let (kind, name) = (change.kind(), &change.key[..]);
+        let namespace =
+            if kind.is_of_stream() { Operation::STREAMS } else { NamespaceId::default() };
+        if name.is_empty() || !self.is_closed(namespace, name) || change.version > VERSION_MAX {
+            return Ok(());
+        }
+        if kind.is_of_stream() {
+            return self.restore_stream(engine, at, change);
+        }
+        let data_key = layout::data_key(namespace, name);
+        let before = self.before(engine, &data_key, false)?;
+        if kind == ChangeKind::Put {
+            let head = Head { version: self.next_version(), due: deadline(at, change.ttl_ms) };
+            self.store(data_key, head, change.value.clone(), before.as_ref());
+        } else if let Some(before) = before {
+            self.delete(ChangeKind::Delete, &data_key, &before);
+        }
+        Ok(())
+    }
+
+    /// The changes of a stream may come before its copy, so each one creates what it needs.
+    fn restore_stream(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        change: &Change,
+    ) -> Result<(), MachineError> {
+        let (kind, name, id) = (change.kind(), &change.key[..], change.version);
+        let stored = match kind {
+            ChangeKind::Appended | ChangeKind::Stream | ChangeKind::Group => {
+                Some(self.stream_or_new(engine, name)?)
+            }
+            _ => self.load::<Stream>(engine, &layout::stream_key(name))?,
+        };
+        let Some(mut stream) = stored else { return Ok(()) };
+        let group = || GroupState::decode(&change.value[..]).unwrap_or_default();
+        match kind {
+            ChangeKind::Appended if id > 0 => {
+                self.remove_message(engine, name, &mut stream, id)?;
+                stream.first = if stream.count == 0 { id } else { stream.first.min(id) };
+                stream.last = stream.last.max(id);
+                self.add_message(
+                    name,
+                    &mut stream,
+                    (id, deadline(at, change.ttl_ms)),
+                    change.value.clone(),
+                );
+            }
+            ChangeKind::Stream => {
+                stream.last = stream.last.max(id);
+                let head = Head { version: ringfort_types::Version(id), due: None };
+                self.note_stream(kind, name, head, Bytes::new);
+            }
+            ChangeKind::MessageDeleted => {
+                self.delete_message(engine, name, &mut stream, id)?;
+                stream.first += u64::from(stream.first == id);
+            }
+            ChangeKind::Group => self.restore_group(name, &mut stream, &group()),
+            ChangeKind::GroupDeleted => {
+                self.delete_group(name, stream, &group().name);
+                return Ok(());
+            }
+            ChangeKind::StreamDeleted => return self.delete_stream(engine, name, stream).map(drop),
+            _ => {}
+        }
+        if stream.count == 0 {
+            stream.first = stream.last + 1;
+        }
+        self.save(layout::stream_key(name), &stream);
+        Ok(())
+    }
+
+    fn restore_group(&mut self, name: &[u8], stream: &mut Stream, state: &GroupState) {
+        if !stream.groups.contains(&state.name) {
+            if state.name.is_empty() || stream.groups.len() >= GROUPS_MAX {
+                return;
+            }
+            stream.groups.push(state.name.clone());
+        }
+        let group = Group::of_state(state, self.next_version().0);
+        self.save_group(
+            layout::group_key(stream.generation, &state.name),
+            (name, &state.name),
+            &group,
+        );
+    }
+}

@@ -1,0 +1,256 @@
+//! What a backup reads at a leader: the changes behind its position, and then the next items.
+//!
+//! The items are the keys, then all messages, and then each stream with its groups. A cursor is the last key of the store that was passed.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_request::{
+    BackupPage, BackupRead, Change, ChangeKind, HistoryPage, HistoryRead, MARKS_STREAM, Selector,
+};
+use ringfort_types::{Monotonic, NamespaceId};
+
+use super::Replica;
+use super::follow::{Attempt, Attempted};
+use super::history::SLACK;
+use crate::fetch::Fetcher;
+use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, MESSAGE, STREAM};
+use crate::machine::MachineError;
+use crate::messages::{self, DEADLINE_BYTES, Group, Stream};
+
+/// One read looks at so many items at most.
+const ITEMS_MAX: usize = 1024;
+/// The same for streams, each of which may have 64 groups.
+const STREAMS_MAX: usize = 16;
+const BYTES_MAX: u64 = 1 << 20;
+/// The kinds of records that are copied, in this order.
+const KINDS: [u8; 3] = [DATA, MESSAGE, STREAM];
+
+impl Replica {
+    pub(super) fn read_for_backup(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        read: &BackupRead,
+        attempt: &mut Attempt,
+    ) -> Result<Attempted, MachineError> {
+        let mut page = BackupPage { cursor: read.cursor.clone(), ..BackupPage::default() };
+        if read.listed.is_none() {
+            let Some(history) = self.changes_for_backup(engine, now, read, attempt)? else {
+                return Ok(Attempted::Later);
+            };
+            let HistoryPage { changes, through, end, is_gone, .. } = history;
+            page = BackupPage { changes, through, end, is_gone, ..page };
+        } else if self.machine.has_lock_in_claim() {
+            return Ok(Attempted::Later);
+        }
+        // Items are of the present state, so no change may follow them that is older.
+        while page.through == page.end
+            && !page.is_gone
+            && room(read, &page) > 0
+            && let Some(cursor) = page.cursor.clone()
+        {
+            let count = page.changes.len();
+            let is_read = self.copy_items(engine, now, (read, &cursor), attempt, &mut page)?;
+            if !is_read && count == 0 && page.cursor == read.cursor {
+                return Ok(Attempted::Later);
+            }
+            let has_next_kind =
+                page.cursor.as_ref().is_some_and(|next| next.len() == 1 && *next != cursor);
+            if !has_next_kind {
+                break;
+            }
+        }
+        Ok(Attempted::answer(&page))
+    }
+
+    /// `None`: the shard does not record yet, or the first change has to be fetched.
+    fn changes_for_backup(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        read: &BackupRead,
+        attempt: &mut Attempt,
+    ) -> Result<Option<HistoryPage>, MachineError> {
+        let history = HistoryRead {
+            selectors: vec![Selector::BACKUP],
+            bytes_max: read.bytes_max.clamp(1, BYTES_MAX),
+            ..HistoryRead::default()
+        };
+        if let Some(keep) = attempt.keep.take() {
+            attempt.needs_poll |=
+                self.keep_recording(now, &history, keep.min(Duration::from_millis(read.keep_ms)));
+        }
+        let (extent, recording) = (self.machine.history(), &self.machine.recording);
+        let mut page =
+            HistoryPage { through: extent.end, end: extent.end, ..HistoryPage::default() };
+        let Some(after) = read.after else {
+            let lasts = recording.lasts(&Selector::BACKUP, self.clock.now(now).advanced_by(SLACK));
+            return Ok(lasts.then_some(page));
+        };
+        let kept =
+            recording.since(&Selector::BACKUP).map(|since| since.max(extent.trimmed.through));
+        if !kept.is_some_and(|first| (first..=extent.end).contains(&after)) {
+            return Ok(Some(HistoryPage { is_gone: true, ..page }));
+        }
+        page.through = after;
+        let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
+        Ok((is_read || page.through > after).then_some(page))
+    }
+
+    /// Adds the next items of one kind. Returns false if they have to be fetched.
+    fn copy_items(
+        &self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        (read, cursor): (&BackupRead, &Bytes),
+        attempt: &mut Attempt,
+        page: &mut BackupPage,
+    ) -> Result<bool, MachineError> {
+        let prefix = read.listed.as_deref().unwrap_or_default();
+        let place = KINDS.iter().position(|kind| cursor.first() == Some(kind)).unwrap_or(0);
+        let (kind, rows_max) =
+            (KINDS[place], if KINDS[place] == STREAM { STREAMS_MAX } else { ITEMS_MAX });
+        let (start, end) = range_of(kind, prefix);
+        let start = start.max(layout::after(cursor)).min(end.clone());
+        let range = Range::new(&start, Some(&end));
+        if !attempt.may_read(now, engine.fetch_range(self.group, range, rows_max)) {
+            return Ok(false);
+        }
+        let mut left = room(read, page);
+        let (mut rows, mut listed, mut is_full) = (Vec::new(), 0, false);
+        let is_wanted = |key: &[u8]| {
+            name_of(key).is_some_and(|name| {
+                name.starts_with(prefix) && (kind == DATA || name != MARKS_STREAM)
+            })
+        };
+        let has_values = read.listed.is_none();
+        let scanned = engine.scan_heads(self.group, range, rows_max, &mut |key, head| {
+            rows.push(Bytes::copy_from_slice(key));
+            listed += if is_wanted(key) { (key.len() + head.value_len()) as u64 } else { 0 };
+            left = left
+                .saturating_sub((key.len() + if has_values { head.value_len() } else { 0 }) as u64);
+            is_full = left == 0 || rows.len() == rows_max;
+            if is_full { ScanControl::Stop } else { ScanControl::Continue }
+        })?;
+        let next = rows.last().filter(|_| is_full).cloned().or(scanned.cut_after);
+        rows.retain(|key| is_wanted(key));
+        if has_values && !attempt.may_read(now, self.fetch_items(engine, &rows)?) {
+            return Ok(false);
+        }
+        for key in &rows {
+            self.add_item(engine, key, has_values, &mut page.changes)?;
+        }
+        page.stored_bytes += listed;
+        page.cursor =
+            next.or_else(|| KINDS.get(place + 1).map(|kind| Bytes::copy_from_slice(&[*kind])));
+        Ok(true)
+    }
+
+    /// Whether these records are in memory, and the groups of those that are streams.
+    fn fetch_items(
+        &self,
+        engine: &mut dyn StorageEngine,
+        keys: &[Bytes],
+    ) -> Result<bool, MachineError> {
+        let fetch = |engine: &mut dyn StorageEngine, keys: &[Bytes]| {
+            let mut fetcher = Fetcher::new(engine);
+            keys.iter().for_each(|key| fetcher.key(self.group, key.clone(), true));
+            fetcher.finish(usize::MAX).is_none()
+        };
+        if !engine.blocks() || !fetch(engine, keys) {
+            return Ok(!engine.blocks());
+        }
+        let mut groups = Vec::new();
+        for key in keys.iter().filter(|key| key[0] == STREAM) {
+            let stream: Stream = messages::read(engine, self.group, key)?.unwrap_or_default();
+            groups.extend(
+                stream.groups.iter().map(|name| layout::group_key(stream.generation, name)),
+            );
+        }
+        Ok(fetch(engine, &groups))
+    }
+
+    /// What has expired and is not removed yet is an item too.
+    fn add_item(
+        &self,
+        engine: &dyn StorageEngine,
+        key: &Bytes,
+        has_values: bool,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), MachineError> {
+        let malformed = || MachineError::Malformed("record");
+        let name = key.slice_ref(name_of(key).ok_or_else(malformed)?);
+        let item = |kind: ChangeKind, version| Change {
+            kind: kind.into(),
+            key: name.clone(),
+            version,
+            ..Change::default()
+        };
+        let stored = match has_values {
+            true => engine.get(self.group, key)?.map(ringfort_engine::Value::into_bytes),
+            false => engine.head(self.group, key)?.map(|head| Bytes::copy_from_slice(head.bytes())),
+        };
+        let stored = stored.ok_or_else(malformed)?;
+        let value_from = |start| if has_values { stored.slice(start..) } else { Bytes::new() };
+        if key[0] == DATA {
+            let (Head { version, due }, len) = Head::decode(&stored).ok_or_else(malformed)?;
+            changes.push(Change {
+                due_ms: due.map(|due| due.0),
+                value: value_from(len),
+                ..item(ChangeKind::Put, version.0)
+            });
+        } else if let Some((id, _)) = layout::parse_message_key(key) {
+            let due_ms = messages::deadline_of(&stored)?.map(|due| due.0);
+            changes.push(Change {
+                due_ms,
+                value: value_from(DEADLINE_BYTES),
+                ..item(ChangeKind::Appended, id)
+            });
+        } else if has_values {
+            let stream: Stream = messages::decode(&stored)?;
+            changes.push(item(ChangeKind::Stream, stream.last));
+            for name in &stream.groups {
+                let group = messages::read::<Group>(
+                    engine,
+                    self.group,
+                    &layout::group_key(stream.generation, name),
+                )?;
+                changes.push(Change {
+                    value: group.unwrap_or_default().state(name),
+                    ..item(ChangeKind::Group, 0)
+                });
+            }
+        } else {
+            changes.push(item(ChangeKind::Stream, 0));
+        }
+        Ok(())
+    }
+}
+
+/// How many more bytes a page takes.
+fn room(read: &BackupRead, page: &BackupPage) -> u64 {
+    let taken: usize = page.changes.iter().map(Change::bytes).sum();
+    read.bytes_max.clamp(1, BYTES_MAX).saturating_sub(taken as u64)
+}
+
+/// The records of a kind that may have a prefix. Messages are not sorted by name.
+fn range_of(kind: u8, prefix: &[u8]) -> (Bytes, Bytes) {
+    let start = match kind {
+        DATA => layout::data_key(NamespaceId::default(), prefix),
+        STREAM => layout::stream_key(prefix),
+        _ => Bytes::from_static(&[MESSAGE]),
+    };
+    let end = ringfort_request::end_of_prefix(&start).unwrap_or_default();
+    (start, end)
+}
+
+/// The key or the stream of a record.
+fn name_of(key: &[u8]) -> Option<&[u8]> {
+    match *key.first()? {
+        DATA => key.get(DATA_PREFIX_BYTES..),
+        STREAM => key.get(1..),
+        _ => layout::parse_message_key(key).map(|(_, name)| name),
+    }
+}

@@ -1,0 +1,138 @@
+//! The calls of `POST /v1/backup`, and their answers (`docs/formats/backup.md`). Each can be repeated.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::BackupRead;
+
+/// The media type of calls and answers.
+pub const BACKUP_MEDIA_TYPE: &str = "application/vnd.ringfort.backup.v1+protobuf";
+
+/// One call.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BackupCall {
+    /// A cluster with another origin answers `history_gone`. `None`: any cluster answers.
+    #[prost(message, optional, tag = 1)]
+    pub origin: Option<Origin>,
+    /// The shard, if the call concerns one.
+    #[prost(uint32, tag = 2)]
+    pub shard: u32,
+    /// What it does.
+    #[prost(oneof = "BackupStep", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    pub step: Option<BackupStep>,
+}
+
+/// What a [`BackupCall`] does.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum BackupStep {
+    /// The answer is a [`Description`].
+    #[prost(message, tag = 3)]
+    Describe(Intent),
+    /// The answer is a [`BackupPage`](crate::BackupPage).
+    #[prost(message, tag = 4)]
+    Read(BackupRead),
+    /// The answer is a [`Cut`](crate::Cut).
+    #[prost(message, tag = 5)]
+    Cut(()),
+    /// The answer is [`Controls`].
+    #[prost(message, tag = 6)]
+    GetControls(()),
+    /// The answer is empty.
+    #[prost(message, tag = 7)]
+    Report(BackupReport),
+    /// The answer is a [`RestoreState`](crate::RestoreState).
+    #[prost(message, tag = 8)]
+    Inspect(()),
+    /// An encoded [`RestoreStep`](crate::RestoreStep). The answer is a [`RestoreState`](crate::RestoreState).
+    #[prost(bytes = "bytes", tag = 9)]
+    Restore(Bytes),
+    /// The answer is [`Remarks`].
+    #[prost(message, tag = 10)]
+    PutControls(Controls),
+}
+
+/// Positions in the history are comparable only within one origin.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Origin {
+    /// The id of the cluster.
+    #[prost(string, tag = 1)]
+    pub cluster_id: String,
+    /// It changes with each recovery from a lost majority.
+    #[prost(uint64, tag = 2)]
+    pub recovery: u64,
+}
+
+/// What the caller is about to do. A missing permission refuses it now.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Intent {
+    /// The range that it restores.
+    #[prost(bytes = "bytes", optional, tag = 1)]
+    pub restores: Option<Bytes>,
+    /// It restores users, roles and settings.
+    #[prost(bool, tag = 2)]
+    pub puts_controls: bool,
+}
+
+/// A cluster, for a backup or a restore.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Description {
+    /// Its origin.
+    #[prost(message, required, tag = 1)]
+    pub origin: Origin,
+    /// The number of its shards.
+    #[prost(uint32, tag = 2)]
+    pub shards: u32,
+    /// `limits.max_value_bytes`.
+    #[prost(uint64, tag = 3)]
+    pub value_bytes_max: u64,
+    /// `limits.max_request_bytes`.
+    #[prost(uint64, tag = 4)]
+    pub request_bytes_max: u64,
+    /// The nodes whose room is known.
+    #[prost(message, repeated, tag = 5)]
+    pub nodes: Vec<NodeCapacity>,
+}
+
+/// How much a node can take.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NodeCapacity {
+    /// Its id.
+    #[prost(string, tag = 1)]
+    pub id: String,
+    /// The number of shards that it holds.
+    #[prost(uint32, tag = 2)]
+    pub replicas: u32,
+    /// By how much its data may grow.
+    #[prost(uint64, tag = 3)]
+    pub room_bytes: u64,
+}
+
+/// Users, roles and settings.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Controls {
+    /// The record of the accounts, without signing keys.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub accounts: Bytes,
+    /// The document of `GET /v1/cluster/settings`.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub settings: Bytes,
+}
+
+/// What a restore of [`Controls`] has left as it was.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Remarks {
+    /// Sentences for people.
+    #[prost(string, repeated, tag = 1)]
+    pub lines: Vec<String>,
+}
+
+/// Tells a cluster how its backup goes, for its status.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BackupReport {
+    /// The name of the backup.
+    #[prost(string, tag = 1)]
+    pub name: String,
+    /// A continuous backup has lost its position. Otherwise the present state was just stored.
+    #[prost(bool, tag = 2)]
+    pub is_gap: bool,
+}

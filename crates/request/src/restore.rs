@@ -1,0 +1,131 @@
+//! What a restore does in a shard (`docs/rfd/0030-backups.md`).
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_types::limits::VERSION_MAX;
+
+use crate::{Change, ChangeKind, Code, MARKS_STREAM, Refusal};
+
+/// No restore raises a revision this high, so a shard has at least 2^44 versions left.
+pub const FLOOR_LIMIT: u64 = VERSION_MAX + 1 - (1 << 44);
+/// The most changes of one [`Load`].
+pub const LOAD_CHANGES_MAX: usize = 4096;
+
+/// It closes the keys and streams with a prefix to clients. A shard has at most one.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoreClaim {
+    /// The closed range.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub prefix: Bytes,
+    /// What the restore needs to continue. Shards do not read it.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub plan: Bytes,
+}
+
+impl RestoreClaim {
+    /// Whether it closes a key or a stream.
+    #[must_use]
+    pub fn closes(&self, is_stream: bool, name: &[u8]) -> bool {
+        name.starts_with(&self.prefix) && !(is_stream && name == MARKS_STREAM)
+    }
+
+    /// The answer to a request for a closed range, without an outcome.
+    #[must_use]
+    pub fn refusal() -> Refusal {
+        Refusal::new(Code::Unavailable, RESTORING)
+    }
+}
+
+/// The detail of [`RestoreClaim::refusal`]. Another attempt on another node is of no use.
+pub const RESTORING: &str =
+    "the range is closed while a backup is restored into it: see `ringfort cluster status`";
+
+/// What a shard knows of restores. It answers a read, and each [`RestoreStep`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoreState {
+    /// Counts the changes of the claim.
+    #[prost(uint64, tag = 1)]
+    pub serial: u64,
+    /// The claim.
+    #[prost(message, optional, tag = 2)]
+    pub claim: Option<RestoreClaim>,
+    /// The `through` of the last [`Load`] since the range was closed.
+    #[prost(uint64, tag = 3)]
+    pub loaded: u64,
+    /// No key of the shard has had a higher version.
+    #[prost(uint64, tag = 4)]
+    pub revision: u64,
+    /// How many keys the loads have left in the range.
+    #[prost(uint64, tag = 5)]
+    pub keys: u64,
+}
+
+/// Changes the claim of a shard, or writes into its range. It has no effect unless the serial and the prefix are those of the shard.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoreStep {
+    /// As in [`RestoreState`].
+    #[prost(uint64, tag = 1)]
+    pub serial: u64,
+    /// The range.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub prefix: Bytes,
+    /// Later writes get versions above this one.
+    #[prost(uint64, tag = 3)]
+    pub floor: u64,
+    /// Without a load: the plan of the new claim. `None` opens the range.
+    #[prost(bytes = "bytes", optional, tag = 4)]
+    pub plan: Option<Bytes>,
+    /// What it writes.
+    #[prost(message, optional, tag = 5)]
+    pub load: Option<Load>,
+}
+
+/// Changes for a closed range. A restore numbers all its changes, so that each is applied once.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Load {
+    /// It has no effect unless this is the shard's `loaded`.
+    #[prost(uint64, tag = 1)]
+    pub after: u64,
+    /// The shard's next `loaded`.
+    #[prost(uint64, tag = 2)]
+    pub through: u64,
+    /// Each has a time to live instead of a deadline.
+    #[prost(message, repeated, tag = 3)]
+    pub changes: Vec<Change>,
+}
+
+impl RestoreStep {
+    /// Decodes a step. `None`: it is malformed, or has too many changes. Decoded, an empty one takes 70 times its two bytes.
+    #[must_use]
+    pub fn decode_bounded(bytes: Bytes) -> Option<Self> {
+        #[derive(Message)]
+        struct Outline {
+            #[prost(message, optional, tag = 5)]
+            load: Option<Counted>,
+        }
+
+        #[derive(Message)]
+        struct Counted {
+            #[prost(message, repeated, tag = 3)]
+            changes: Vec<()>,
+        }
+
+        let count = Outline::decode(bytes.clone()).ok()?.load.map_or(0, |load| load.changes.len());
+        (count <= LOAD_CHANGES_MAX).then(|| Self::decode(bytes).ok())?
+    }
+
+    /// The changes that it writes.
+    #[must_use]
+    pub fn changes(&self) -> &[Change] {
+        self.load.as_ref().map_or(&[], |load| &load.changes)
+    }
+
+    /// The sizes of those that need room.
+    pub fn stored_bytes(&self) -> impl Iterator<Item = usize> {
+        let stores = |change: &&Change| {
+            use ChangeKind::{Appended, Group, Put, Stream};
+            matches!(change.kind(), Put | Appended | Stream | Group)
+        };
+        self.changes().iter().filter(stores).map(|change| change.key.len() + change.value.len())
+    }
+}

@@ -1,0 +1,200 @@
+//! The arguments of `ringfort backup`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use ringfort_backup::{Place, now_ms, parse_time};
+use ringfort_types::parse_duration;
+
+use super::copy::RetryArguments;
+use super::{ChangeArguments, Connection};
+use crate::config::value::parse_size;
+use crate::output::Format;
+use crate::paths;
+
+pub(super) const EXAMPLES: &str = "\
+A target is a file, a directory, - for standard output or input, or s3://bucket/path. S3 takes
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+
+Examples:
+  ringfort backup create backups/
+  ringfort backup create s3://acme/ringfort --continuous --keep 7
+  ringfort backup restore backups/ --at 15m --prefix orders/ --into undo/orders/
+  ringfort backup schedule --every 1d --start 03:00 --keep 14";
+
+const RESTORE_HELP: &str = "\
+The whole backup is verified before anything is written. The range answers 503 until the restore
+ends. Exit code 4: it was interrupted, and the range stays closed until --resume or --abandon.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Copy all keys, streams, users and settings as of one moment
+    Create(CreateArguments),
+    /// Show the backups in a target; needs no cluster
+    List(ListArguments),
+    /// Read every byte of the backups in a target; needs no cluster
+    Verify(VerifyArguments),
+    /// Write a backup, or a prefix of it, into the cluster
+    #[command(after_help = RESTORE_HELP)]
+    Restore(RestoreArguments),
+    /// Show or change when the nodes make backups to their backup.target
+    Schedule(ScheduleArguments),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArguments {
+    /// A new file, a directory, - or s3://bucket/path
+    #[arg(value_parser = place())]
+    pub(crate) target: Place,
+    /// Go on until stopped, and store all changes too, for `restore --at`
+    #[arg(long)]
+    pub(crate) continuous: bool,
+    /// The time between two restore points
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = interval, requires = "continuous")]
+    pub(crate) point_every: Duration,
+    /// The time between two full backups
+    #[arg(long, default_value = "1d", value_name = "TIME", value_parser = interval, requires = "continuous")]
+    pub(crate) full_every: Duration,
+    /// Verify the new backup, and then delete all but N of this cluster's that were made with --keep or by the schedule
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) keep: Option<u16>,
+    #[command(flatten)]
+    pub(crate) transfer: TransferArguments,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListArguments {
+    /// A file, a directory or s3://bucket/path
+    #[arg(value_parser = place())]
+    pub(crate) target: Place,
+    /// Take the credentials for S3 from the machine's metadata service
+    #[arg(long)]
+    pub(crate) instance_role: bool,
+    /// How the result is printed
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArguments {
+    /// A file, a directory, - or s3://bucket/path
+    #[arg(value_parser = place())]
+    pub(crate) target: Place,
+    #[command(flatten)]
+    pub(crate) files: FileArguments,
+    /// How the result is printed
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArguments {
+    /// A file, a directory, - or s3://bucket/path
+    #[arg(value_parser = place(), required_unless_present = "abandon")]
+    pub(crate) source: Option<Place>,
+    /// Only keys and streams with this prefix [default: all]
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) prefix: Option<OsString>,
+    /// Put this in place of the prefix
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) into: Option<OsString>,
+    /// The newest point at or before this time: 2026-01-31T09:30:00Z, or 15m for so long ago [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_time(text, now_ms()))]
+    pub(crate) at: Option<u64>,
+    /// The cluster whose backup is meant, if the source has several
+    #[arg(long, value_name = "ID")]
+    pub(crate) cluster: Option<String>,
+    /// Delete what the range has now; asks first
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Also restore users, roles and settings
+    #[arg(long)]
+    pub(crate) with_users: bool,
+    /// Continue an interrupted restore, with its point and options
+    #[arg(long)]
+    pub(crate) resume: bool,
+    /// Delete what an interrupted restore has written, and open its range; asks first
+    #[arg(long, conflicts_with = "resume")]
+    pub(crate) abandon: bool,
+    #[command(flatten)]
+    pub(crate) transfer: TransferArguments,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ScheduleArguments {
+    /// The time between two full backups, such as 6h or 1d
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) every: Option<Duration>,
+    /// The time of day of one of them, in UTC
+    #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
+    pub(crate) start: Option<u64>,
+    /// How many full backups stay
+    #[arg(long, value_name = "N")]
+    pub(crate) keep: Option<u32>,
+    /// Store all changes too, for `restore --at`; =false ends that
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) continuous: Option<bool>,
+    /// Turn the schedule on; each of the flags above does too
+    #[arg(long)]
+    pub(crate) on: bool,
+    /// Turn the schedule off
+    #[arg(long, conflicts_with = "on")]
+    pub(crate) off: bool,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FileArguments {
+    /// A file with the key that encrypts the backup
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Take the credentials for S3 from the machine's metadata service
+    #[arg(long)]
+    pub(crate) instance_role: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TransferArguments {
+    #[command(flatten)]
+    pub(crate) files: FileArguments,
+    /// The most bytes of keys and values in a second, such as 20MiB [default: no limit]
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    pub(crate) rate: Option<u64>,
+    #[command(flatten)]
+    pub(crate) retries: RetryArguments,
+}
+
+fn place() -> impl TypedValueParser<Value = Place> {
+    OsStringValueParser::new().try_map(|given| Place::parse(given.as_ref()))
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let allowed = Duration::from_millis(100)..=Duration::from_secs(366 * 24 * 3600);
+    parse_duration(text)
+        .ok()
+        .filter(|time| allowed.contains(time))
+        .ok_or("give a time from 100ms to 366d, such as 30s")
+}
+
+fn rate(text: &str) -> Result<u64, &'static str> {
+    parse_size(text.trim_end_matches("/s"))
+        .filter(|rate| *rate >= 1024)
+        .ok_or("give at least 1KiB, such as 20MiB")
+}
+
+/// In milliseconds.
+fn time_of_day(text: &str) -> Result<u64, &'static str> {
+    let number = |digits: &str, limit| digits.parse::<u64>().ok().filter(|number| *number < limit);
+    let minutes = text
+        .split_once(':')
+        .and_then(|(hour, minute)| Some(number(hour, 24)? * 60 + number(minute, 60)?));
+    minutes.map(|minutes| minutes * 60_000).ok_or("give a time from 00:00 to 23:59")
+}

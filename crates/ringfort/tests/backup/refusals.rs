@@ -1,0 +1,147 @@
+//! What goes wrong: each has its message and exit code, and harms nothing.
+
+use ringfort_testkit::Tmpfs;
+
+use super::support::{Shell, cluster, single};
+
+#[test]
+fn a_damaged_backup_or_a_wrong_key_writes_nothing() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let (shell, path) =
+        (Shell::new(home.path(), nodes.ports()), |name: &str| home.path().join(name));
+    shell.fill("a/", 3000, 1024);
+    for (name, key) in [("key", "k".repeat(32)), ("other", "o".repeat(32)), ("short", "k".into())] {
+        std::fs::write(path(name), key).unwrap();
+    }
+    shell.ok("backup create plain");
+    shell.ok("backup create secret --key-file key");
+    let whole = std::fs::read(path("plain")).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() - 2000] ^= 1;
+    for (name, bytes) in [
+        ("flipped", &flipped[..]),
+        ("cut", &whole[..whole.len() - 1]),
+        ("text", b"key,value\n"),
+        ("empty", b""),
+    ] {
+        std::fs::write(path(name), bytes).unwrap();
+    }
+    for (arguments, code, message) in [
+        ("flipped", 1, "is damaged behind byte"),
+        ("cut", 1, "is truncated"),
+        ("text", 1, "is not a backup"),
+        ("empty", 1, "is empty"),
+        ("absent", 2, "does not exist"),
+        ("secret", 2, "is encrypted"),
+        ("secret --key-file other", 2, "with another key"),
+        ("secret --key-file short", 2, "32 to 4,096"),
+        ("plain --key-file key", 2, "is not encrypted"),
+        ("s3://bucket/path", 2, "no credentials"),
+        ("https://example.invalid/b", 2, "s3://bucket/path"),
+    ] {
+        shell.run(&format!("backup verify {arguments}")).exits(code).says(message);
+        shell.run(&format!("backup restore {arguments} --replace --yes")).exits(code).says(message);
+    }
+    shell.run("backup restore plain --prefix a/000001 --into=").exits(2).says("would have 0 bytes");
+    shell
+        .run(&format!("backup restore plain --into {}", "p".repeat(4090)))
+        .exits(2)
+        .says("keys have 1 to 4096");
+    shell.run("backup create plain").exits(2).says("replaces no file");
+    shell.run("backup create plain --continuous").exits(2).says("needs a directory");
+    shell.run("backup create nowhere/file").exits(3).says("cannot be written");
+    assert_eq!(
+        (shell.items("").len(), std::fs::read(path("plain")).unwrap() == whole),
+        (3000, true)
+    );
+}
+
+#[test]
+fn a_cluster_that_is_too_small_is_refused_before_it_is_changed() {
+    let (home, source) = (tempfile::tempdir().unwrap(), single());
+    let from = Shell::new(home.path(), source.ports());
+    for number in 0..150 {
+        assert_eq!(from.http().put(&format!("k{number}"), &vec![1; 1 << 20]).unwrap().status, 200);
+    }
+    from.ok("backup create b/");
+    for (setting, value, message) in [
+        ("limits.memory_bytes", "192MiB", "the cluster is too small"),
+        ("limits.max_value_bytes", "64KiB", "raise limits.max_value_bytes"),
+    ] {
+        let target = cluster(1, |_, options| options.set(setting, value));
+        let to = Shell::new(home.path(), target.ports());
+        to.ok("kv put present 1");
+        to.run("backup restore b --replace --yes").exits(3).says(message);
+        assert_eq!(to.ok("kv get present").text(), "1");
+        // The backups of a cluster that is being rebuilt neither hide nor displace those of the lost one.
+        to.ok("backup create b --keep 1");
+        to.run("backup restore b").exits(2).says("choose one with --cluster");
+        let own = to.backups("b").pop().unwrap();
+        to.ok(&format!(
+            "backup restore b --cluster {} --into own/",
+            own["cluster"].as_str().unwrap()
+        ))
+        .says(": 1 key");
+        std::fs::remove_file(home.path().join(format!("b/{}.rfb", own["name"].as_str().unwrap())))
+            .unwrap();
+    }
+}
+
+#[test]
+fn a_full_target_keeps_the_older_backups() {
+    if !Tmpfs::permitted() {
+        return assert!(
+            std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(),
+            "no tmpfs can be mounted"
+        );
+    }
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    std::fs::create_dir(home.path().join("b")).unwrap();
+    let small = Tmpfs::mount(&home.path().join("b"), 1 << 20).unwrap();
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("backup create b --keep 1");
+    shell.fill("a/", 4000, 1024);
+    shell.run("backup create b --keep 1").exits(3).says("No space left");
+    assert_eq!(small.path().read_dir().unwrap().count(), 1);
+    shell.ok("backup verify b");
+}
+
+#[test]
+fn users_return_on_request_and_each_step_needs_its_permission() {
+    let (home, source, target) = (tempfile::tempdir().unwrap(), single(), single());
+    let (from, to) =
+        (Shell::new(home.path(), source.ports()), Shell::new(home.path(), target.ports()));
+    let login = |user: &str| {
+        std::fs::write(home.path().join(user), format!("the password of {user}")).unwrap();
+        format!("--user {user} --password-file {user}")
+    };
+    let (app, saver, _) = (login("app"), login("saver"), (login("root"), login("old-root")));
+    for line in [
+        "kv put a/k v",
+        "auth role add app --read a/",
+        "auth user add app --role app --new-password-file app",
+        "cluster set moves_max=5",
+        "auth enable --password-file old-root",
+    ] {
+        from.ok(line);
+    }
+    from.run(&format!("backup create b.rfb {app}")).exits(3).says("backup");
+    from.ok("backup create b.rfb --user root --password-file old-root");
+    for line in [
+        "auth role add saver --allow backup --write t/",
+        "auth user add saver --role saver --new-password-file saver",
+        "auth enable --password-file root",
+    ] {
+        to.ok(line);
+    }
+    to.run(&format!("backup restore b.rfb {saver}")).exits(3).says("write");
+    to.run(&format!("backup restore b.rfb --into t/ --with-users {saver}")).exits(3).says("auth");
+    to.run(&format!("backup schedule --on {saver}")).exits(3).says("cluster");
+    to.ok(&format!("backup restore b.rfb --into t/ {saver}"));
+    to.run(&format!("kv get a/k {app}")).exits(3);
+    let root = login("root");
+    to.ok(&format!("backup restore b.rfb --prefix a/ --with-users {root}"));
+    assert_eq!(to.ok(&format!("kv get a/k {app}")).text(), "v");
+    assert_eq!(to.ok(&format!("cluster status -o json {root}")).json()["settings"]["moves_max"], 5);
+    to.ok(&format!("auth whoami {saver}"));
+}

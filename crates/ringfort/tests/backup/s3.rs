@@ -1,0 +1,85 @@
+//! Backups in MinIO, a real server of S3.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::{Process, free_ports};
+
+use super::support::{Bank, Shell, single, until};
+
+fn start(home: &Path, ports: &[u16]) -> Option<Process> {
+    std::fs::create_dir_all(home.join("s3/bucket")).unwrap();
+    let mut command = Command::new("minio");
+    let [api, console] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
+    command
+        .args(["server", "s3", "--quiet", "--address", &api, "--console-address", &console])
+        .current_dir(home);
+    command
+        .envs([
+            ("MINIO_ROOT_USER", "tester"),
+            ("MINIO_ROOT_PASSWORD", "not a secret"),
+            ("MINIO_UPDATE", "off"),
+            ("MINIO_BROWSER", "off"),
+        ])
+        .env("HOME", home);
+    let Ok(server) = Process::start(command, &home.join("minio.log")) else {
+        assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "MinIO is not installed");
+        return None;
+    };
+    until("MinIO", || {
+        HttpClient::new(ports[0])
+            .get("/minio/health/cluster")
+            .is_ok_and(|answer| answer.status == 200)
+    });
+    Some(server)
+}
+
+/// tikv #19897: the checkpoint was ahead of the data that was stored.
+#[test]
+fn after_a_failed_upload_the_newest_point_is_whole() {
+    let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(2).unwrap());
+    let Some(mut server) = start(home.path(), &ports) else { return };
+    let environment = vec![
+        ("AWS_ACCESS_KEY_ID", "tester".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "not a secret".into()),
+        ("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", ports[0])),
+    ];
+    let (source, target) = (single(), single());
+    let [from, to] = [&source, &target].map(|nodes| Shell {
+        environment: environment.clone(),
+        ..Shell::new(home.path(), nodes.ports())
+    });
+    from.run("backup create s3://absent/b").exits(3).says("NoSuchBucket");
+    let mut wrong = from.clone();
+    wrong.environment.push(("AWS_SECRET_ACCESS_KEY", "wrong".into()));
+    wrong.run("backup list s3://bucket/b").exits(3).says("SignatureDoesNotMatch");
+    from.ok("backup create s3://bucket/one.rfb");
+    from.run("backup create s3://bucket/one.rfb").exits(2).says("replaces no file");
+    from.ok("backup create s3://bucket/b/c --keep 1");
+
+    // Its upload has several parts.
+    from.fill("large/", 40, 1 << 20);
+    let bank = Bank::open(source.ports()[0]);
+    let mut backup =
+        from.spawn("backup create s3://bucket/b/c/ --continuous --point-every 200ms --keep 1");
+    bank.await_more(5);
+    let least = bank.transfers();
+    from.next_point("s3://bucket/b/c");
+    until("the retention", || from.backups("s3://bucket/b/c").len() == 1);
+    server.kill().unwrap();
+    assert_eq!(
+        backup.wait(Duration::from_secs(90)).unwrap().code(),
+        Some(3),
+        "{}",
+        backup.log_text()
+    );
+    assert!(backup.log_text().contains("Connection refused"), "{}", backup.log_text());
+    drop(bank);
+
+    let _server = start(home.path(), &ports).unwrap();
+    to.ok("backup restore s3://bucket/b/c");
+    assert!(to.audit("bank/") >= least);
+    assert!(to.values("large/") == from.values("large/"));
+}

@@ -1,0 +1,189 @@
+//! One scheduled backup. It has a thread of its own, which passes its calls to the first worker.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_api::Schedule;
+use ringfort_backup::{
+    Backup, CallError, Cluster, Continuous, EncryptionKey, Error, Event, Reply, Target,
+};
+use ringfort_listener::clock;
+use ringfort_request::{BackupCall, Code, Context, Refusal};
+use tokio::sync::{mpsc, oneshot};
+
+use super::calls;
+use crate::options::BackupOptions;
+use crate::worker::backend::NodeBackend;
+use crate::worker::host::Host;
+
+const CALL_TIME: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(300);
+/// How long a run that is stopped may take to remove its incomplete file.
+const STOP_TIME: Duration = Duration::from_secs(2);
+
+type Asked = (Bytes, oneshot::Sender<Result<Bytes, Refusal>>);
+
+pub(super) struct Run {
+    pub(super) schedule: Schedule,
+    /// The thread stops when this is dropped.
+    keep_going: oneshot::Sender<()>,
+    result: oneshot::Receiver<Result<(), Error>>,
+    has_backup: Arc<AtomicBool>,
+}
+
+impl Run {
+    pub(super) fn begin(host: &Rc<Host>, options: &BackupOptions, schedule: Schedule) -> Self {
+        let ((keep_going, stopped), (done, result)) = (oneshot::channel(), oneshot::channel());
+        let ((to_worker, asked), has_backup) = (mpsc::channel(16), Arc::default());
+        tokio::task::spawn_local(serve(Rc::clone(host), asked));
+        let work = Work {
+            options: options.clone(),
+            schedule,
+            to_worker,
+            has_backup: Arc::clone(&has_backup),
+        };
+        // The result has no receiver after a stop.
+        let spawned = std::thread::Builder::new()
+            .name("backup".into())
+            .spawn(move || drop(done.send(work.run(stopped))));
+        if let Err(error) = spawned {
+            tracing::error!("the thread of a backup cannot be started: {error}");
+        }
+        Self { schedule, keep_going, result, has_backup }
+    }
+
+    /// Whether it has completed a full backup.
+    pub(super) fn has_backup(&self) -> bool {
+        self.has_backup.load(Ordering::Relaxed)
+    }
+
+    /// Why it has failed. Empty: it has succeeded. `None`: it goes on.
+    pub(super) fn ended(&mut self) -> Option<String> {
+        match self.result.try_recv() {
+            Ok(result) => Some(result.err().map(|error| error.to_string()).unwrap_or_default()),
+            Err(oneshot::error::TryRecvError::Empty) => None,
+            Err(oneshot::error::TryRecvError::Closed) => {
+                Some("its thread has ended; see the log".into())
+            }
+        }
+    }
+
+    pub(super) async fn stop(self) {
+        drop(self.keep_going);
+        if !self.result.is_terminated()
+            && tokio::time::timeout(STOP_TIME, self.result).await.is_err()
+        {
+            tracing::warn!("a backup was stopped, and may leave an incomplete file");
+        }
+    }
+}
+
+/// The backup has only a few calls at a time.
+async fn serve(host: Rc<Host>, mut asked: mpsc::Receiver<Asked>) {
+    while let Some((body, answer)) = asked.recv().await {
+        let backend = NodeBackend { host: Rc::clone(&host), stages: Cell::default() };
+        tokio::task::spawn_local(async move {
+            let arrived = clock::now();
+            let context = Context {
+                arrived,
+                deadline: arrived + CALL_TIME,
+                principal: Default::default(),
+                trace: Default::default(),
+            };
+            // The backup may have ended meanwhile.
+            drop(
+                answer.send(
+                    calls::answer(&backend, &context, BackupCall::decode(body).unwrap_or_default())
+                        .await,
+                ),
+            );
+        });
+    }
+}
+
+struct Work {
+    options: BackupOptions,
+    schedule: Schedule,
+    to_worker: mpsc::Sender<Asked>,
+    has_backup: Arc<AtomicBool>,
+}
+
+impl Work {
+    fn run(&self, stopped: oneshot::Receiver<()>) -> Result<(), Error> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime
+            .map_err(|error| Error::Target(format!("its runtime cannot be started: {error}")))?;
+        let result = runtime.block_on(self.back_up(stopped));
+        runtime.shutdown_background();
+        result.inspect_err(|error| tracing::error!("the scheduled backup has failed: {error}"))
+    }
+
+    async fn back_up(&self, stopped: oneshot::Receiver<()>) -> Result<(), Error> {
+        let BackupOptions { target, key_file, rate, instance_role, point_every } = &self.options;
+        let Some(place) = target else { return Ok(()) };
+        let target = Target::open(place, true, *instance_role)?;
+        let key = key_file.as_deref().map(EncryptionKey::read).transpose()?;
+        let observer = |event: Event<'_>| match event {
+            Event::Warning(warning) => tracing::warn!("backup: {warning}"),
+            Event::Made(made) => {
+                self.has_backup.store(true, Ordering::Relaxed);
+                tracing::info!(
+                    keys = made.keys,
+                    bytes = made.bytes,
+                    "made the backup {}",
+                    made.location
+                );
+            }
+            Event::Began(..) | Event::Advanced(_) => {}
+        };
+        let (rate, keep) =
+            (Some(*rate).filter(|rate| *rate > 0), Some(self.schedule.keep as usize));
+        let backup = Backup {
+            cluster: self,
+            target: &target,
+            key: key.as_ref(),
+            rate,
+            keep,
+            patience: PATIENCE,
+            observer: &observer,
+        };
+        let intervals = Continuous {
+            point_every: *point_every,
+            full_every: Duration::from_millis(self.schedule.every_ms),
+        };
+        let work = async {
+            match self.schedule.continuous {
+                true => ringfort_backup::continuously(backup, intervals).await.map(drop),
+                false => ringfort_backup::create(backup).await.map(drop),
+            }
+        };
+        let result = tokio::select! {
+            result = work => result,
+            _ = stopped => Ok(()),
+        };
+        target.settle().await;
+        result
+    }
+}
+
+impl Cluster for Work {
+    fn call(&self, body: Bytes) -> Reply<'_> {
+        Box::pin(async move {
+            let (sender, answer) = oneshot::channel();
+            // Without the worker, the answer is dropped too.
+            drop(self.to_worker.send((body, sender)).await);
+            let answer = answer
+                .await
+                .unwrap_or_else(|_| Err(Refusal::new(Code::Unavailable, "the node is stopping")));
+            answer.map_err(|refusal| CallError {
+                status: Some(refusal.code.status()),
+                message: refusal.detail.into(),
+            })
+        })
+    }
+}

@@ -27,6 +27,13 @@ x-settings: &settings
   RINGFORT_CLUSTER__SEEDS: node1:7401,node2:7401,node3:7401
   RINGFORT_CLUSTER__BOOTSTRAP_EXPECT: "3"
   RINGFORT_SECURITY__PEER_CA: /certificates/ca.pem
+  # This line turns on nightly backups, to the volume `backups`. docs/operate/backup.md explains them.
+  # RINGFORT_BACKUP__TARGET: /backups
+  # For S3 instead, give it s3://bucket/path, and pass on these variables of your shell:
+  # AWS_ACCESS_KEY_ID:
+  # AWS_SECRET_ACCESS_KEY:
+  # AWS_REGION:
+  # AWS_ENDPOINT_URL:
 
 services:
   # Creates the certificates with which nodes and router prove their identity. Later runs keep them.
@@ -58,6 +65,7 @@ services:
       RINGFORT_SECURITY__PEER_KEY: /certificates/node1.key
     volumes:
       - data1:/data
+      - backups:/backups
       - certificates:/certificates:ro
 
   node2:
@@ -73,6 +81,7 @@ services:
       RINGFORT_SECURITY__PEER_KEY: /certificates/node2.key
     volumes:
       - data2:/data
+      - backups:/backups
       - certificates:/certificates:ro
 
   node3:
@@ -88,6 +97,7 @@ services:
       RINGFORT_SECURITY__PEER_KEY: /certificates/node3.key
     volumes:
       - data3:/data
+      - backups:/backups
       - certificates:/certificates:ro
 
   router:
@@ -133,6 +143,7 @@ volumes:
   metrics:
   authority:
   certificates:
+  backups:
   data1:
   data2:
   data3:

@@ -80,6 +80,15 @@ auth:
   # A Secret with the password of root as password. Empty: the chart creates one, once.
   rootPasswordSecret: ""
 
+# With a target, the nodes make a backup at once, and then each night. `ringfort backup schedule` changes when.
+backup:
+  # s3://bucket/path. Empty: no backups.
+  target: ""
+  # A Secret whose entries become variables of the nodes: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
+  credentialsSecret: ""
+  # A Secret with the key that encrypts the backups, as key. Keep a copy of it outside this cluster.
+  keySecret: ""
+
 # On OpenShift, set the user and the groups to null.
 podSecurityContext:
   runAsNonRoot: true

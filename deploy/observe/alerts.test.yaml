@@ -24,6 +24,10 @@ tests:
       - {series: 'ringfort_cluster_shards_under_replicated{instance="r:7402"}', values: '0x30 5x170'}
       - {series: 'ringfort_cluster_node_problem{node="b",problem="slow_disk",instance="a:7402"}', values: '_x30 1x170'}
       - {series: 'ringfort_disk_full{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_backup_overdue{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_backup_failures{instance="a:7402"}', values: '0x30 2x170'}
+      - {series: 'ringfort_backup_gap_timestamp_seconds{instance="a:7402"}', values: '0x90 5400x110'}
+      - {series: 'ringfort_restore_under_way{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_disk_free_bytes{instance="a:7402"}', values: '900x30 150x170'}
       - {series: 'ringfort_memory_full{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_memory_used_bytes{instance="a:7402"}', values: '100x30 900x170'}
@@ -191,3 +195,27 @@ tests:
         exp_alerts:
           - exp_labels: {"severity": "info", "instance": "a:7402"}
             exp_annotations: {"summary": "a:7402 cannot export its traces", "runbook": "docs/operate/alerts.md#ringforttraceslost"}
+      - {alertname: RingfortBackupOverdue, eval_time: 29m}
+      - alertname: RingfortBackupOverdue
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "The last good backup is too old", "runbook": "docs/operate/alerts.md#ringfortbackupoverdue"}
+      - {alertname: RingfortBackupFailing, eval_time: 29m}
+      - alertname: RingfortBackupFailing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "Scheduled backups fail", "runbook": "docs/operate/alerts.md#ringfortbackupfailing"}
+      - {alertname: RingfortBackupGap, eval_time: 29m}
+      - alertname: RingfortBackupGap
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "A continuous backup has lost its position", "runbook": "docs/operate/alerts.md#ringfortbackupgap"}
+      - {alertname: RingfortRestoreUnfinished, eval_time: 29m}
+      - alertname: RingfortRestoreUnfinished
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "A restore has kept its range closed for an hour", "runbook": "docs/operate/alerts.md#ringfortrestoreunfinished"}

@@ -228,6 +228,18 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_form_is_read() {
+        let stored = r#"{"schedule":{"enabled":true,"every_ms":86400000,"start_ms":7200000,"keep":7,"continuous":false},"scheduled_unix_ms":1728043200000,
+            "run":{"node":"a","began_unix_ms":1728043200000,"ended_unix_ms":5,"interrupted":false,"failures":1,"reason":"full"},
+            "last_good":{"name":"","unix_ms":1728043200000},"gap_unix_ms":null}"#;
+        assert_eq!(
+            serde_json::json!(after(Some(5), 1)),
+            stored.parse::<serde_json::Value>().unwrap()
+        );
+        assert_eq!(serde_json::from_str::<BackupsView>(stored).unwrap(), after(Some(5), 1));
+    }
+
+    #[test]
     fn the_node_that_has_succeeded_goes_first_at_the_next_time_of_the_schedule() {
         let (view, due) = (after(Some(NOON + MINUTE), 0), NOON + 14 * HOUR);
         assert_eq!(

@@ -121,6 +121,33 @@ groups:
         annotations:
           summary: 'Compactions fail on {{ $labels.instance }}'
           runbook: docs/operate/alerts.md#ringfortcompactionsfailing
+      - alert: RingfortBackupOverdue
+        expr: 'max by (job, namespace) (ringfort_backup_overdue) == 1'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The last good backup is too old'
+          runbook: docs/operate/alerts.md#ringfortbackupoverdue
+      - alert: RingfortBackupFailing
+        expr: 'max by (job, namespace) (ringfort_backup_failures) > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Scheduled backups fail'
+          runbook: docs/operate/alerts.md#ringfortbackupfailing
+      - alert: RingfortBackupGap
+        expr: 'time() - max by (job, namespace) (ringfort_backup_gap_timestamp_seconds > 0) < 3600'
+        labels: {severity: warning}
+        annotations:
+          summary: 'A continuous backup has lost its position'
+          runbook: docs/operate/alerts.md#ringfortbackupgap
+      - alert: RingfortRestoreUnfinished
+        expr: 'max by (job, namespace) (ringfort_restore_under_way) == 1'
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'A restore has kept its range closed for an hour'
+          runbook: docs/operate/alerts.md#ringfortrestoreunfinished
       - alert: RingfortCertificateExpiring
         expr: 'ringfort_certificate_expiry_days < 14'
         for: 5m

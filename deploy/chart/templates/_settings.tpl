@@ -6,7 +6,10 @@
 {{- $listen := dict "client" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "health" "0.0.0.0:7402" -}}
 {{- $security := include "ringfort.security" . | fromYaml -}}
 {{- if .Values.auth.enabled }}{{ $_ := set $security "root_password_file" "/password/password" }}{{ end -}}
-{{- include "ringfort.toml" (list (dict "listen" $listen "cluster" $cluster "security" $security) .Values.nodes.config) -}}
+{{- $sections := dict "listen" $listen "cluster" $cluster "security" $security -}}
+{{- with .Values.backup.target }}{{ $_ := set $sections "backup" (dict "target" .) }}{{ end -}}
+{{- if .Values.backup.keySecret }}{{ $_ := merge $sections (dict "backup" (dict "key_file" "/backup-key/key")) }}{{ end -}}
+{{- include "ringfort.toml" (list $sections .Values.nodes.config) -}}
 {{- end -}}
 
 {{- define "ringfort.routerSettings" -}}

@@ -68,6 +68,10 @@ spec:
             {{- if and $nodes.zoneFromKubernetes (not (dig "node" "zone" "" $nodes.config)) }}
             - --zone=$(ZONE)
             {{- end }}
+          {{- with .Values.backup.credentialsSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
@@ -98,9 +102,15 @@ spec:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config, readOnly: true}
             {{- include "ringfort.mounts" (list . "node") | nindent 12 }}
+            {{- if .Values.backup.keySecret }}
+            - {name: backup-key, mountPath: /backup-key, readOnly: true}
+            {{- end }}
       volumes:
         {{- include "ringfort.configVolume" . | nindent 8 }}
         {{- include "ringfort.volumes" (list . "node") | nindent 8 }}
+        {{- with .Values.backup.keySecret }}
+        - {name: backup-key, secret: {secretName: {{ quote . }}}}
+        {{- end }}
 {{- end -}}
 
 {{- define "ringfort.nodeBudget" -}}

@@ -382,7 +382,7 @@ pub struct BackupsCommand {
     /// The version of the record to replace. 0: there is none.
     #[prost(uint64, tag = "1")]
     pub replaces: u64,
-    /// See docs/formats/catalog.md.
+    /// See docs/formats/backup.md.
     #[prost(bytes = "bytes", tag = "2")]
     pub content: ::prost::bytes::Bytes,
 }

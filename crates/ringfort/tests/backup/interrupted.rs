@@ -69,7 +69,7 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
     shell.run("backup restore b.rfb --resume --into s/").exits(2).says("had other options");
     shell.ok("backup restore b.rfb --resume").says(": 3,000 keys");
     assert!(shell.values("r/") == shell.values("a/"));
-    assert_eq!(shell.http().get("/v1/streams/r%2Fjobs/info").unwrap().json()["count"], 1);
+    assert_eq!(shell.http().get("/v1/streams/r%2Fjobs/info").unwrap().json()["messages"], 1);
     assert!(!shell.ok("cluster status").text().contains("restore"));
     shell.run("backup restore b.rfb --resume").exits(3).says("no restore is under way");
 

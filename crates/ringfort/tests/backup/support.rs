@@ -188,7 +188,7 @@ impl<'a> Shell<'a> {
             .unwrap()
             .json();
         assert_eq!(
-            [&outbox["count"], &outbox["last_id"]].map(|number| number.as_u64().unwrap_or(0)),
+            [&outbox["messages"], &outbox["last_id"]].map(|number| number.as_u64().unwrap_or(0)),
             [transfers; 2],
             "{prefix}: {outbox}"
         );

@@ -33,6 +33,8 @@ pub struct BackupsView {
     pub last_good: Option<GoodBackup>,
     /// When a continuous backup last lost its position.
     pub gap_unix_ms: Option<u64>,
+    /// Why the older backups were not deleted the last time.
+    pub retention_problem: Option<String>,
 }
 
 /// When the nodes make backups.
@@ -137,7 +139,7 @@ impl BackupsView {
             None => schedule.next_after(run.began_unix_ms),
         };
         // The clock of the last run was far ahead.
-        Some(if due > now_ms + schedule.every_ms + MINUTE { 0 } else { due })
+        Some(if due > now_ms + schedule.every_ms + DAY { 0 } else { due })
     }
 
     /// Whether a node with a target should begin a run. `is_down` says whether another node is known not to run.
@@ -185,6 +187,9 @@ impl BackupsView {
         if self.due_ms(now_ms).is_some_and(|due| due > 0 && now_ms > due + MINUTE) {
             warnings.push("no node has begun the backup that is due: set backup.target on the nodes, or run `ringfort backup schedule --off`".into());
         }
+        if let Some(problem) = &self.retention_problem {
+            warnings.push(format!("older backups are not deleted: {problem}"));
+        }
         if self.is_overdue(now_ms) {
             let age = self.last_good.as_ref().map_or("there is no good backup".into(), |good| {
                 format!("the last good backup is {} old", ago(good.unix_ms))
@@ -220,6 +225,7 @@ mod tests {
             run: Some(run),
             last_good,
             gap_unix_ms: None,
+            retention_problem: None,
         }
     }
 
@@ -231,7 +237,7 @@ mod tests {
     fn the_stored_form_is_read() {
         let stored = r#"{"schedule":{"enabled":true,"every_ms":86400000,"start_ms":7200000,"keep":7,"continuous":false},"scheduled_unix_ms":1728043200000,
             "run":{"node":"a","began_unix_ms":1728043200000,"ended_unix_ms":5,"interrupted":false,"failures":1,"reason":"full"},
-            "last_good":{"name":"","unix_ms":1728043200000},"gap_unix_ms":null}"#;
+            "last_good":{"name":"","unix_ms":1728043200000},"gap_unix_ms":null,"retention_problem":null}"#;
         assert_eq!(
             serde_json::json!(after(Some(5), 1)),
             stored.parse::<serde_json::Value>().unwrap()
@@ -249,6 +255,8 @@ mod tests {
         assert!(view.warnings(due).is_empty());
         assert!(view.warnings(due + 2 * MINUTE)[0].starts_with("no node has begun"));
         assert!(view.warnings(NOON + 37 * HOUR)[1].starts_with("the last good backup is"));
+        // A slow clock does not make it due.
+        assert_eq!(due_on(&after(Some(NOON), 0), NOON - 11 * HOUR), [false; 2]);
         // A clock that was a year ahead does not stop the backups for a year.
         assert_eq!(due_on(&view, NOON - 365 * DAY), [true; 2]);
     }

@@ -50,7 +50,7 @@ pub enum Change {
     RotateKeys,
     /// Removes a signing key, and with it its tokens.
     DeleteKey(u64),
-    /// Adds the users and roles of a backup, in place of those with the same names. `root` and one other user stay, if they exist.
+    /// Adds the users and roles of a backup, in place of those with the same names. `root` stays, and one other user with its roles.
     Restore {
         /// The accounts of the backup.
         accounts: Box<Accounts>,
@@ -150,7 +150,8 @@ impl Accounts {
     }
 
     fn restore(&mut self, backup: &Self, kept: &str, now: u64) -> Result<(), Refusal> {
-        for (name, role) in &backup.roles {
+        let own_roles = self.users.get(kept).map(|user| user.roles.clone()).unwrap_or_default();
+        for (name, role) in backup.roles.iter().filter(|(name, _)| !own_roles.contains(name)) {
             self.apply(&Change::PutRole(name.clone(), role.clone()), now)?;
         }
         let stays =

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use ringfort_request::Intent;
+use ringfort_request::{BackupReport, Intent};
 use tokio::time::{Instant, sleep};
 
 use crate::calls::Calls;
@@ -83,7 +83,7 @@ async fn note_gap(backup: Backup<'_>, why: &str) -> Result<(), Error> {
     )));
     // The cluster may have another origin now.
     let (calls, _) = Calls::open(backup.cluster, Intent::default(), backup.patience).await?;
-    report(&calls, backup.observer, "", true).await;
+    report(&calls, backup.observer, BackupReport { is_gap: true, ..BackupReport::default() }).await;
     Ok(())
 }
 
@@ -110,7 +110,21 @@ async fn follow(
         writer.finish(&manifest).await?;
         if manifest.incomplete().is_none() && reported.elapsed() >= REPORT_EVERY {
             reported = Instant::now();
-            report(&calls, backup.observer, &start.name, false).await;
+            // Retention of another process, or a rule of the bucket, may have deleted it.
+            if backup
+                .target
+                .size(&shelf::path_of(&start.name, 0))
+                .await
+                .is_ok_and(|size| size.is_none())
+            {
+                return Err(Error::Gap(format!("the full backup {} was deleted", start.name)));
+            }
+            report(
+                &calls,
+                backup.observer,
+                BackupReport { name: start.name.clone(), ..BackupReport::default() },
+            )
+            .await;
         }
         copier.last = Some(manifest);
     }

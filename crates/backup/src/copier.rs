@@ -235,7 +235,8 @@ impl<'a> Copier<'a> {
         }
         if let Some(rate) = self.rate.filter(|_| has_items) {
             let bytes = |change: &Change| (change.key.len() + change.value.len()) as u64;
-            let bytes: u64 = page.changes.iter().map(bytes).sum();
+            let bytes: u64 =
+                page.changes.iter().filter(|change| change.position == 0).map(bytes).sum();
             // Time without reads is not made up for.
             self.paced = self.paced.max(now)
                 + Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate.max(1));

@@ -9,7 +9,8 @@ use crate::copier::Copier;
 use crate::format::{Start, Writer};
 use crate::target::Stored;
 use crate::{
-    Cluster, EncryptionKey, Error, Event, Observer, Phase, Point, Target, now_ms, shelf, verify,
+    Cluster, EncryptionKey, Error, Event, Observer, Phase, Point, Retention, Target, now_ms, shelf,
+    verify,
 };
 
 /// After a single backup, shards soon stop recording.
@@ -28,8 +29,8 @@ pub struct Backup<'a> {
     pub key: Option<&'a EncryptionKey>,
     /// The most bytes of keys and values that it copies in a second. Changes are not limited.
     pub rate: Option<u64>,
-    /// Each full backup is verified, and then so many stay of those that were made in this way.
-    pub keep: Option<usize>,
+    /// Each full backup is verified, and then older ones are deleted that were made in this way.
+    pub keep: Option<Retention>,
     /// How long a call is repeated.
     pub patience: Duration,
     /// Takes the events.
@@ -49,6 +50,8 @@ pub struct Made {
     pub keys: u64,
     /// The size of the file.
     pub bytes: u64,
+    /// Why older backups could not be deleted.
+    pub retention_error: Option<Error>,
 }
 
 /// A full backup, and the copier that can continue it.
@@ -69,7 +72,7 @@ pub(crate) struct Complete<'a> {
 /// Makes a full backup.
 ///
 /// # Errors
-/// The target then has no part of it, unless only its verification or the retention has failed.
+/// The target then has no part of it, unless it could not be removed.
 pub async fn create(backup: Backup<'_>) -> Result<Made, Error> {
     let Full { stored, .. } = full(backup, false).await?;
     stored.conclude(backup).await
@@ -106,6 +109,7 @@ pub(crate) async fn full(backup: Backup<'_>, is_continuous: bool) -> Result<Full
         unix_ms: manifest.unix_ms,
         keys: manifest.keys(),
         bytes,
+        retention_error: None,
     };
     let stored = Complete {
         calls,
@@ -118,30 +122,43 @@ pub(crate) async fn full(backup: Backup<'_>, is_continuous: bool) -> Result<Full
 }
 
 impl Complete<'_> {
-    /// Verifies it if older ones are to go, tells the cluster and the observer, and then deletes those.
-    pub(crate) async fn conclude(self, backup: Backup<'_>) -> Result<Made, Error> {
-        if backup.keep.is_some() {
-            verify(backup.target, &Point { files: vec![self.file] }, backup.key, backup.observer)
-                .await?;
+    /// Verifies it if older ones are to go, deletes those, and tells the cluster and the observer.
+    pub(crate) async fn conclude(mut self, backup: Backup<'_>) -> Result<Made, Error> {
+        let (Backup { target, key, observer, .. }, name) = (backup, self.made.name.clone());
+        let mut done = BackupReport { name: name.clone(), ..BackupReport::default() };
+        if let Some(keep) = backup.keep {
+            // It must not count among those that stay, nor be chosen for a restore.
+            if let Err(error) =
+                verify(target, &Point { files: vec![self.file] }, key, observer).await
+            {
+                if let Err(error) = shelf::discard(target, &name).await {
+                    observer(Event::Warning(format!(
+                        "a backup that has failed its verification stays: {error}"
+                    )));
+                }
+                return Err(error);
+            }
+            if !self.lacks_range {
+                self.made.retention_error =
+                    shelf::rotate(target, &name, keep, now_ms()).await.err();
+                done.retention_problem = Some(
+                    self.made.retention_error.as_ref().map(Error::to_string).unwrap_or_default(),
+                );
+            }
         }
         if !self.lacks_range {
-            report(&self.calls, backup.observer, &self.made.name, false).await;
+            report(&self.calls, observer, done).await;
         }
-        (backup.observer)(Event::Made(&self.made));
-        if let Some(keep) = backup.keep.filter(|_| !self.lacks_range) {
-            shelf::rotate(backup.target, &self.made.name, keep).await?;
-        }
+        observer(Event::Made(&self.made));
         Ok(self.made)
     }
 }
 
 /// Tells the cluster of a restore point or a gap. The backup does not depend on that.
-pub(crate) async fn report(calls: &Calls<'_>, observer: Observer<'_>, name: &str, is_gap: bool) {
+pub(crate) async fn report(calls: &Calls<'_>, observer: Observer<'_>, report: BackupReport) {
     let mut calls = calls.clone();
     calls.patience = REPORT_PATIENCE;
-    if let Err(error) =
-        calls.call::<()>(0, BackupStep::Report(BackupReport { name: name.into(), is_gap })).await
-    {
+    if let Err(error) = calls.call::<()>(0, BackupStep::Report(report)).await {
         observer(Event::Warning(format!(
             "the cluster's status does not show this backup: {error}"
         )));

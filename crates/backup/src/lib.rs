@@ -37,6 +37,6 @@ pub use event::{Event, Observer, Phase};
 pub use format::EncryptionKey;
 pub use replay::{Verified, verify};
 pub use restore::{Abandoned, Prepared, Restore, Restored, abandon, prepare};
-pub use shelf::{Choice, Listed, Point, choose, list};
+pub use shelf::{Choice, Listed, Point, Retention, choose, list};
 pub use target::{Place, Target};
 pub use time::{format_time, now_ms, parse_time};

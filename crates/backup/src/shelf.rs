@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::format::{FOOTER_BYTES, Footer};
 use crate::target::{EXTENSION, Stored};
@@ -14,6 +15,18 @@ use crate::{Error, Target, format_time, parse_time};
 
 const AUTOMATIC: &str = "-auto";
 const CLUSTER_DIGITS: usize = 8;
+
+/// Another process may still add changes to a backup whose last point is this young.
+const FOLLOWED_AGE: Duration = Duration::from_secs(15 * 60);
+
+/// Which backups stay.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// So many whole ones, the newest.
+    pub count: u32,
+    /// Their planned interval. All backups of `count` intervals stay too.
+    pub every: Option<Duration>,
+}
 
 /// A full backup with its changes.
 #[derive(Clone, Debug)]
@@ -28,6 +41,8 @@ pub struct Listed {
     pub last_ms: Option<u64>,
     /// The number of keys at its last point.
     pub keys: Option<u64>,
+    /// Its last point lacks a range that was being restored.
+    pub lacks_range: bool,
     /// The size of its files.
     pub bytes: u64,
     /// The full backup, and then its changes.
@@ -134,6 +149,7 @@ pub async fn list(target: &Target) -> Result<Vec<Listed>, Error> {
             first_ms: first.map(|footer| footer.unix_ms),
             last_ms: last.map(|footer| footer.unix_ms),
             keys: last.map(|footer| footer.keys),
+            lacks_range: last.is_some_and(|footer| footer.lacks_range),
             bytes: files.iter().map(|file| file.bytes).sum(),
             files,
         });
@@ -172,7 +188,7 @@ pub async fn choose(target: &Target, choice: &Choice) -> Result<Point, Error> {
             match next_label(target, &backup.files[middle..]).await?.unwrap_or(u64::MAX) {
                 later if later > at_ms => high = middle,
                 unix_ms => {
-                    (low, label) = (middle, if unix_ms == u64::MAX { label } else { unix_ms })
+                    (low, label) = (middle, if unix_ms == u64::MAX { label } else { unix_ms });
                 }
             }
         }
@@ -207,27 +223,51 @@ pub(crate) async fn find(target: &Target, name: &str, sequence: u64) -> Result<P
     files.map(|files| Point { files: files.to_vec() }).ok_or_else(absent)
 }
 
-/// Deletes the automatic backups of a cluster, except the one that was just verified and the newest others. Returns their number.
-pub(crate) async fn rotate(target: &Target, verified: &str, keep: usize) -> Result<usize, Error> {
+/// Deletes the automatic backups of a cluster that are no longer needed. The one that was just verified stays in any case.
+pub(crate) async fn rotate(
+    target: &Target,
+    verified: &str,
+    keep: Retention,
+    now_ms: u64,
+) -> Result<(), Error> {
     let mut all = list(target).await?;
     all.retain(|backup| {
         backup.name != verified
             && backup.name.ends_with(AUTOMATIC)
             && backup.cluster.as_deref() == cluster_of(verified)
     });
-    // A backup without its end does not count among those that stay.
-    let kept = all.iter().enumerate().rev().filter(|(_, backup)| backup.first_ms.is_some());
-    let count = kept
-        .take(keep.saturating_sub(1))
-        .last()
-        .map_or(if keep > 1 { 0 } else { all.len() }, |(at, _)| at);
-    for backup in &all[..count] {
-        // What an interruption leaves is still listed, and is deleted the next time.
-        let (full, changes) = backup.files.split_at(1);
-        target.delete(&Vec::from_iter(changes.iter().rev().cloned())).await?;
-        target.delete(full).await?;
+    // Extra backups after gaps and restarts must not push out the days before.
+    let span = keep
+        .every
+        .map_or(Duration::ZERO, |every| every.saturating_mul(keep.count).saturating_sub(every / 2));
+    let mut wanted = keep.count.saturating_sub(1);
+    for backup in all.iter().rev() {
+        let age = backup
+            .last_ms
+            .or(backup.began_ms())
+            .map(|last| Duration::from_millis(now_ms.saturating_sub(last)));
+        let is_young =
+            age.is_some_and(|age| age < span || backup.points() > 1 && age < FOLLOWED_AGE);
+        if wanted > 0 {
+            wanted -= u32::from(backup.first_ms.is_some() && !backup.lacks_range);
+        } else if !is_young {
+            delete(target, &backup.files).await?;
+        }
     }
-    Ok(count)
+    Ok(())
+}
+
+/// Deletes a backup that was just made.
+pub(crate) async fn discard(target: &Target, name: &str) -> Result<(), Error> {
+    let full = Stored { path: path_of(name, 0), bytes: 0 };
+    delete(target, &[vec![full], target.files(&changes_of(name)).await?].concat()).await
+}
+
+/// What an interruption leaves is still listed, and is deleted the next time.
+async fn delete(target: &Target, files: &[Stored]) -> Result<(), Error> {
+    let (full, changes) = files.split_at(1);
+    target.delete(&Vec::from_iter(changes.iter().rev().cloned())).await?;
+    target.delete(full).await
 }
 
 async fn footer(target: &Target, file: &Stored) -> Result<Option<Footer>, Error> {

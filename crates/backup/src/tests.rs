@@ -5,7 +5,12 @@ use std::path::{Path, PathBuf};
 use ringfort_request::{Change, Cut, ShardCut};
 
 use crate::format::{Entry, Manifest, Start, Writer};
-use crate::{Choice, EncryptionKey, Error, Place, Target, Verified, choose, list, shelf, verify};
+use crate::{
+    Choice, EncryptionKey, Error, Place, Retention, Target, Verified, choose, list, shelf, verify,
+};
+
+/// A point whose label ends like this lacks a range.
+const LACKING: u64 = 77;
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
@@ -39,7 +44,8 @@ async fn write(directory: &Path, cluster: &str, is_automatic: bool, labels: &[u6
             })
             .await
             .unwrap();
-        let cut = Cut { shards: vec![ShardCut::default()], attempts: 1 };
+        let mut cut = Cut { shards: vec![ShardCut::default()], attempts: 1 };
+        cut.shards[0].figures.restoring = (unix_ms % 1000 == LACKING).then(|| "r/".into());
         writer
             .finish(&Manifest { unix_ms, cut, copies: vec![0], ..Manifest::default() })
             .await
@@ -128,25 +134,42 @@ async fn a_missing_foreign_or_truncated_file_ends_the_usable_points() {
 }
 
 #[tokio::test]
-async fn retention_spares_other_clusters_manual_backups_and_the_verified_one() {
+async fn retention_spares_what_may_be_needed() {
+    const DAY: u64 = 24 * 3_600_000;
     let home = tempfile::tempdir().unwrap();
     let mut names = Vec::new();
     // The clock was set back before the last one.
-    for (cluster, is_automatic, unix_ms) in [
-        ("b", true, 1000),
-        ("a", false, 2000),
-        ("a", true, 3000),
-        ("a", true, 4000),
-        ("a", true, 5000),
+    for (cluster, is_automatic, day) in [
+        ("b", true, 1),
+        ("a", false, 2),
+        ("a", true, 3),
+        ("a", true, 4),
+        ("a", true, 5),
+        ("a", true, 6),
         ("a", true, 0),
     ] {
         names.push(
-            write(home.path(), &cluster.repeat(8), is_automatic, &[unix_ms, unix_ms + 1]).await,
+            write(
+                home.path(),
+                &cluster.repeat(8),
+                is_automatic,
+                &[day * DAY, day * DAY + 1 + u64::from(day == 6) * (LACKING - 1)],
+            )
+            .await,
         );
     }
     std::fs::write(home.path().join(shelf::path_of(&names[4], 0)), "damaged").unwrap();
-    for (keep, left) in [(3, &[5, 0, 1, 2, 3, 4][..]), (2, &[5, 0, 1, 3, 4]), (1, &[5, 0, 1])] {
-        shelf::rotate(&open(home.path()), &names[5], keep).await.unwrap();
+    let daily = Some(std::time::Duration::from_millis(DAY));
+    for (count, every, day, left) in [
+        (3, None, 9, &[6, 0, 1, 2, 3, 4, 5][..]),
+        (1, daily.map(|day| 10 * day), 7, &[6, 0, 1, 2, 3, 4, 5]),
+        (2, daily, 9, &[6, 0, 1, 3, 4, 5]),
+        (1, None, 6, &[6, 0, 1, 5]),
+        (1, None, 9, &[6, 0, 1]),
+    ] {
+        shelf::rotate(&open(home.path()), &names[6], Retention { count, every }, day * DAY)
+            .await
+            .unwrap();
         let listed = list(&open(home.path())).await.unwrap().into_iter().map(|backup| backup.name);
         assert_eq!(
             Vec::from_iter(listed),

@@ -66,12 +66,12 @@ impl Recording {
 
     /// The narrowest entry that covers a selector. It is also the oldest, because a new one takes over the age of a wider one.
     fn narrowest(&self, selector: &Selector) -> Option<usize> {
-        let covering =
-            self.entries.iter().enumerate().filter(|(_, entry)| entry.selector.covers(selector));
+        let covering = self.entries.iter().enumerate().filter(|(_, entry)| {
+            // Otherwise watchers would keep the recording of a backup alive.
+            entry.selector.has_streams == selector.has_streams && entry.selector.covers(selector)
+        });
         covering
-            .max_by_key(|(_, Recorded { selector, .. })| {
-                (selector.prefix.len(), selector.is_exact, !selector.has_streams)
-            })
+            .max_by_key(|(_, entry)| (entry.selector.prefix.len(), entry.selector.is_exact))
             .map(|(at, _)| at)
     }
 
@@ -160,6 +160,18 @@ mod tests {
         assert_eq!(since(&recording), [Some(1), Some(2), Some(2)]);
         assert_eq!(recording.take_lapsed(ShardTime(12)), [prefix("")]);
         assert_eq!(since(&recording), [Some(1), Some(2), None]);
+    }
+
+    #[test]
+    fn watchers_neither_use_nor_keep_the_recording_of_a_backup() {
+        let mut recording = Recording::default();
+        let record =
+            |selector, is_feed, keep_ms| Record { selectors: vec![selector], is_feed, keep_ms };
+        recording.apply(&record(Selector::BACKUP, false, 5), ShardTime(0), || 1);
+        add(&mut recording, "lock/1", 2);
+        recording.apply(&record(prefix("lock/"), true, 100), ShardTime(2), || 3);
+        assert_eq!(recording.take_lapsed(ShardTime(50)), [Selector::BACKUP]);
+        assert_eq!(recording.since(&prefix("lock/1")), Some(2));
     }
 
     #[test]

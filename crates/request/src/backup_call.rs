@@ -135,4 +135,7 @@ pub struct BackupReport {
     /// A continuous backup has lost its position. Otherwise the present state was just stored.
     #[prost(bool, tag = 2)]
     pub is_gap: bool,
+    /// Why older backups could not be deleted. Empty: they were. `None`: that was not tried.
+    #[prost(string, optional, tag = 3)]
+    pub retention_problem: Option<String>,
 }

@@ -3,14 +3,15 @@
 //! ```text
 //! header   magic(16)  version(2)  flags(2)  salt(32)  key check(8)  checksum(8)
 //! frame    length(4)  kind(1)  payload(length)  checksum(8)
-//! footer   time(8)  keys(8)  checksum(8)  magic(8)
+//! footer   time(8)  keys(8)  flags(1)  checksum(8)  magic(8)
 //! ```
 
 use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
 use bytes::{Buf, BufMut, Bytes};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::EncryptionKey;
+use super::key::EncryptionKey;
+use super::records::Manifest;
 use crate::Error;
 
 pub(super) const MAGIC: &[u8; 16] = b"Ringfort backup\n";
@@ -20,7 +21,7 @@ const ENCRYPTED: u16 = 1;
 pub(super) const HEADER_BYTES: usize = 68;
 pub(super) const FRAME_HEAD_BYTES: usize = 5;
 pub(super) const CHECKSUM_BYTES: usize = 8;
-pub(crate) const FOOTER_BYTES: usize = 32;
+pub(crate) const FOOTER_BYTES: usize = 33;
 /// Of a payload, compressed or not. A block has at most one large value.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 const LEVEL: i32 = 1;
@@ -164,11 +165,21 @@ impl Frames {
 pub(crate) struct Footer {
     pub(crate) unix_ms: u64,
     pub(crate) keys: u64,
+    pub(crate) lacks_range: bool,
 }
 
 impl Footer {
+    pub(super) fn of(manifest: &Manifest) -> Self {
+        Self {
+            unix_ms: manifest.unix_ms,
+            keys: manifest.keys(),
+            lacks_range: manifest.incomplete().is_some(),
+        }
+    }
+
     pub(super) fn encode(self) -> Vec<u8> {
         let mut out = [self.unix_ms.to_le_bytes(), self.keys.to_le_bytes()].concat();
+        out.put_u8(self.lacks_range.into());
         out.put_u64_le(xxh3_64(&out));
         out.put_slice(END_MAGIC);
         out
@@ -176,8 +187,11 @@ impl Footer {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes;
-        let footer =
-            Self { unix_ms: rest.try_get_u64_le().ok()?, keys: rest.try_get_u64_le().ok()? };
+        let footer = Self {
+            unix_ms: rest.try_get_u64_le().ok()?,
+            keys: rest.try_get_u64_le().ok()?,
+            lacks_range: rest.try_get_u8().ok()? != 0,
+        };
         (footer.encode() == bytes).then_some(footer)
     }
 }

@@ -91,9 +91,7 @@ impl Reader {
         let mut footer = Vec::new();
         self.exactly(FOOTER_BYTES, &mut footer).await?;
         self.source.read(1, &mut footer).await?;
-        if Footer::decode(&footer)
-            != Some(Footer { unix_ms: manifest.unix_ms, keys: manifest.keys() })
-        {
+        if Footer::decode(&footer) != Some(Footer::of(&manifest)) {
             return Err(self.damaged());
         }
         self.offset += FOOTER_BYTES as u64;

@@ -45,7 +45,7 @@ impl Writer {
     pub(crate) async fn finish(mut self, manifest: &Manifest) -> Result<u64, Error> {
         self.end_block()?;
         self.frames.seal(Kind::Manifest, &manifest.encode_to_vec(), &mut self.out)?;
-        self.out.extend(Footer { unix_ms: manifest.unix_ms, keys: manifest.keys() }.encode());
+        self.out.extend(Footer::of(manifest).encode());
         self.flush().await?;
         self.sink.finish().await?;
         Ok(self.written)

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use ringfort_request::{BackupStep, FLOOR_LIMIT, Load, RestoreState, RestoreStep};
+use ringfort_request::{BackupStep, Description, FLOOR_LIMIT, Load, RestoreState, RestoreStep};
 
 use super::Restore;
 use crate::calls::Calls;
@@ -14,6 +14,9 @@ use crate::{Error, Verified, now_ms};
 
 /// The most calls at a time.
 pub(super) const CALLS_MAX: usize = 8;
+const BATCH_BYTES: u64 = 512 << 10;
+/// What a call takes besides one key with its value, and the range.
+pub(super) const CALL_BYTES: u64 = 256;
 const REMEDY: &str = "Continue it with `ringfort backup restore SOURCE --resume`, or give it up with `ringfort backup restore --abandon`";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -60,16 +63,21 @@ pub(super) struct Claims<'a> {
     pub(super) calls: Calls<'a>,
     /// By shard, as of the last change of its claim.
     pub(super) states: Vec<RestoreState>,
+    /// The size of a load, in [`ringfort_request::Change::bytes`]. That also bounds the number of its changes.
+    pub(super) batch_bytes: usize,
     range: Bytes,
     /// This process may have closed the range, and has not opened it.
     is_closed: bool,
 }
 
 impl<'a> Claims<'a> {
-    pub(super) async fn inspect(calls: Calls<'a>, shards: u32) -> Result<Self, Error> {
+    pub(super) async fn inspect(calls: Calls<'a>, cluster: &Description) -> Result<Self, Error> {
         let inspect = |shard| calls.call(shard, BackupStep::Inspect(()));
-        let states = stream::iter(0..shards).map(inspect).buffered(CALLS_MAX).try_collect().await?;
-        Ok(Self { calls, states, range: Bytes::new(), is_closed: false })
+        let states =
+            stream::iter(0..cluster.shards).map(inspect).buffered(CALLS_MAX).try_collect().await?;
+        let batch_bytes = BATCH_BYTES.min(cluster.request_bytes_max.saturating_sub(CALL_BYTES) / 2);
+        let batch_bytes = usize::try_from(batch_bytes).unwrap_or(usize::MAX);
+        Ok(Self { calls, states, batch_bytes, range: Bytes::new(), is_closed: false })
     }
 
     /// The range and the plan of the restore that is under way.
@@ -157,7 +165,10 @@ impl<'a> Claims<'a> {
             return Err(Error::Cluster("a shard has lost the claim of the restore: give it up with --abandon, and begin again".into()));
         }
         self.states[0] = self.set(0, plan.clone(), 0).await?;
-        let is_meant = |state: &RestoreState| stage == Stage::Closing || state.claim.is_some();
+        let is_meant = |state: &RestoreState| {
+            stage == Stage::Closing
+                || state.claim.as_ref().is_some_and(|claim| claim.prefix == range)
+        };
         self.set_others(is_meant, plan, 0).await
     }
 
@@ -168,7 +179,8 @@ impl<'a> Claims<'a> {
     }
 
     pub(super) async fn open(&mut self, floor: u64) -> Result<(), Error> {
-        self.set_others(|state| state.claim.is_some(), None, floor).await?;
+        // A shard without a claim gets a new serial too, so that a process that was paused cannot close it.
+        self.set_others(|_| true, None, floor).await?;
         self.states[0] = self.set(0, None, floor).await?;
         self.is_closed = false;
         Ok(())
@@ -234,11 +246,11 @@ impl<'a> Claims<'a> {
     }
 
     async fn step(&self, shard: u32, step: RestoreStep) -> Result<RestoreState, Error> {
-        let step = RestoreStep {
-            serial: self.states[shard as usize].serial,
-            prefix: self.range.clone(),
-            ..step
-        };
+        let RestoreState { serial, claim, .. } = &self.states[shard as usize];
+        // What another process has closed is opened too.
+        let opened = claim.as_ref().filter(|_| step.plan.is_none() && step.load.is_none());
+        let prefix = opened.map_or(&self.range, |claim| &claim.prefix).clone();
+        let step = RestoreStep { serial: *serial, prefix, ..step };
         let call = BackupStep::Restore(step.encode_to_vec().into());
         drop(step);
         self.calls.call(shard, call).await
@@ -247,7 +259,7 @@ impl<'a> Claims<'a> {
 
 fn taken_over() -> Error {
     Error::Cluster(
-        "another process has begun, resumed or abandoned a restore meanwhile, so this one ends"
+        "another process has begun, resumed or abandoned a restore meanwhile, so this one ends. `ringfort cluster status` shows whether a range is closed"
             .into(),
     )
 }

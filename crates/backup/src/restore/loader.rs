@@ -7,16 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ringfort_request::{Change, Description, Load, RestoreState};
+use ringfort_request::{Change, Load, RestoreState};
 use ringfort_types::{Key, NamespaceId, shard_of_token};
 use tokio::time::Instant;
 
 use super::claims::{CALLS_MAX, Claims};
-use super::survey::CALL_BYTES;
+
 use crate::Error;
 
-/// In [`Change::bytes`], which also bounds the number of changes.
-const BATCH_BYTES: u64 = 512 << 10;
 /// Of all changes that wait or are under way.
 const HELD_BYTES_MAX: usize = 24 << 20;
 
@@ -40,21 +38,16 @@ pub(super) struct Loader<'a> {
     /// Shards with a full batch that have waited for a free call.
     ready: VecDeque<usize>,
     held_bytes: usize,
-    batch_bytes: usize,
+
     /// Bytes a second, and when the next batch may be sent.
     rate: Option<(u64, Instant)>,
 }
 
 impl<'a> Loader<'a> {
-    pub(super) fn new(
-        claims: &'a Claims<'a>,
-        cluster: &Description,
-        floor: u64,
-        rate: Option<u64>,
-    ) -> Self {
+    pub(super) fn new(claims: &'a Claims<'a>, floor: u64, rate: Option<u64>) -> Self {
         let lane =
             |state: &RestoreState| Lane { sent: state.loaded, keys: state.keys, ..Lane::default() };
-        let batch_bytes = BATCH_BYTES.min(cluster.request_bytes_max.saturating_sub(CALL_BYTES) / 2);
+
         Self {
             claims,
             floor,
@@ -62,7 +55,7 @@ impl<'a> Loader<'a> {
             sending: FuturesUnordered::new(),
             ready: VecDeque::new(),
             held_bytes: 0,
-            batch_bytes: usize::try_from(batch_bytes).unwrap_or(usize::MAX),
+
             rate: rate.map(|rate| (rate.max(1), Instant::now())),
         }
     }
@@ -83,11 +76,11 @@ impl<'a> Loader<'a> {
         if number <= lane.sent {
             return Ok(());
         }
-        let was_full = lane.bytes >= self.batch_bytes;
+        let was_full = lane.bytes >= self.claims.batch_bytes;
         (lane.bytes, self.held_bytes) =
             (lane.bytes + change.bytes(), self.held_bytes + change.bytes());
         lane.waiting.push_back((number, change));
-        if !was_full && !lane.is_sending && lane.bytes >= self.batch_bytes {
+        if !was_full && !lane.is_sending && lane.bytes >= self.claims.batch_bytes {
             self.ready.push_back(shard);
             self.send_ready();
         }
@@ -141,7 +134,7 @@ impl<'a> Loader<'a> {
         let lane = &mut self.lanes[shard];
         (lane.is_sending, lane.keys, self.held_bytes) =
             (false, state?.keys, self.held_bytes - bytes);
-        if lane.bytes >= self.batch_bytes {
+        if lane.bytes >= self.claims.batch_bytes {
             self.ready.push_back(shard);
         }
         self.send_ready();
@@ -163,7 +156,7 @@ impl<'a> Loader<'a> {
         let mut load = Load { after: lane.sent, ..Load::default() };
         while let Some((number, change)) = lane
             .waiting
-            .pop_front_if(|(_, next)| bytes == 0 || bytes + next.bytes() <= self.batch_bytes)
+            .pop_front_if(|(_, next)| bytes == 0 || bytes + next.bytes() <= self.claims.batch_bytes)
         {
             (bytes, data_bytes, load.through) = (
                 bytes + change.bytes(),

@@ -78,6 +78,8 @@ pub struct Restored {
     pub keys: Option<u64>,
     /// What the operator should know about users and settings.
     pub remarks: Vec<String>,
+    /// Why users and settings are not restored, although that was asked for.
+    pub users_error: Option<Error>,
 }
 
 /// What [`abandon`] has found.
@@ -98,7 +100,7 @@ pub enum Abandoned {
 pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
     let Restore { cluster, source, key, patience, observer, .. } = restore;
     let (calls, description) = Calls::open(cluster, Intent::default(), patience).await?;
-    let claims = Claims::inspect(calls.clone(), description.shards).await?;
+    let claims = Claims::inspect(calls.clone(), &description).await?;
     let (earlier, range) = claims.to_continue(&restore)?;
     let with_users = earlier.as_ref().map_or(restore.with_users, |plan| plan.with_users);
     Calls::open(
@@ -188,8 +190,11 @@ impl Prepared<'_> {
             restored.keys = Some(self.load(&mapping, floor).await?);
             if self.plan.with_users {
                 let controls = self.verified.manifest.controls.clone();
-                restored.remarks =
-                    calls.call::<Remarks>(0, BackupStep::PutControls(controls)).await?.lines;
+                // A refusal must not keep the keys closed.
+                match calls.call::<Remarks>(0, BackupStep::PutControls(controls)).await {
+                    Ok(remarks) => restored.remarks = remarks.lines,
+                    Err(error) => restored.users_error = Some(error),
+                }
             }
             self.claims.enter(&mut self.plan, Stage::Opening).await?;
         }
@@ -201,7 +206,7 @@ impl Prepared<'_> {
     async fn load(&self, mapping: &Mapping, floor: u64) -> Result<u64, Error> {
         let Restore { source, key, observer, rate, .. } = self.restore;
         let mut replay = Replay::new(source, &self.point, key, (observer, Phase::Load));
-        let mut loader = Loader::new(&self.claims, &self.description, floor, rate);
+        let mut loader = Loader::new(&self.claims, floor, rate);
         let mut number = 0;
         while let Some(entries) = loader.during(replay.next()).await?? {
             if !self.verified.ids.starts_with(&replay.ids) {
@@ -231,7 +236,7 @@ pub async fn abandon(
     is_confirmed: impl FnOnce(&Bytes) -> bool,
 ) -> Result<Option<Abandoned>, Error> {
     let (calls, description) = Calls::open(cluster, Intent::default(), patience).await?;
-    let mut claims = Claims::inspect(calls, description.shards).await?;
+    let mut claims = Claims::inspect(calls, &description).await?;
     let Some((range, mut plan)) = claims.present()? else { return Ok(Some(Abandoned::Nothing)) };
     Calls::open(cluster, Intent { restores: Some(range.clone()), puts_controls: false }, patience)
         .await?;

@@ -11,7 +11,7 @@ use super::mapping::Mapping;
 use crate::calls::Calls;
 use crate::{Error, Event, Observer, Phase};
 
-/// Of the names in a page. Their deletes have to fit into the smallest request.
+/// Of the names in a page.
 const PAGE_BYTES: u64 = 32 << 10;
 
 /// The keys and messages of a range.
@@ -67,8 +67,9 @@ pub(super) async fn clear(
         let mut cursor = Some(Bytes::new());
         while cursor.is_some() {
             let page = list(&claims.calls, shard, mapping, cursor).await?;
-            let changes = Vec::from_iter(page.changes.iter().map(deletion));
-            if !changes.is_empty() {
+            let longest = page.changes.iter().map(Change::bytes).max().unwrap_or(1);
+            for items in page.changes.chunks((claims.batch_bytes / longest).max(1)) {
+                let changes = items.iter().map(deletion).collect();
                 claims
                     .load(shard, 0, Load { after: state.loaded, through: state.loaded, changes })
                     .await?;

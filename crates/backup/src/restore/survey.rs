@@ -3,6 +3,7 @@
 use ringfort_request::{ChangeKind, Description};
 use ringfort_types::limits::KEY_BYTES_MAX;
 
+use super::claims::CALL_BYTES;
 use super::mapping::Mapping;
 use super::range::Present;
 use crate::replay::Replay;
@@ -10,8 +11,6 @@ use crate::{Error, Verified};
 
 /// What a key takes in a store besides its own bytes and its value, roughly.
 const OVERHEAD_BYTES: u64 = 96;
-/// What a call takes besides one key with its value, and the range.
-pub(super) const CALL_BYTES: u64 = 256;
 
 /// Of the entries with a prefix.
 #[derive(Default)]
@@ -19,6 +18,8 @@ pub(super) struct Needs {
     /// The shortest and the longest name behind the prefix.
     rests: Option<(usize, usize)>,
     value_bytes_max: u64,
+    /// Of a name behind the prefix with its value, which may be a group.
+    entry_bytes_max: u64,
     /// The room of the items, without later changes.
     copied_bytes: u64,
 }
@@ -37,6 +38,7 @@ pub(super) async fn read(
             if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {
                 needs.value_bytes_max = needs.value_bytes_max.max(change.value.len() as u64);
             }
+            needs.entry_bytes_max = needs.entry_bytes_max.max((rest + change.value.len()) as u64);
             if change.position == 0 {
                 needs.copied_bytes +=
                     (change.key.len() + change.value.len()) as u64 + OVERHEAD_BYTES;
@@ -72,7 +74,7 @@ impl Needs {
             )));
         }
         let value = self.value_bytes_max;
-        let call = value + (most + mapping.range.len()) as u64 + CALL_BYTES;
+        let call = self.entry_bytes_max + 2 * mapping.range.len() as u64 + CALL_BYTES;
         let limits = [
             (value, cluster.value_bytes_max, "value"),
             (call, cluster.request_bytes_max, "request"),

@@ -21,6 +21,9 @@ const PARTIAL_AGE: Duration = Duration::from_secs(3600);
 /// A file is synced after so many bytes. One large sync would delay those of a node on the same disk.
 const SYNC_BYTES: usize = 8 << 20;
 
+/// On a small disk, it is a twentieth.
+const RESERVE_BYTES: u64 = 2 << 30;
+
 /// A file with the mode 0600 that gets its name at the end, or a stream.
 pub(crate) struct FileSink {
     file: Arc<File>,
@@ -60,7 +63,11 @@ impl FileSink {
         let syncs = self.rename.is_some() && self.unsynced >= SYNC_BYTES;
         self.unsynced %= SYNC_BYTES;
         let file = Arc::clone(&self.file);
+        let is_named = self.rename.is_some();
         blocking(move || {
+            if is_named {
+                check_room(&file, bytes.len())?;
+            }
             (&*file).write_all(&bytes).and_then(|()| if syncs { file.sync_data() } else { Ok(()) })
         })
         .await
@@ -157,6 +164,20 @@ pub(super) fn delete(root: &Path, path: &Path) -> io::Result<()> {
     fs::remove_dir(root.join(directory))
         .or_else(is_no(io::ErrorKind::DirectoryNotEmpty))
         .or_else(is_no(io::ErrorKind::NotFound))
+}
+
+/// A backup never takes the last space of a disk, which a node may share.
+fn check_room(file: &File, bytes: usize) -> io::Result<()> {
+    let space = rustix::fs::fstatvfs(file)?;
+    let reserve = RESERVE_BYTES.min(space.f_blocks.saturating_mul(space.f_frsize) / 20);
+    // Some file systems have no size.
+    if space.f_blocks > 0 && space.f_bavail.saturating_mul(space.f_frsize) < reserve + bytes as u64
+    {
+        let detail =
+            format!("its disk is full, except for {} MiB that a backup leaves free", reserve >> 20);
+        return Err(io::Error::new(io::ErrorKind::StorageFull, detail));
+    }
+    Ok(())
 }
 
 fn parent(path: &Path) -> &Path {

@@ -126,6 +126,15 @@ impl Target {
         Ok(target)
     }
 
+    /// Has a request to S3 repeated for so long, once the server has answered.
+    #[must_use]
+    pub fn retrying_for(self, patience: std::time::Duration) -> Self {
+        if let Store::S3(bucket) = &self.store {
+            bucket.retry_for(patience);
+        }
+        self
+    }
+
     /// Copies standard input to a temporary file, so that it can be read twice. Other targets stay as they are.
     ///
     /// # Errors
@@ -177,7 +186,12 @@ impl Target {
             )));
         }
         let sink = match &self.store {
-            Store::S3(bucket) => return Ok(Sink::S3(bucket.create(path))),
+            Store::S3(bucket) => {
+                return bucket
+                    .probe(path)
+                    .await
+                    .map(|()| Sink::S3(bucket.create(path, is_new_name)));
+            }
             Store::Directory(root) => FileSink::create(root.join(path), self.file.is_none()).await,
             _ => io::stdout().as_fd().try_clone_to_owned().map(FileSink::of_stream),
         };

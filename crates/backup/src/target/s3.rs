@@ -1,6 +1,6 @@
 //! A path in a bucket of S3.
 
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
@@ -11,7 +11,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path as Location;
 use object_store::{
-    ClientConfigKey, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
+    BackoffConfig, ClientConfigKey, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload,
+    RetryConfig,
 };
 use tokio::task::JoinSet;
 
@@ -20,12 +21,20 @@ use crate::Error;
 
 /// The size of the first parts, and of each read. An upload has at most 10,000 parts, so they double after each thousand.
 const PART_BYTES: usize = 8 << 20;
-const RETRY_FOR: Duration = Duration::from_secs(30);
+const FIRST_PATIENCE: Duration = Duration::from_secs(5);
 const ABORT_TIME: Duration = Duration::from_secs(5);
+
+/// A wrong address is reported soon. Once the server has answered, an outage is waited for.
+struct Reach {
+    builder: AmazonS3Builder,
+    hasty: AmazonS3,
+    patient: OnceCell<AmazonS3>,
+    patience: Cell<Duration>,
+}
 
 #[derive(Clone)]
 pub(super) struct Bucket {
-    client: AmazonS3,
+    reach: Rc<Reach>,
     name: String,
     root: Location,
     /// The removals of uploads that were given up.
@@ -42,26 +51,64 @@ impl Bucket {
             }),
             instance_role,
         );
+        let builder = builder.map_err(|why| wrong(&why))?.with_bucket_name(name);
         let retry =
-            RetryConfig { max_retries: 7, retry_timeout: RETRY_FOR, ..RetryConfig::default() };
-        let client =
-            builder.map_err(|why| wrong(&why))?.with_bucket_name(name).with_retry(retry).build();
-        Ok(Self {
-            client: client.map_err(|error| wrong(&error))?,
-            name: name.into(),
-            root: Location::parse(root).map_err(|error| wrong(&error))?,
-            aborts: Rc::default(),
-        })
+            RetryConfig { max_retries: 3, retry_timeout: FIRST_PATIENCE, ..RetryConfig::default() };
+        let hasty = builder.clone().with_retry(retry).build().map_err(|error| wrong(&error))?;
+        let root = Location::parse(root).map_err(|error| wrong(&error))?;
+        let reach = Rc::new(Reach {
+            builder,
+            hasty,
+            patient: OnceCell::new(),
+            patience: Cell::new(FIRST_PATIENCE),
+        });
+        Ok(Self { reach, name: name.into(), root, aborts: Rc::default() })
+    }
+
+    pub(super) fn retry_for(&self, patience: Duration) {
+        self.reach.patience.set(patience);
+    }
+
+    /// Fails soon if the server cannot be reached. A user who may only put objects passes.
+    pub(super) async fn probe(&self, path: &Path) -> Result<(), Error> {
+        if self.reach.patient.get().is_none() {
+            match self.client().head(&self.location(path)).await {
+                Err(error @ object_store::Error::Generic { .. }) => {
+                    return Err(self.failed(path, "written", &error));
+                }
+                _ => self.note_answer(),
+            }
+        }
+        Ok(())
+    }
+
+    fn client(&self) -> &AmazonS3 {
+        self.reach.patient.get().unwrap_or(&self.reach.hasty)
+    }
+
+    fn note_answer(&self) {
+        let Reach { builder, hasty, patient, patience } = &*self.reach;
+        let backoff = BackoffConfig {
+            init_backoff: Duration::from_millis(500),
+            max_backoff: Duration::from_secs(5),
+            base: 3.0,
+        };
+        let retry = RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: patience.get() };
+        // The same settings were built before.
+        patient.get_or_init(|| {
+            builder.clone().with_retry(retry).build().unwrap_or_else(|_| hasty.clone())
+        });
     }
 
     pub(super) fn url(&self, path: &Path) -> String {
         format!("s3://{}/{}", self.name, self.location(path))
     }
 
-    pub(super) fn create(&self, path: &Path) -> Upload {
+    pub(super) fn create(&self, path: &Path, is_new_name: bool) -> Upload {
         Upload {
             bucket: self.clone(),
             path: path.into(),
+            is_new_name,
             buffer: Vec::new(),
             parts: 0,
             upload: None,
@@ -80,23 +127,27 @@ impl Bucket {
     }
 
     pub(super) async fn size(&self, path: &Path) -> Result<Option<u64>, Error> {
-        match self.client.head(&self.location(path)).await {
-            Ok(object) => Ok(Some(object.size)),
+        match self.client().head(&self.location(path)).await {
+            Ok(object) => {
+                self.note_answer();
+                Ok(Some(object.size))
+            }
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(self.failed(path, "read", &error)),
         }
     }
 
     pub(super) async fn range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Error> {
-        self.client
+        self.client()
             .get_range(&self.location(path), range)
             .await
             .map_err(|error| self.failed(path, "read", &error))
     }
 
     pub(super) async fn files(&self, directory: &Path) -> Result<Vec<Stored>, Error> {
-        let listed = self.client.list_with_delimiter(Some(&self.location(directory))).await;
+        let listed = self.client().list_with_delimiter(Some(&self.location(directory))).await;
         let objects = listed.map_err(|error| self.failed(directory, "listed", &error))?.objects;
+        self.note_answer();
         let stored = objects.iter().filter_map(|object| {
             Some(Stored { path: directory.join(object.location.filename()?), bytes: object.size })
         });
@@ -106,7 +157,7 @@ impl Bucket {
     pub(super) async fn delete(&self, all: &[Stored]) -> Result<(), Error> {
         let locations = Vec::from_iter(all.iter().map(|file| Ok(self.location(&file.path))));
         let deleted = self
-            .client
+            .client()
             .delete_stream(stream::iter(locations).boxed())
             .try_for_each(async |_| Ok(()));
         deleted.await.map_err(|error| self.failed(Path::new(""), "cleaned up", &error))
@@ -148,7 +199,7 @@ fn configured(
 ) -> Result<AmazonS3Builder, &'static str> {
     use AmazonS3ConfigKey as Key;
     let timeout = Key::Client(ClientConfigKey::Timeout);
-    let mut builder = AmazonS3Builder::new().with_config(timeout, "60s");
+    let mut builder = AmazonS3Builder::new().with_config(timeout, "45s");
     for (name, value) in
         variables.filter(|(name, value)| name.starts_with("AWS_") && !value.trim().is_empty())
     {
@@ -173,12 +224,23 @@ fn configured(
     let endpoint = builder
         .get_config_value(&Key::S3Endpoint)
         .or_else(|| builder.get_config_value(&Key::Endpoint));
-    let is_host = |rest: &str| format!("http://{rest}").parse::<http::Uri>().is_ok();
-    match endpoint.as_deref().map(|url| url.split_once("://")) {
-        None => Ok(builder),
-        Some(Some(("https", rest))) if is_host(rest) => Ok(builder),
-        Some(Some(("http", rest))) if is_host(rest) => Ok(builder.with_allow_http(true)),
-        Some(_) => Err("AWS_ENDPOINT_URL is not a URL that begins with http:// or https://"),
+    let is_name = |region: String| {
+        region.chars().all(|char| char.is_ascii_alphanumeric() || "_-".contains(char))
+    };
+    if !builder.get_config_value(&Key::Region).is_none_or(is_name) {
+        return Err("AWS_REGION has other characters than letters, digits and hyphens");
+    }
+    let Some(endpoint) = endpoint else { return Ok(builder) };
+    // The library panics on others, and its errors would show a password.
+    let is_plain =
+        endpoint.chars().all(|char| char.is_ascii_alphanumeric() || ":/._-[]".contains(char))
+            && endpoint.contains("://");
+    match url::Url::parse(&endpoint).ok().filter(|_| is_plain).as_ref().map(url::Url::scheme) {
+        Some("https") => Ok(builder),
+        Some("http") => Ok(builder.with_allow_http(true)),
+        _ => Err(
+            "AWS_ENDPOINT_URL is not a URL such as https://host:9000, without a user or a password",
+        ),
     }
 }
 
@@ -186,6 +248,7 @@ fn configured(
 pub(crate) struct Upload {
     bucket: Bucket,
     path: Box<Path>,
+    is_new_name: bool,
     buffer: Vec<u8>,
     parts: usize,
     upload: Option<Box<dyn MultipartUpload>>,
@@ -210,13 +273,19 @@ impl Upload {
     }
 
     pub(super) async fn finish(mut self) -> Result<(), Error> {
+        if !self.is_new_name && self.bucket.size(&self.path).await?.is_some() {
+            return Err(Error::Target(format!(
+                "{} was created by another process meanwhile",
+                self.bucket.url(&self.path)
+            )));
+        }
         self.complete().await.map_err(|error| self.failed(&*error))
     }
 
     async fn complete(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         if self.upload.is_none() {
             let payload = PutPayload::from(std::mem::take(&mut self.buffer));
-            self.bucket.client.put(&self.bucket.location(&self.path), payload).await?;
+            self.bucket.client().put(&self.bucket.location(&self.path), payload).await?;
             return Ok(());
         }
         self.send().await?;
@@ -232,8 +301,9 @@ impl Upload {
         self.sending.join_next().await.transpose()?.transpose()?;
         let upload = match &mut self.upload {
             Some(upload) => upload,
-            none => none
-                .insert(self.bucket.client.put_multipart(&self.bucket.location(&self.path)).await?),
+            none => none.insert(
+                self.bucket.client().put_multipart(&self.bucket.location(&self.path)).await?,
+            ),
         };
         self.sending.spawn(upload.put_part(std::mem::take(&mut self.buffer).into()));
         self.parts += 1;
@@ -297,7 +367,7 @@ impl Download {
         let range = self.asked..self.file.bytes.min(self.asked + PART_BYTES as u64);
         if self.next.is_empty() && !range.is_empty() {
             let (client, location) =
-                (self.bucket.client.clone(), self.bucket.location(&self.file.path));
+                (self.bucket.client().clone(), self.bucket.location(&self.file.path));
             self.asked = range.end;
             self.next.spawn(async move { client.get_range(&location, range).await });
         }
@@ -331,6 +401,8 @@ mod tests {
             ("127.0.0.1:9000", false),
             ("http://a b", false),
             ("https://", false),
+            ("http://a:90000", false),
+            ("http://u:p@a", false),
         ] {
             assert_eq!(
                 is_accepted(&[keys[0], keys[1], ("ENDPOINT_URL", url)], false),

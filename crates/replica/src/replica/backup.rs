@@ -51,9 +51,8 @@ impl Replica {
             && room(read, &page) > 0
             && let Some(cursor) = page.cursor.clone()
         {
-            let count = page.changes.len();
             let is_read = self.copy_items(engine, now, (read, &cursor), attempt, &mut page)?;
-            if !is_read && count == 0 && page.cursor == read.cursor {
+            if !is_read && page.cursor == read.cursor {
                 return Ok(Attempted::Later);
             }
             let has_next_kind =

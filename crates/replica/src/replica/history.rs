@@ -71,9 +71,11 @@ impl Replica {
             return Ok(Attempted::Restoring);
         }
         if let Some(after) = after {
-            if !since.is_some_and(|since| {
-                (since.max(extent.trimmed.through)..=extent.end).contains(&after)
-            }) {
+            if is_closed
+                || !since.is_some_and(|since| {
+                    (since.max(extent.trimmed.through)..=extent.end).contains(&after)
+                })
+            {
                 return Ok(Attempted::answer(&HistoryPage {
                     is_gone: true,
                     age_ms: u64::MAX,

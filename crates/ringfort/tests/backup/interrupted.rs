@@ -36,6 +36,7 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
         ("GET", "kv/r/000001"),
         ("GET", "kv/r/000001?consistency=stale"),
         ("GET", "kv"),
+        ("GET", "watch?prefix=r"),
         ("GET", "count?prefix=r/0"),
         ("GET", "streams/r%2Fjobs"),
         ("PUT", "kv/r/x"),
@@ -59,7 +60,7 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
         let ops = json!({ "ops": [{ "op": op, "key": "a/000001" }, { "op": op, "key": "a/000002" }, { "op": op, "key": "r/000001" }] });
         assert_eq!(shell.post("/v1/txn", &ops).status, 503);
     }
-    shell.run("kv watch --prefix r --count 1 --timeout 1s").exits(3);
+
     assert_eq!(shell.items("a/").len(), 3000);
     assert!(shell.run("doctor").exits(1).text().contains("--resume or --abandon"));
 
@@ -103,4 +104,23 @@ fn an_abandoned_restore_leaves_nothing_and_its_process_can_write_no_more() {
     assert_eq!(stopped.wait(Duration::from_secs(60)).unwrap().code(), Some(4));
     shell.ok("backup restore --abandon --yes").says("those do not return");
     assert!(shell.items("r/").is_empty());
+}
+
+#[test]
+fn a_cluster_with_small_requests_is_replaced_in_small_steps() {
+    let (home, source) = (tempfile::tempdir().unwrap(), single());
+    let target = cluster(1, |_, options| {
+        options
+            .set("limits.max_request_bytes", "4KiB")
+            .set("limits.max_value_bytes", "1KiB")
+            .set("cluster.shards", "1")
+    });
+    let (from, to) =
+        (Shell::new(home.path(), source.ports()), Shell::new(home.path(), target.ports()));
+    from.fill("a/", 600, 16);
+    from.ok("backup create b.rfb");
+    to.ok("backup restore b.rfb");
+    to.ok("backup restore b.rfb --replace --yes --into b/").says(": 600 keys");
+    to.ok("backup restore b.rfb --replace --yes").says(": 600 keys");
+    assert!(to.values("") == from.values(""));
 }

@@ -101,7 +101,7 @@ fn a_full_target_keeps_the_older_backups() {
     let shell = Shell::new(home.path(), nodes.ports());
     shell.ok("backup create b --keep 1");
     shell.fill("a/", 4000, 1024);
-    shell.run("backup create b --keep 1").exits(3).says("No space left");
+    shell.run("backup create b --keep 1").exits(3).says("its disk is full");
     assert_eq!(small.path().read_dir().unwrap().count(), 1);
     shell.ok("backup verify b");
 }

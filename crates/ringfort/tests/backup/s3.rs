@@ -57,17 +57,20 @@ fn after_a_failed_upload_the_newest_point_is_whole() {
     wrong.run("backup list s3://bucket/b").exits(3).says("SignatureDoesNotMatch");
     from.ok("backup create s3://bucket/one.rfb");
     from.run("backup create s3://bucket/one.rfb").exits(2).says("replaces no file");
-    from.ok("backup create s3://bucket/b/c --keep 1");
+    for _ in 0..2 {
+        from.ok("backup create s3://bucket/b/c --keep 1");
+    }
+    assert_eq!(from.backups("s3://bucket/b/c").len(), 1);
 
     // Its upload has several parts.
     from.fill("large/", 40, 1 << 20);
     let bank = Bank::open(source.ports()[0]);
-    let mut backup =
-        from.spawn("backup create s3://bucket/b/c/ --continuous --point-every 200ms --keep 1");
+    let mut backup = from
+        .spawn("backup create s3://bucket/b/c/ --continuous --point-every 200ms --retry-for 5s");
     bank.await_more(5);
     let least = bank.transfers();
     from.next_point("s3://bucket/b/c");
-    until("the retention", || from.backups("s3://bucket/b/c").len() == 1);
+
     server.kill().unwrap();
     assert_eq!(
         backup.wait(Duration::from_secs(90)).unwrap().code(),
@@ -75,7 +78,7 @@ fn after_a_failed_upload_the_newest_point_is_whole() {
         "{}",
         backup.log_text()
     );
-    assert!(backup.log_text().contains("Connection refused"), "{}", backup.log_text());
+    assert!(backup.log_text().contains("cannot be written"), "{}", backup.log_text());
     drop(bank);
 
     let _server = start(home.path(), &ports).unwrap();

@@ -7,24 +7,23 @@ use ringfort_backup::now_ms;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     BackupCall, BackupReport, BackupStep, Code, Context, Controls, Description, Done, Follow,
-    Followed, Identity, NodeCapacity, Operation, Origin, Refusal, RestoreStep, Write,
+    Followed, Identity, NodeCapacity, Operation, OperationResult, Origin, Refusal, RestoreStep,
+    Write,
 };
 use ringfort_types::{Key, ShardId};
 
 use super::record;
 use crate::cluster::{account_changes, view};
-use crate::worker::backend::NodeBackend;
+
 use crate::worker::host::Host;
 use crate::worker::unavailable::{explained, explained_listing};
 
-const NAME_CHARS_MAX: usize = 100;
-
 pub(crate) async fn answer(
-    backend: &NodeBackend,
+    host: &Host,
     context: &Context,
     call: BackupCall,
 ) -> Result<Bytes, Refusal> {
-    let (host, BackupCall { origin: expected, shard, step }) = (&*backend.host, call);
+    let BackupCall { origin: expected, shard, step } = call;
     let origin = origin(host);
     if expected.is_some_and(|expected| expected != origin) {
         return Err(Refusal::not_applied(
@@ -43,7 +42,7 @@ pub(crate) async fn answer(
     let request = match step {
         BackupStep::Describe(_) => {
             // An empty read waits for the feature level.
-            backend.execute_many(context, follow(None)).await?;
+            execute(host, context, follow(None)).await?;
             return Ok(describe(host, origin).await?.encode_to_vec().into());
         }
         BackupStep::GetControls(()) => {
@@ -69,16 +68,24 @@ pub(crate) async fn answer(
             KeyRequest::Write(Write { operation, identity: Identity::None })
         }
     };
-    let answer = backend
-        .execute_many(context, request)
-        .await
-        .and_then(ringfort_request::Response::into_operation);
+    let answer = execute(host, context, request).await;
     match answer.map(|result| result.done) {
         Ok(Done::Encoded(answer)) => Ok(answer),
         Ok(_) => Err(Refusal::new(Code::Internal, "a shard has sent an answer of another kind")),
         Err(refusal) if is_of_shard => Err(explained(host, ShardId(shard), refusal)),
         Err(refusal) => Err(explained_listing(host, refusal)),
     }
+}
+
+async fn execute(
+    host: &Host,
+    context: &Context,
+    request: KeyRequest,
+) -> Result<OperationResult, Refusal> {
+    let (worker, context) = (host.shared.layout().worker_for(&request), context.clone());
+    let executing =
+        host.on_host(worker.unwrap_or(host.number), move |host| host.execute(&context, request));
+    executing.await?.result().await.0?.into_operation()
 }
 
 fn origin(host: &Host) -> Origin {
@@ -126,11 +133,18 @@ async fn controls(host: &Host, context: &Context) -> Result<Controls, Refusal> {
 }
 
 async fn note(host: &Host, context: &Context, report: &BackupReport) -> Result<(), Refusal> {
-    let name =
-        String::from_iter(report.name.chars().filter(char::is_ascii_graphic).take(NAME_CHARS_MAX));
-    let noted = record::change(host, context.deadline, |record| match report.is_gap {
-        true => record.gap_unix_ms = Some(now_ms()),
-        false => record.last_good = Some(GoodBackup { name: name.clone(), unix_ms: now_ms() }),
+    let noted = record::change(host, context.deadline, |record| {
+        match report.is_gap {
+            true => record.gap_unix_ms = Some(now_ms()),
+            false => {
+                record.last_good =
+                    Some(GoodBackup { name: record::text(&report.name), unix_ms: now_ms() });
+            }
+        }
+        if let Some(problem) = &report.retention_problem {
+            record.retention_problem =
+                Some(record::text(problem)).filter(|problem| !problem.is_empty());
+        }
     });
     noted.await.map(drop)
 }

@@ -87,3 +87,8 @@ pub(crate) async fn restoring(host: &Host) -> Result<Option<Bytes>, Refusal> {
     }
     Ok(None)
 }
+
+/// A text as the record keeps it: short, and safe for a terminal.
+pub(super) fn text(given: &str) -> String {
+    given.chars().filter(|char| !char.is_control()).take(500).collect()
+}

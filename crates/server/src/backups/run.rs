@@ -1,30 +1,31 @@
 //! One scheduled backup. It has a thread of its own, which passes its calls to the first worker.
 
-use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use ringfort_api::Schedule;
 use ringfort_backup::{
-    Backup, CallError, Cluster, Continuous, EncryptionKey, Error, Event, Reply, Target,
+    Backup, CallError, Cluster, Continuous, EncryptionKey, Error, Event, Reply, Retention, Target,
 };
 use ringfort_listener::clock;
 use ringfort_request::{BackupCall, Code, Context, Refusal};
+use ringfort_types::Monotonic;
 use tokio::sync::{mpsc, oneshot};
 
 use super::calls;
 use crate::options::BackupOptions;
-use crate::worker::backend::NodeBackend;
+
 use crate::worker::host::Host;
 
 const CALL_TIME: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(300);
 /// How long a run that is stopped may take to remove its incomplete file.
 const STOP_TIME: Duration = Duration::from_secs(2);
+
+const STEADY_TIME: Duration = Duration::from_secs(60);
 
 type Asked = (Bytes, oneshot::Sender<Result<Bytes, Refusal>>);
 
@@ -33,19 +34,19 @@ pub(super) struct Run {
     /// The thread stops when this is dropped.
     keep_going: oneshot::Sender<()>,
     result: oneshot::Receiver<Result<(), Error>>,
-    has_backup: Arc<AtomicBool>,
+    first_backup: Arc<OnceLock<Monotonic>>,
 }
 
 impl Run {
     pub(super) fn begin(host: &Rc<Host>, options: &BackupOptions, schedule: Schedule) -> Self {
         let ((keep_going, stopped), (done, result)) = (oneshot::channel(), oneshot::channel());
-        let ((to_worker, asked), has_backup) = (mpsc::channel(16), Arc::default());
+        let ((to_worker, asked), first_backup) = (mpsc::channel(16), Arc::default());
         tokio::task::spawn_local(serve(Rc::clone(host), asked));
         let work = Work {
             options: options.clone(),
             schedule,
             to_worker,
-            has_backup: Arc::clone(&has_backup),
+            first_backup: Arc::clone(&first_backup),
         };
         // The result has no receiver after a stop.
         let spawned = std::thread::Builder::new()
@@ -54,12 +55,12 @@ impl Run {
         if let Err(error) = spawned {
             tracing::error!("the thread of a backup cannot be started: {error}");
         }
-        Self { schedule, keep_going, result, has_backup }
+        Self { schedule, keep_going, result, first_backup }
     }
 
-    /// Whether it has completed a full backup.
-    pub(super) fn has_backup(&self) -> bool {
-        self.has_backup.load(Ordering::Relaxed)
+    /// Whether it has completed a full backup, and has gone on for a while.
+    pub(super) fn is_steady(&self) -> bool {
+        self.first_backup.get().is_some_and(|made| clock::now().since(*made) >= STEADY_TIME)
     }
 
     /// Why it has failed. Empty: it has succeeded. `None`: it goes on.
@@ -86,7 +87,7 @@ impl Run {
 /// The backup has only a few calls at a time.
 async fn serve(host: Rc<Host>, mut asked: mpsc::Receiver<Asked>) {
     while let Some((body, answer)) = asked.recv().await {
-        let backend = NodeBackend { host: Rc::clone(&host), stages: Cell::default() };
+        let host = Rc::clone(&host);
         tokio::task::spawn_local(async move {
             let arrived = clock::now();
             let context = Context {
@@ -96,12 +97,9 @@ async fn serve(host: Rc<Host>, mut asked: mpsc::Receiver<Asked>) {
                 trace: Default::default(),
             };
             // The backup may have ended meanwhile.
-            drop(
-                answer.send(
-                    calls::answer(&backend, &context, BackupCall::decode(body).unwrap_or_default())
-                        .await,
-                ),
-            );
+            drop(answer.send(
+                calls::answer(&host, &context, BackupCall::decode(body).unwrap_or_default()).await,
+            ));
         });
     }
 }
@@ -110,7 +108,7 @@ struct Work {
     options: BackupOptions,
     schedule: Schedule,
     to_worker: mpsc::Sender<Asked>,
-    has_backup: Arc<AtomicBool>,
+    first_backup: Arc<OnceLock<Monotonic>>,
 }
 
 impl Work {
@@ -126,12 +124,15 @@ impl Work {
     async fn back_up(&self, stopped: oneshot::Receiver<()>) -> Result<(), Error> {
         let BackupOptions { target, key_file, rate, instance_role, point_every } = &self.options;
         let Some(place) = target else { return Ok(()) };
-        let target = Target::open(place, true, *instance_role)?;
+        let target = Target::open(place, true, *instance_role)?.retrying_for(PATIENCE);
         let key = key_file.as_deref().map(EncryptionKey::read).transpose()?;
         let observer = |event: Event<'_>| match event {
             Event::Warning(warning) => tracing::warn!("backup: {warning}"),
             Event::Made(made) => {
-                self.has_backup.store(true, Ordering::Relaxed);
+                self.first_backup.get_or_init(clock::now);
+                made.retention_error
+                    .iter()
+                    .for_each(|error| tracing::warn!("older backups are not deleted: {error}"));
                 tracing::info!(
                     keys = made.keys,
                     bytes = made.bytes,
@@ -141,8 +142,9 @@ impl Work {
             }
             Event::Began(..) | Event::Advanced(_) => {}
         };
-        let (rate, keep) =
-            (Some(*rate).filter(|rate| *rate > 0), Some(self.schedule.keep as usize));
+        let (rate, every) =
+            (Some(*rate).filter(|rate| *rate > 0), Duration::from_millis(self.schedule.every_ms));
+        let keep = Some(Retention { count: self.schedule.keep, every: Some(every) });
         let backup = Backup {
             cluster: self,
             target: &target,
@@ -152,10 +154,7 @@ impl Work {
             patience: PATIENCE,
             observer: &observer,
         };
-        let intervals = Continuous {
-            point_every: *point_every,
-            full_every: Duration::from_millis(self.schedule.every_ms),
-        };
+        let intervals = Continuous { point_every: *point_every, full_every: every };
         let work = async {
             match self.schedule.continuous {
                 true => ringfort_backup::continuously(backup, intervals).await.map(drop),

@@ -7,7 +7,7 @@ use ringfort_api::{BackupRun, BackupsView, Schedule};
 use ringfort_backup::now_ms;
 use ringfort_listener::clock;
 use ringfort_request::Refusal;
-use ringfort_types::FeatureLevel;
+use ringfort_types::{FeatureLevel, Monotonic};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
@@ -20,7 +20,8 @@ use crate::worker::host::Host;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_TIME: Duration = Duration::from_secs(5);
-const REASON_CHARS_MAX: usize = 500;
+/// A node also counts as down while a connection to it is made again.
+const DOWN_TIME: Duration = Duration::from_secs(10);
 
 struct Scheduler {
     host: Rc<Host>,
@@ -30,13 +31,15 @@ struct Scheduler {
     run: Option<Run>,
     /// How the last run here has ended, until the record has that. Empty: it has succeeded.
     reason: Option<String>,
+    down_since: Option<Monotonic>,
 }
 
 /// Runs until the node stops.
 pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::Receiver<Phase>) {
     let (node, mut looks) = (host.shared.info.node_id.to_string(), interval(LOOK_EVERY));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut scheduler = Scheduler { host, options, node, looks, run: None, reason: None };
+    let mut scheduler =
+        Scheduler { host, options, node, looks, run: None, reason: None, down_since: None };
     tokio::select! {
         () = reached(phases, Phase::HandingOver) => {}
         () = scheduler.go_on() => {}
@@ -70,7 +73,7 @@ impl Scheduler {
             let is_wanted = is_mine && record.active().is_some_and(goes_on);
             // A continuous run does not end when it succeeds.
             let has_recovered =
-                run.has_backup() && record.run.as_ref().is_some_and(|run| run.failures > 0);
+                run.is_steady() && record.run.as_ref().is_some_and(|run| run.failures > 0);
             self.reason = run.ended();
             if let Some(run) = self.run.take_if(|_| self.reason.is_some() || !is_wanted) {
                 run.stop().await;
@@ -92,14 +95,8 @@ impl Scheduler {
     }
 
     async fn begin_if_due(&mut self, known: &BackupsView) -> Result<(), Refusal> {
-        let nodes =
-            if known.runner().is_some() { view::conditions(&self.host).await? } else { Vec::new() };
-        let runs = |node: &str| {
-            nodes
-                .iter()
-                .any(|known| known.node.as_str() == node && !matches!(known.state, "down" | "left"))
-        };
-        let is_down = |node: &str| !nodes.is_empty() && !runs(node);
+        let lost = self.lost_runner(known).await?;
+        let is_down = |node: &str| lost == Some(node);
         if known.schedule.is_some() && !known.is_due_on(&self.node, now_ms(), is_down) {
             return Ok(());
         }
@@ -125,6 +122,28 @@ impl Scheduler {
         Ok(())
     }
 
+    /// The node that has the run, if it has been down for a while.
+    async fn lost_runner<'a>(
+        &mut self,
+        record: &'a BackupsView,
+    ) -> Result<Option<&'a str>, Refusal> {
+        let nodes = if record.runner().is_some() {
+            view::conditions(&self.host).await?
+        } else {
+            Vec::new()
+        };
+        let runs = |node: &str| {
+            nodes
+                .iter()
+                .any(|known| known.node.as_str() == node && !matches!(known.state, "down" | "left"))
+        };
+        let down = record.runner().filter(|node| !runs(node));
+        self.down_since = down.map(|_| self.down_since.unwrap_or_else(clock::now));
+        Ok(down.filter(|_| {
+            self.down_since.is_some_and(|since| clock::now().since(since) >= DOWN_TIME)
+        }))
+    }
+
     async fn change(&self, change: impl Fn(&mut BackupsView)) -> Result<BackupsView, Refusal> {
         record::change(&self.host, clock::now() + CHANGE_TIME, change).await
     }
@@ -142,11 +161,7 @@ fn end(record: &mut BackupsView, node: &str, reason: Option<&str>) {
         None => run.is_interrupted = true,
         Some("") => forget_failures(run),
         Some(reason) => {
-            let reason = format!("{node}: {reason}")
-                .chars()
-                .filter(|char| !char.is_control())
-                .take(REASON_CHARS_MAX)
-                .collect();
+            let reason = record::text(&format!("{node}: {reason}"));
             (run.failures, run.reason) = (run.failures.saturating_add(1), reason);
         }
     }

@@ -62,11 +62,7 @@ impl NodeBackend {
     }
 
     /// Executes a request that may span shards.
-    pub(crate) async fn execute_many(
-        &self,
-        context: &Context,
-        request: KeyRequest,
-    ) -> RequestResult {
+    async fn execute_many(&self, context: &Context, request: KeyRequest) -> RequestResult {
         let worker = self.host.shared.layout().worker_for(&request);
         self.execute(worker.unwrap_or(self.host.number), context, request).await
     }
@@ -217,7 +213,7 @@ impl Administration for NodeBackend {
     }
 
     async fn backup(&self, context: &Context, call: BackupCall) -> Result<Bytes, Refusal> {
-        backups::calls::answer(self, context, call).await
+        backups::calls::answer(&self.host, context, call).await
     }
 
     async fn schedule(

@@ -23,6 +23,9 @@ use crate::rules::admission::Limit;
 use crate::rules::{held, restore};
 use crate::{Administration, Schedule};
 
+/// Each restore of a restored backup may raise the versions by twelve days of the clock. This is ten years.
+const FLOOR_AHEAD_SECONDS: u64 = 3650 * 24 * 3600;
+
 pub(super) async fn serve<B: Administration>(
     backend: &B,
     call: &Call<'_>,
@@ -74,6 +77,10 @@ async fn execute<B: Administration>(
         Some(BackupStep::Restore(step)) => {
             let step = restore::check_step(backend, asked.shard, step)?;
             caller.check(Verb::Write, &step.prefix)?;
+            // No later write could lower the versions again.
+            if step.floor >> 20 > ringfort_auth::unix_seconds() + FLOOR_AHEAD_SECONDS {
+                caller.check(Verb::Cluster, b"")?;
+            }
             if step.load.is_none() && asked.shard == 0 {
                 let verb = if step.plan.is_some() { "close" } else { "open" };
                 let attempt = access.audit(format!(

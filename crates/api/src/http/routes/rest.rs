@@ -76,6 +76,18 @@ impl<B: Backend> HttpApi<B> {
             }
             _ => {}
         }
+        self.answer_operator(call, route, parameters, body).await
+    }
+
+    /// Answers a request that concerns no key.
+    async fn answer_operator(
+        &self,
+        call: &Call<'_>,
+        route: Route<'_>,
+        parameters: &[&'static str],
+        body: &mut Arriving,
+    ) -> Result<Reply, Refusal> {
+        let backend = &*self.backend;
         let head = Head::parse(&call.parts.headers)?;
         head.refuse_identity()?;
         let query = Query::parse(call.parts.uri.query(), parameters)?;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ringfort_request::{
-    Change, ChangeKind, Done, HistoryPage, Messages, OperationResult, Refusal, RequestResult,
-    Response,
+    Change, ChangeKind, Done, HistoryPage, Messages, OperationResult, RESTORING, Refusal,
+    RequestResult, Response,
 };
 use ringfort_types::Monotonic;
 
@@ -43,7 +43,14 @@ impl Hub {
                 }
             }
             Sent::Feed { .. } => {}
-            Sent::Own { id, shard, at, .. } => self.handle_own(now, id, shard, page_of(at, result)),
+            Sent::Own { id, shard, at, .. } => {
+                if let (Err(refusal), Some(watcher)) = (&result, self.watchers.get_mut(&id))
+                    && refusal.detail == RESTORING
+                {
+                    watcher.end.get_or_insert_with(|| refusal.clone());
+                }
+                self.handle_own(now, id, shard, page_of(at, result));
+            }
             Sent::ReadMark(id) => match decode(result) {
                 Ok(read) => self.handle_mark(now, id, read),
                 Err(_) => _ = self.paused.0.marks.insert(id),

@@ -30,7 +30,7 @@ pub(super) async fn list(arguments: &ListArguments) -> Result<Exit, Failure> {
                 "points": backup.points(),
                 "keys": backup.keys,
                 "bytes": backup.bytes,
-                "complete": backup.first_ms.and(backup.last_ms).is_some(),
+                "complete": backup.first_ms.and(backup.last_ms).is_some() && !backup.lacks_range,
             })
         };
         output::print_json(&json!({ "backups": Vec::from_iter(all.iter().map(document)) }))?;
@@ -46,7 +46,8 @@ pub(super) async fn list(arguments: &ListArguments) -> Result<Exit, Failure> {
                 backup.cluster.as_deref().map_or("-".into(), |id| output::escape(id.as_bytes())),
                 time(backup.first_ms),
                 if backup.points() > 1 { time(backup.last_ms) } else { "-".into() },
-                backup.keys.map_or("-".into(), output::grouped),
+                backup.keys.map_or("-".into(), output::grouped)
+                    + if backup.lacks_range { ", lacks a range" } else { "" },
                 human_size(backup.bytes),
             ]);
         }
@@ -65,7 +66,7 @@ pub(super) async fn verify(arguments: &VerifyArguments) -> Result<Exit, Failure>
     for backup in &all {
         let verified =
             ringfort_backup::verify(&target, &backup.whole(), key.as_ref(), &|event: Event<'_>| {
-                display.show(event)
+                display.show(event);
             })
             .await;
         display.clear();

@@ -100,7 +100,7 @@ impl Display {
             Event::Advanced(more) => self.bar.borrow().inc(more),
             Event::Made(_) => self.clear(),
             Event::Warning(warning) => {
-                self.bar.borrow().suspend(|| output::say(&format!("warning: {warning}")))
+                self.bar.borrow().suspend(|| output::say(&format!("warning: {warning}")));
             }
         }
     }

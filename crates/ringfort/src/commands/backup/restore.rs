@@ -25,8 +25,11 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
         return abandon(arguments, &cluster, &display).await;
     };
     refuse_terminal(place)?;
-    let (mut source, key) =
-        (Target::open(place, false, transfer.files.instance_role)?, key_of(&transfer.files)?);
+    let (mut source, key) = (
+        Target::open(place, false, transfer.files.instance_role)?
+            .retrying_for(transfer.retries.retry_for),
+        key_of(&transfer.files)?,
+    );
     source.spool().await?;
     let bytes = |text: &Option<OsString>| {
         text.as_ref().map(|text| Bytes::copy_from_slice(text.as_encoded_bytes()))
@@ -78,7 +81,13 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
         output::say(&format!("restored {place} from {point}{count}"));
         restored.remarks.iter().for_each(|remark| output::say(&format!("note: {remark}")));
     }
-    Ok(Exit::Done)
+    let Some(error) = restored.users_error else { return Ok(Exit::Done) };
+    Err(Failure::new(
+        Exit::Unknown,
+        format_args!(
+            "the keys are restored, but not all users and settings: {error}\nTo try those again, restore a small --prefix with --into and --with-users"
+        ),
+    ))
 }
 
 /// What it will do, for people and for programs.

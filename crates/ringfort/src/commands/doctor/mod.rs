@@ -19,6 +19,7 @@ use self::bundle::Bundle;
 use self::finding::Finding;
 use self::survey::{Depth, Survey};
 use crate::arguments::DoctorArguments;
+use crate::commands::backup::schedule::summary;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -33,7 +34,9 @@ async fn examine(arguments: &DoctorArguments) -> Result<Exit, Failure> {
     let findings = checks::all(&survey);
     match arguments.connection.output {
         Format::Json => {
-            output::print_json(&json!({ "answered": survey.answered(), "findings": findings }))?;
+            output::print_json(
+                &json!({ "answered": survey.answered(), "findings": findings, "backups": backups(&survey) }),
+            )?;
         }
         Format::Table => output::print(text(&survey, &findings).as_bytes())?,
     }
@@ -50,5 +53,12 @@ fn text(survey: &Survey, findings: &[Finding]) -> String {
         count => format!("{count} findings"),
     };
     let all: String = findings.iter().map(|finding| format!("{finding}\n")).collect();
-    format!("{all}{found}; answers of: {}\n", output::list(&survey.answered()))
+    let backups = backups(survey)
+        .map(|record| summary(record, ringfort_backup::now_ms()) + "\n")
+        .unwrap_or_default();
+    format!("{all}{backups}{found}; answers of: {}\n", output::list(&survey.answered()))
+}
+
+fn backups(survey: &Survey) -> Option<&ringfort_api::BackupsView> {
+    survey.cluster.as_ref()?.backups.as_ref()
 }

@@ -10,9 +10,8 @@ use crate::commands::doctor::finding::Severity::{Notice, Warning};
 use crate::commands::doctor::survey::Survey;
 
 /// Settings with these beginnings describe one machine, or count only at formation, which has its own warnings.
-const OWN: [&str; 10] = [
+const OWN: [&str; 9] = [
     "node.",
-    "backup.",
     "listen.",
     "cluster.",
     "raft.",

@@ -185,7 +185,7 @@ pub async fn choose(target: &Target, choice: &Choice) -> Result<Point, Error> {
             (0, backup.files.len(), backup.began_ms().unwrap_or(at_ms));
         while high - low > 1 {
             let middle = low.midpoint(high);
-            match next_label(target, &backup.files[middle..]).await?.unwrap_or(u64::MAX) {
+            match next_label(target, &backup.files[middle..], label).await?.unwrap_or(u64::MAX) {
                 later if later > at_ms => high = middle,
                 unix_ms => {
                     (low, label) = (middle, if unix_ms == u64::MAX { label } else { unix_ms });
@@ -274,10 +274,10 @@ async fn footer(target: &Target, file: &Stored) -> Result<Option<Footer>, Error>
     Ok(Footer::decode(&target.tail(file, FOOTER_BYTES).await?))
 }
 
-/// The first label that can be read.
-async fn next_label(target: &Target, files: &[Stored]) -> Result<Option<u64>, Error> {
+/// The first label that can be read. One before `floor` is that of a foreign file.
+async fn next_label(target: &Target, files: &[Stored], floor: u64) -> Result<Option<u64>, Error> {
     for file in files {
-        if let Some(footer) = footer(target, file).await? {
+        if let Some(footer) = footer(target, file).await?.filter(|footer| footer.unix_ms >= floor) {
             return Ok(Some(footer.unix_ms));
         }
     }

@@ -35,7 +35,7 @@ fn everything_returns_in_other_nodes_shards_and_engines_through_routers() {
         ("%FF%00{", &b"\xfe\0"[..]),
         ("empty", b""),
         ("lease?ttl=1h", b"held"),
-        ("largest", &vec![7; 8 << 20]),
+        ("largest", &vec![b'x'; 8 << 20]),
     ] {
         assert_eq!(from.http().put(key, value).unwrap().status, 200);
     }

@@ -28,7 +28,7 @@ fn paths_name_routes() {
 
 #[test]
 fn reserved_paths_say_so() {
-    for path in ["/v1/ns/a", "/v1/backup"] {
+    for path in ["/v1/ns/a", "/v1/ns"] {
         let refusal = Route::find(path).unwrap_err();
         assert_eq!(refusal.code, Code::RouteNotFound);
         assert!(refusal.detail.contains("reserved"), "{refusal}");

@@ -128,10 +128,11 @@ impl Client {
         // Otherwise a cache on the way would give a value after a write, or an absence.
         let is_read = matches!(method, "GET" | "HEAD");
         let cached = answer.header("cache-control").map(|line| line.trim_end_matches(", no-store"));
-        let of_token = (target == "/v1/auth/token").then_some("no-store");
+        let is_secret =
+            target == "/v1/auth/token" || (target == "/v1/backup" && answer.status == 200);
         assert_eq!(
             cached,
-            is_read.then_some("no-cache").or(of_token),
+            is_read.then_some("no-cache").or(is_secret.then_some("no-store")),
             "{method} {target}: {answer:?}"
         );
         answer

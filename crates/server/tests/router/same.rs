@@ -15,7 +15,8 @@ use crate::auth::routes::sample;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 /// Members whose values depend on the process or the time.
-const VARYING: [&str; 12] = [
+const VARYING: [&str; 13] = [
+    "scheduled_unix_ms",
     "cluster_id",
     "client",
     "peer",

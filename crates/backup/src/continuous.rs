@@ -2,12 +2,14 @@
 //!
 //! The changes of one backup are followed until the next one is complete, so the restore points have no pause.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use ringfort_request::{BackupReport, Intent};
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::calls::Calls;
 use crate::copier::Copier;
@@ -19,6 +21,8 @@ use crate::{Backup, Error, Event, shelf};
 const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
 /// Each report is a change of the catalog.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// How long a stop waits for the last restore point.
+const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The intervals of a continuous backup.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +35,50 @@ pub struct Continuous {
 
 type Following<'a> = Pin<Box<dyn Future<Output = Result<Infallible, Error>> + 'a>>;
 
-/// Runs a continuous backup until it is dropped. A gap begins a new full backup.
+/// The way to the last restore point.
+#[derive(Default)]
+struct Ending {
+    /// Changes are being followed.
+    is_possible: Cell<bool>,
+    is_wanted: watch::Sender<bool>,
+    label: watch::Sender<Option<u64>>,
+}
+
+/// Runs a continuous backup until `stopped`. A gap begins a new full backup.
+///
+/// Returns the label of a last restore point that was taken after the stop, if there could be one in time.
 ///
 /// # Errors
 /// The cluster or the target has failed. All restore points so far stay usable.
-pub async fn continuously(backup: Backup<'_>, intervals: Continuous) -> Result<Infallible, Error> {
+pub async fn continuously(
+    backup: Backup<'_>,
+    intervals: Continuous,
+    stopped: impl Future,
+) -> Result<Option<u64>, Error> {
+    let ending = Ending::default();
+    let last_point = async {
+        stopped.await;
+        ending.is_possible.get().then_some(())?;
+        ending.is_wanted.send_replace(true);
+        *timeout(STOP_PATIENCE, ending.label.subscribe().wait_for(Option::is_some))
+            .await
+            .ok()?
+            .ok()?
+    };
+    tokio::select! {
+        Err(error) = repeat(backup, intervals, &ending) => Err(error),
+        label = last_point => Ok(label),
+    }
+}
+
+async fn repeat(
+    backup: Backup<'_>,
+    intervals: Continuous,
+    ending: &Ending,
+) -> Result<Infallible, Error> {
     let mut following: Option<Following<'_>> = None;
     loop {
+        ending.is_possible.set(following.is_some());
         let mut next = pin!(full(backup, true));
         let made = match beside(backup, &mut following, &mut next).await? {
             Some(made) => made,
@@ -51,7 +92,8 @@ pub async fn continuously(backup: Backup<'_>, intervals: Continuous) -> Result<I
             }
             made => made?,
         };
-        following = Some(Box::pin(follow(backup, copier, start, intervals.point_every)));
+        following = Some(Box::pin(follow(backup, copier, start, intervals.point_every, ending)));
+        ending.is_possible.set(true);
         let concluding = async {
             stored.conclude(backup).await?;
             sleep(intervals.full_every).await;
@@ -92,22 +134,29 @@ async fn follow(
     mut copier: Copier<'_>,
     mut start: Start,
     every: Duration,
+    ending: &Ending,
 ) -> Result<Infallible, Error> {
     let (calls, mut reported) = (copier.calls.clone(), Instant::now());
     loop {
         start.sequence += 1;
         let sink = backup.target.create(&shelf::path_of(&start.name, start.sequence), true).await?;
         let (mut writer, began) = (Writer::new(sink, backup.key, &start)?, Instant::now());
-        let manifest = loop {
-            copier.read_during(&mut writer, sleep(every)).await?;
+        let (manifest, is_last) = loop {
+            let mut is_wanted = ending.is_wanted.subscribe();
+            let pause = timeout(every, is_wanted.wait_for(|is_wanted| *is_wanted));
+            let is_last = copier.read_during(&mut writer, pause).await?.is_ok();
             let manifest = copier.reach_cut(&mut writer).await?;
             let is_new = copier.last.as_ref().is_none_or(|last| differs(last, &manifest));
             let has_keys = manifest.incomplete().is_none_or(|prefix| !prefix.is_empty());
-            if has_keys && (is_new || began.elapsed() >= IDLE_POINT_EVERY) {
-                break manifest;
+            if has_keys && (is_new || is_last || began.elapsed() >= IDLE_POINT_EVERY) {
+                break (manifest, is_last);
             }
         };
         writer.finish(&manifest).await?;
+        if is_last {
+            ending.label.send_replace(Some(manifest.unix_ms));
+            return std::future::pending().await;
+        }
         if manifest.incomplete().is_none() && reported.elapsed() >= REPORT_EVERY {
             reported = Instant::now();
             // Retention of another process, or a rule of the bucket, may have deleted it.

@@ -33,7 +33,7 @@ pub struct Retention {
 pub struct Listed {
     /// The name of its file, without the extension.
     pub name: String,
-    /// The beginning of its cluster's id. `None`: the user has named the file.
+    /// The beginning of its cluster's id. `None`: the file is damaged, and its name does not tell.
     pub cluster: Option<String>,
     /// Its first and its last restore point. `None`: the file does not end as it should.
     pub first_ms: Option<u64>,
@@ -45,6 +45,8 @@ pub struct Listed {
     pub lacks_range: bool,
     /// The size of its files.
     pub bytes: u64,
+    /// The name that it was given when it was made. Users can call the file otherwise.
+    own_name: String,
     /// The full backup, and then its changes.
     files: Vec<Stored>,
 }
@@ -143,8 +145,10 @@ pub async fn list(target: &Target) -> Result<Vec<Listed>, Error> {
             [_, .., last] => footer(target, last).await?,
             _ => first,
         };
+        let own_name = first.map_or_else(|| name.clone(), |footer| footer.name());
         all.push(Listed {
-            cluster: cluster_of(&name).map(str::to_owned),
+            cluster: cluster_of(&own_name).map(str::to_owned),
+            own_name,
             name,
             first_ms: first.map(|footer| footer.unix_ms),
             last_ms: last.map(|footer| footer.unix_ms),
@@ -185,7 +189,10 @@ pub async fn choose(target: &Target, choice: &Choice) -> Result<Point, Error> {
             (0, backup.files.len(), backup.began_ms().unwrap_or(at_ms));
         while high - low > 1 {
             let middle = low.midpoint(high);
-            match next_label(target, &backup.files[middle..], label).await?.unwrap_or(u64::MAX) {
+            match next_label(target, &backup.files[middle..], &backup.own_name)
+                .await?
+                .unwrap_or(u64::MAX)
+            {
                 later if later > at_ms => high = middle,
                 unix_ms => {
                     (low, label) = (middle, if unix_ms == u64::MAX { label } else { unix_ms });
@@ -213,8 +220,8 @@ pub async fn choose(target: &Target, choice: &Choice) -> Result<Point, Error> {
 /// The files of the point that a restore has begun with.
 pub(crate) async fn find(target: &Target, name: &str, sequence: u64) -> Result<Point, Error> {
     let all = list(target).await?;
-    let backup = all.iter().find(|backup| backup.name == name || target.file.is_some());
-    let files = backup.and_then(|backup| backup.files.get(..=usize::try_from(sequence).ok()?));
+    let mut backups = all.iter().filter(|backup| backup.own_name == name);
+    let files = backups.find_map(|backup| backup.files.get(..=usize::try_from(sequence).ok()?));
     let absent = || {
         Error::Usage(format!(
             "the interrupted restore needs the backup {name}, which is not there: name the same source as before"
@@ -234,7 +241,7 @@ pub(crate) async fn rotate(
     all.retain(|backup| {
         backup.name != verified
             && backup.name.ends_with(AUTOMATIC)
-            && backup.cluster.as_deref() == cluster_of(verified)
+            && cluster_of(&backup.name) == cluster_of(verified)
     });
     // Extra backups after gaps and restarts must not push out the days before.
     let span = keep
@@ -274,10 +281,10 @@ async fn footer(target: &Target, file: &Stored) -> Result<Option<Footer>, Error>
     Ok(Footer::decode(&target.tail(file, FOOTER_BYTES).await?))
 }
 
-/// The first label that can be read. One before `floor` is that of a foreign file.
-async fn next_label(target: &Target, files: &[Stored], floor: u64) -> Result<Option<u64>, Error> {
+/// The first label that can be read. Files of other backups do not count.
+async fn next_label(target: &Target, files: &[Stored], name: &str) -> Result<Option<u64>, Error> {
     for file in files {
-        if let Some(footer) = footer(target, file).await?.filter(|footer| footer.unix_ms >= floor) {
+        if let Some(footer) = footer(target, file).await?.filter(|footer| footer.name() == name) {
             return Ok(Some(footer.unix_ms));
         }
     }

@@ -134,6 +134,26 @@ async fn a_missing_foreign_or_truncated_file_ends_the_usable_points() {
 }
 
 #[tokio::test]
+async fn a_renamed_file_is_known_by_its_content_and_spared_by_retention() {
+    let home = tempfile::tempdir().unwrap();
+    let (target, mut names) = (open(home.path()), Vec::new());
+    for (cluster, file, unix_ms) in [("a", "one-auto.rfb", 1000), ("b", "two.rfb", 2000)] {
+        let name = write(home.path(), &cluster.repeat(8), true, &[unix_ms]).await;
+        std::fs::rename(home.path().join(shelf::path_of(&name, 0)), home.path().join(file))
+            .unwrap();
+        names.push(name);
+    }
+    let error = read(home.path(), None, None).await.unwrap_err().to_string();
+    assert!(error.contains("clusters aaaaaaaa and bbbbbbbb"), "{error}");
+    let chosen = choose(&target, &Choice { at_ms: None, cluster: Some("a".into()) }).await.unwrap();
+    assert_eq!(chosen.files, shelf::find(&target, &names[0], 0).await.unwrap().files);
+    let newest = write(home.path(), "aaaaaaaa", true, &[3000]).await;
+    let keep = crate::Retention { count: 1, every: None };
+    shelf::rotate(&target, &newest, keep, u64::MAX).await.unwrap();
+    assert_eq!(list(&target).await.unwrap().len(), 3);
+}
+
+#[tokio::test]
 async fn retention_spares_what_may_be_needed() {
     const DAY: u64 = 24 * 3_600_000;
     let home = tempfile::tempdir().unwrap();

@@ -21,7 +21,8 @@ const ENCRYPTED: u16 = 1;
 pub(super) const HEADER_BYTES: usize = 68;
 pub(super) const FRAME_HEAD_BYTES: usize = 5;
 pub(super) const CHECKSUM_BYTES: usize = 8;
-pub(crate) const FOOTER_BYTES: usize = 33;
+pub(crate) const FOOTER_BYTES: usize = 33 + NAME_BYTES;
+const NAME_BYTES: usize = 40;
 /// Of a payload, compressed or not. A block has at most one large value.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 const LEVEL: i32 = 1;
@@ -160,26 +161,34 @@ impl Frames {
     }
 }
 
-/// What a listing shows without a key. It repeats parts of the manifest.
+/// What a listing shows without a key. It repeats parts of the start and the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
     pub(crate) unix_ms: u64,
     pub(crate) keys: u64,
     pub(crate) lacks_range: bool,
+    name: [u8; NAME_BYTES],
 }
 
 impl Footer {
-    pub(super) fn of(manifest: &Manifest) -> Self {
+    pub(super) fn of(name: &str, manifest: &Manifest) -> Self {
         Self {
+            name: std::array::from_fn(|at| name.as_bytes().get(at).copied().unwrap_or(0)),
             unix_ms: manifest.unix_ms,
             keys: manifest.keys(),
             lacks_range: manifest.incomplete().is_some(),
         }
     }
 
+    /// The name that its full backup was given, whatever the file is called.
+    pub(crate) fn name(&self) -> String {
+        String::from_utf8_lossy(&self.name).trim_end_matches('\0').to_owned()
+    }
+
     pub(super) fn encode(self) -> Vec<u8> {
         let mut out = [self.unix_ms.to_le_bytes(), self.keys.to_le_bytes()].concat();
         out.put_u8(self.lacks_range.into());
+        out.put_slice(&self.name);
         out.put_u64_le(xxh3_64(&out));
         out.put_slice(END_MAGIC);
         out
@@ -191,6 +200,7 @@ impl Footer {
             unix_ms: rest.try_get_u64_le().ok()?,
             keys: rest.try_get_u64_le().ok()?,
             lacks_range: rest.try_get_u8().ok()? != 0,
+            name: *rest.first_chunk()?,
         };
         (footer.encode() == bytes).then_some(footer)
     }

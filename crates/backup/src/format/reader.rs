@@ -91,7 +91,7 @@ impl Reader {
         let mut footer = Vec::new();
         self.exactly(FOOTER_BYTES, &mut footer).await?;
         self.source.read(1, &mut footer).await?;
-        if Footer::decode(&footer) != Some(Footer::of(&manifest)) {
+        if Footer::decode(&footer) != Some(Footer::of(&self.start.name, &manifest)) {
             return Err(self.damaged());
         }
         self.offset += FOOTER_BYTES as u64;

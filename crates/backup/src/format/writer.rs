@@ -12,6 +12,8 @@ use crate::target::Sink;
 pub(crate) struct Writer {
     sink: Sink,
     frames: Frames,
+    /// Of the full backup.
+    name: String,
     /// The entries of the next block, encoded, and their size by [`ringfort_request::Change::bytes`].
     block: Vec<u8>,
     block_bytes: usize,
@@ -28,7 +30,15 @@ impl Writer {
     ) -> Result<Self, Error> {
         let (mut frames, mut out) = Frames::create(key)?;
         frames.seal(Kind::Start, &start.encode_to_vec(), &mut out)?;
-        Ok(Self { sink, frames, block: Vec::new(), block_bytes: 0, out, written: 0 })
+        Ok(Self {
+            sink,
+            frames,
+            name: start.name.clone(),
+            block: Vec::new(),
+            block_bytes: 0,
+            out,
+            written: 0,
+        })
     }
 
     pub(crate) async fn add(&mut self, entry: &Entry) -> Result<(), Error> {
@@ -45,7 +55,7 @@ impl Writer {
     pub(crate) async fn finish(mut self, manifest: &Manifest) -> Result<u64, Error> {
         self.end_block()?;
         self.frames.seal(Kind::Manifest, &manifest.encode_to_vec(), &mut self.out)?;
-        self.out.extend(Footer::of(manifest).encode());
+        self.out.extend(Footer::of(&self.name, manifest).encode());
         self.flush().await?;
         self.sink.finish().await?;
         Ok(self.written)

@@ -41,6 +41,9 @@ impl Place {
             return match given.as_os_str().as_encoded_bytes() {
                 b"" => Err("it is empty"),
                 b"-" => Ok(Self::Standard),
+                [b's' | b'S', b'3', b':', ..] | [b's' | b'S', b'3', b'/', b'/', ..] => {
+                    Err("write s3://bucket/path, or ./ before a local path")
+                }
                 _ => Ok(Self::Local(given.into())),
             };
         };

@@ -104,7 +104,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long, value_name = "PREFIX")]
     pub(crate) into: Option<OsString>,
     /// The newest point at or before this time: 2026-01-31T09:30:00Z, or 15m for so long ago [default: the newest]
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_time(text, now_ms()))]
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
     pub(crate) at: Option<u64>,
     /// The cluster whose backup is meant, if the source has several
     #[arg(long, value_name = "ID")]
@@ -197,4 +197,12 @@ fn time_of_day(text: &str) -> Result<u64, &'static str> {
         .split_once(':')
         .and_then(|(hour, minute)| Some(number(hour, 24)? * 60 + number(minute, 60)?));
     minutes.map(|minutes| minutes * 60_000).ok_or("give a time from 00:00 to 23:59")
+}
+
+/// A mistyped year or zone would choose the newest point, which has the mistake that is to be undone.
+fn past_time(text: &str) -> Result<u64, String> {
+    const SKEW_MS: u64 = 5 * 60_000;
+    let (now_ms, ahead) = (now_ms(), "it is in the future. For the newest point, leave out --at");
+    let unix_ms = parse_time(text, now_ms)?;
+    if unix_ms > now_ms + SKEW_MS { Err(ahead.into()) } else { Ok(unix_ms) }
 }

@@ -161,3 +161,18 @@ fn a_shard_whose_history_is_gone_is_copied_again() {
     to.ok("backup restore again.rfb");
     assert!(to.values("") == from.values(""));
 }
+
+#[test]
+fn a_stop_stores_a_last_point() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let mut backup = shell.spawn("backup create b --continuous --point-every 5m");
+    until("the full backup", || backup.log_text().contains("backed up"));
+    shell.ok("kv put a/last 1");
+    backup.signal(Signal::TERM).unwrap();
+    assert!(backup.wait(Duration::from_secs(30)).unwrap().success(), "{}", backup.log_text());
+    assert!(backup.log_text().contains("the last restore point is"), "{}", backup.log_text());
+    shell.ok("backup restore b --prefix a/ --into b/").says(": 1 key");
+    shell.run("backup restore b --at 2999-01-01T00:00:00Z").exits(2).says("in the future");
+    shell.run("backup create s3:/bucket/path").exits(2).says("write s3://");
+}

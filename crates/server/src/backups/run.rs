@@ -157,7 +157,11 @@ impl Work {
         let intervals = Continuous { point_every: *point_every, full_every: every };
         let work = async {
             match self.schedule.continuous {
-                true => ringfort_backup::continuously(backup, intervals).await.map(drop),
+                true => {
+                    ringfort_backup::continuously(backup, intervals, std::future::pending::<()>())
+                        .await
+                        .map(drop)
+                }
                 false => ringfort_backup::create(backup).await.map(drop),
             }
         };

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use ringfort_backup::{Backup, Continuous, Event, Made, Place, Retention, Target, format_time};
 use serde_json::json;
 
-use super::{Display, Remote, key_of, unless_stopped};
+use super::{Display, Remote, key_of, stop_signal, unless_stopped};
 use crate::arguments::backup::CreateArguments;
 use crate::commands::progress::keys;
 use crate::exit::{Exit, Failure};
@@ -47,22 +47,32 @@ pub(super) async fn run(arguments: &CreateArguments) -> Result<Exit, Failure> {
     };
     let intervals =
         Continuous { point_every: arguments.point_every, full_every: arguments.full_every };
-    let work = async {
-        match continuous {
-            true => ringfort_backup::continuously(backup, intervals).await.map(|_| None),
-            false => ringfort_backup::create(backup).await.map(|made| made.retention_error),
+    let unfinished = || Failure::not_done("stopped before the backup was complete");
+    let ended = if *continuous {
+        match ringfort_backup::continuously(backup, intervals, stop_signal()?).await {
+            Ok(Some(unix_ms)) => Ok((Exit::Done, Some(unix_ms))),
+            Ok(None) if has_backup.get() => Err(Failure::not_done(
+                "stopped without a last restore point, so the newest changes may be missing. `ringfort backup list` shows how far they go",
+            )),
+            Ok(None) => Err(unfinished()),
+            Err(error) => Err(error.into()),
+        }
+    } else {
+        match unless_stopped(ringfort_backup::create(backup)).await? {
+            Some(Ok(made)) => {
+                Ok((made.retention_error.map_or(Exit::Done, |_| Exit::NotDone), None))
+            }
+            Some(Err(error)) => Err(error.into()),
+            None => Err(unfinished()),
         }
     };
-    let ended = unless_stopped(work).await?;
     display.clear();
     target.settle().await;
-    match ended.transpose()? {
-        None if !has_backup.get() => {
-            Err(Failure::not_done("stopped before the backup was complete"))
-        }
-        Some(Some(_)) => Ok(Exit::NotDone),
-        _ => Ok(Exit::Done),
+    let (exit, last_ms) = ended?;
+    if let Some(unix_ms) = last_ms {
+        output::say(&format!("stopped; the last restore point is {}", format_time(unix_ms)));
     }
+    Ok(exit)
 }
 
 /// The document goes to standard error if the backup has standard output.

@@ -79,6 +79,9 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
     } else {
         let count = restored.keys.map(|count| format!(": {}", keys(count))).unwrap_or_default();
         output::say(&format!("restored {place} from {point}{count}"));
+        if arguments.with_users && restored.users_error.is_none() {
+            output::say("restored users, roles and settings");
+        }
         restored.remarks.iter().for_each(|remark| output::say(&format!("note: {remark}")));
     }
     let Some(error) = restored.users_error else { return Ok(Exit::Done) };

@@ -294,6 +294,12 @@ fn the_document_has_the_statuses_that_are_served() {
             for method in methods {
                 let house = House::new();
                 house.put("/v1/kv/a?ttl=1h", b"1").await;
+                if *path == "/v1/backup" {
+                    house.fake.limits.set(ringfort_request::Limits {
+                        value_bytes_max: 1000,
+                        request_bytes_max: 1000,
+                    });
+                }
                 let mut answers = Vec::new();
                 for more in ["", "Ringfort-X: 1\r\n"] {
                     let headers = format!("{headers}{more}");

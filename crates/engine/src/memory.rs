@@ -38,7 +38,8 @@ use self::content::Content;
 use self::files::SnapshotFile;
 use self::flush::Flushes;
 use self::stores::Stores;
-use crate::records::KeyHasher;
+
+use crate::records::{KeyHasher, OrderedIndex};
 use crate::store::{
     CompletedFlush, EngineError, EngineStats, Generation, Range, Retention, ScanControl,
     SnapshotId, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
@@ -161,6 +162,16 @@ impl StorageEngine for MemoryEngine {
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {
         let record = self.stores.get(group)?.content.find(key);
         Ok(record.map(|record| Value::Borrowed(record.value())))
+    }
+
+    fn first_keys(
+        &self,
+        groups: &mut dyn Iterator<Item = GroupId>,
+        range: Range<'_>,
+    ) -> Option<Vec<(&[u8], usize)>> {
+        // A scan reports a store that is missing.
+        let indexes = groups.map(|group| Some(&self.stores.get(group).ok()?.content.index));
+        Some(OrderedIndex::firsts(&indexes.collect::<Option<Vec<_>>>()?, range))
     }
 
     fn scan(

@@ -344,6 +344,16 @@ pub trait StorageEngine: Send {
         Ok(self.get(group, key)?.map(|value| ValueHead::of(&value)))
     }
 
+    /// The first key that each group has in a range, in its order, with the position of the group. Groups without one are left out. It costs
+    /// far less than scans. `None`: only those can tell.
+    fn first_keys(
+        &self,
+        _groups: &mut dyn Iterator<Item = GroupId>,
+        _range: Range<'_>,
+    ) -> Option<Vec<(&[u8], usize)>> {
+        None
+    }
+
     /// Like [`StorageEngine::scan`] for heads, and with a limited amount of work: it may end before the
     /// range does, even without a visit. See [`Scanned`]. If the range was not fetched, it reads up to
     /// `rows_max` keys from the disk.

@@ -114,6 +114,15 @@ pub struct TableStats {
     pub rows: u64,
 }
 
+impl TableStats {
+    /// About how many sorted runs a read of a range has to merge. The files of the newest level overlap.
+    #[must_use]
+    pub fn runs(&self) -> u64 {
+        u64::from(self.levels[0])
+            + self.levels[1..].iter().filter(|files| **files > 0).count() as u64
+    }
+}
+
 impl AddAssign for TableStats {
     fn add_assign(&mut self, other: Self) {
         self.files += other.files;

@@ -9,6 +9,9 @@
 //! Shards are asked for keys only, for a little more than their even share at a time. A value is read when its key is added to the page.
 //! Keys may be added and removed between two pieces of work, as the semantics of a listing allow. Each item is current when it is added.
 //!
+//! An engine in memory first tells the first key of each shard. Shards without one are done, and those whose first key is behind that of
+//! more shards than the page has items *sleep*. So only shards that contribute to the page are asked.
+//!
 //! With an engine on disk, a shard is asked only for records that were *read ahead*. The page waits for them, and the worker does not. The
 //! engine reads fewer records than it is asked for if they are large or deleted. A large value is read ahead when it is the next item.
 //! The disk reads values also if only keys are listed, so a part of their size counts towards the page.
@@ -17,6 +20,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_replica::ListPage;
 use ringfort_request::{Item, List, Page};
 use ringfort_types::limits::KEY_BYTES_MAX;
@@ -76,6 +80,10 @@ pub(crate) struct Listing {
     /// Sources without a fetched key that may have more.
     unknown: Vec<usize>,
     heads: BinaryHeap<Reverse<(Ranked, usize)>>,
+    /// Sources that are not asked unless the page reaches this key, which is the first of theirs.
+    sleeping: Option<(Ranked, Vec<usize>)>,
+    /// The number of sources that share the page.
+    sharing: usize,
     page: Page,
     bytes: usize,
     is_in_memory: bool,
@@ -132,6 +140,8 @@ impl Listing {
             begun: None,
             bound: Duration::ZERO,
             unknown: (0..sources.len()).collect(),
+            sleeping: None,
+            sharing: sources.len(),
             sources,
             heads: BinaryHeap::new(),
             page: Page::default(),
@@ -194,6 +204,38 @@ impl Listing {
         self.begun
     }
 
+    /// Asks only the shards that the page needs. `firsts` has the first key and the position of each shard that has a key. Called before the
+    /// page is started.
+    pub(crate) fn narrow(&mut self, mut firsts: Vec<(&[u8], usize)>) {
+        let (needed, reverse) = (self.list.limit.saturating_add(1), self.list.reverse);
+        if firsts.len() > needed {
+            firsts.select_nth_unstable_by(needed, |a, b| if reverse { b.cmp(a) } else { a.cmp(b) });
+            // If it is no key, the shard's scan reports that.
+            if let Ok(key) = Key::new(Bytes::copy_from_slice(firsts[needed].0)) {
+                let positions = firsts.drain(needed..).map(|(_, position)| position).collect();
+                self.sleeping = Some((PageShape::of(&self.list).rank(key), positions));
+            }
+        }
+        self.unknown = firsts.into_iter().map(|(_, position)| position).collect();
+        self.sharing = self.unknown.len();
+    }
+
+    /// Makes the sleeping sources continue behind the page, if the next item may be one of theirs. Returns whether it did.
+    fn wake(&mut self) -> bool {
+        let next = self.heads.peek().map(|Reverse((key, _))| key);
+        let is_reached = |(first, _): &mut (Ranked, _)| next.is_none_or(|next| *first < *next);
+        let Some((_, positions)) = self.sleeping.take_if(is_reached) else { return false };
+        // They may have got earlier keys since.
+        let after = self.page.items.last().map(|item| &item.key).or(self.list.after.as_ref());
+        for position in &positions {
+            let source = &mut self.sources[*position];
+            (source.rest, source.ahead) = (Rest::Behind(after.cloned()), usize::MAX);
+        }
+        self.sharing += positions.len();
+        self.unknown = positions;
+        true
+    }
+
     /// Notes that all records are in memory.
     pub(crate) fn set_in_memory(&mut self) {
         self.is_in_memory = true;
@@ -209,10 +251,15 @@ impl Listing {
         shards_max: usize,
         mut read: impl FnMut(&List, ShardId, Fetch<'_>) -> Ahead,
     ) -> usize {
-        let first = (2 * self.keys_per_fetch()).min(self.list.limit + 1);
+        let first = (self.keys_per_fetch() + self.share(self.list.limit)).min(self.list.limit + 1);
+        let mut waits = false;
         for position in self.unknown.iter().rev().take(shards_max) {
             let source = &mut self.sources[*position];
             let (Rest::Behind(after), 0) = (&source.rest, source.ahead) else { continue };
+            // The page takes them in this order, so there is no need to look after the other reads yet.
+            if waits && source.reads > 0 {
+                continue;
+            }
             // A shard that has more than its share probably has much more.
             let records = first.max(4 * source.examined).min(AHEAD_RECORDS_MAX);
             let part =
@@ -221,6 +268,8 @@ impl Listing {
             source.reads += u8::from(state == Ahead::Begun);
             if state == Ahead::Ready || source.reads >= AHEAD_READS_MAX {
                 (source.ahead, source.reads) = (records, 0);
+            } else {
+                waits = true;
             }
         }
         self.unknown.len().min(shards_max)
@@ -258,6 +307,8 @@ impl Listing {
             if let Some(position) = self.unknown.pop() {
                 let cost = self.fetch(position, *units, &mut fetch)?;
                 *units = units.saturating_sub(cost);
+            } else if self.wake() {
+                continue;
             } else if !self.has_next_value(&mut read_value) {
                 self.waits_for_value = true;
             } else if let Some(Reverse((_, position))) = self.heads.pop() {
@@ -287,7 +338,7 @@ impl Listing {
 
     /// Keys are spread evenly, so a shard usually contributes a little more than an even share of the page at most.
     fn share(&self, all: usize) -> usize {
-        all / self.sources.len().max(1) * 5 / 4
+        all / self.sharing.max(1) * 5 / 4
     }
 
     fn keys_per_fetch(&self) -> usize {
@@ -356,7 +407,6 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
     use ringfort_request::Consistency;
     use ringfort_types::Version;
 
@@ -447,6 +497,30 @@ mod tests {
                 assert!(!page.items.is_empty());
             }
             assert_eq!(seen, all, "limit {limit}, {bytes_max} bytes, {units_max} units");
+        }
+    }
+
+    #[test]
+    fn only_shards_with_the_first_keys_are_asked_unless_those_are_gone() {
+        let all: Vec<String> = (0..600).map(|n| format!("{n:04}")).collect();
+        // Each of the first 300 shards has two keys.
+        let of = |shard: ShardId| {
+            all.iter().skip(shard.0 as usize).step_by(300).filter(move |_| shard.0 < 300)
+        };
+        for (gone, asked_max) in [(0, 11), (8, 300), (500, 300)] {
+            let mut listing = Listing::new(list(10, 100_000, None), (0..640).map(ShardId), NOW);
+            listing.set_in_memory();
+            listing.narrow(all[..300].iter().map(String::as_bytes).zip(0..).collect());
+            let mut asked = std::collections::BTreeSet::new();
+            let present = |shard, part: Fetch<'_>| {
+                asked.insert(shard);
+                Ok::<_, ()>(fetch(of(shard).filter(|key| **key >= all[gone]), part))
+            };
+            let page =
+                listing.work(NOW, &mut 100_000, present, |_, _| Ahead::Ready, |_, it| Ok(Some(it)));
+            let page = page.unwrap().unwrap();
+            assert_eq!((&keys(&page)[..], page.more), (&all[gone..gone + 10], true));
+            assert!(asked.len() <= asked_max, "{asked:?}");
         }
     }
 

@@ -1,14 +1,17 @@
 //! Requests that wait for an answer, by ticket, each with its waiter and deadline.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hashbrown::HashTable;
 use ringfort_raft::ProposeError;
 use ringfort_replica::{Answer, Reply, Ticket, Unsuitable};
 use ringfort_request::{
     Code, Done, OperationResult, RangeDeleted, Refusal, RequestResult, Response, Stage, Stages,
 };
 use ringfort_types::Monotonic;
+
+/// The places that an idle worker keeps.
+const KEPT_MAX: usize = 1024;
 
 /// Whether a request reads or writes. It decides which refusal the request gets without an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +42,7 @@ impl<W> Waiting<W> {
 /// The requests under way on one worker. Admission limits their number.
 #[derive(Debug)]
 pub(crate) struct Pending<W> {
-    waiting: BTreeMap<Ticket, Waiting<W>>,
+    waiting: HashTable<(Ticket, Waiting<W>)>,
     last: u64,
     /// Set while a request is executed that has waited this long for the disk.
     pub(crate) disk_read: Option<Duration>,
@@ -47,7 +50,7 @@ pub(crate) struct Pending<W> {
 
 impl<W> Pending<W> {
     pub(crate) fn new() -> Self {
-        Self { waiting: BTreeMap::new(), last: 0, disk_read: None }
+        Self { waiting: HashTable::new(), last: 0, disk_read: None }
     }
 
     /// The stages of a request that is answered while it is executed.
@@ -69,38 +72,46 @@ impl<W> Pending<W> {
     ) -> Ticket {
         self.last += 1;
         let ticket = Ticket(self.last);
-        self.waiting
-            .insert(ticket, Waiting { since, deadline, kind, waiter, disk_read: self.disk_read });
+        let waiting = Waiting { since, deadline, kind, waiter, disk_read: self.disk_read };
+        self.waiting.insert_unique(hash(ticket), (ticket, waiting), |(ticket, _)| hash(*ticket));
         ticket
     }
 
     pub(crate) fn deadline(&self, ticket: Ticket) -> Option<Monotonic> {
-        self.waiting.get(&ticket).map(|waiting| waiting.deadline)
+        self.waiting
+            .find(hash(ticket), |(known, _)| *known == ticket)
+            .map(|(_, waiting)| waiting.deadline)
     }
 
     pub(crate) fn contains(&self, ticket: Ticket) -> bool {
-        self.waiting.contains_key(&ticket)
+        self.deadline(ticket).is_some()
     }
 
     /// Removes and returns the request of a ticket; `None` if it was answered already.
     pub(crate) fn take(&mut self, ticket: Ticket) -> Option<Waiting<W>> {
-        self.waiting.remove(&ticket)
+        let entry = self.waiting.find_entry(hash(ticket), |(known, _)| *known == ticket).ok()?;
+        let ((_, waiting), _) = entry.remove();
+        Some(waiting)
     }
 
     /// Removes a request that will wait elsewhere, and returns its deadline and waiter.
     pub(crate) fn take_back(&mut self, ticket: Ticket) -> Option<(Monotonic, W)> {
-        self.waiting.remove(&ticket).map(|waiting| (waiting.deadline, waiting.waiter))
+        self.take(ticket).map(|waiting| (waiting.deadline, waiting.waiter))
     }
 
     /// Refuses every request whose deadline has passed. All writes here were proposed, so they may still take effect.
     pub(crate) fn expire(&mut self, now: Monotonic) -> Vec<(Waiting<W>, Refusal)> {
-        let late = |_: &Ticket, waiting: &mut Waiting<W>| waiting.deadline <= now;
-        let expired = self.waiting.extract_if(.., late);
+        let mut expired: Vec<_> =
+            self.waiting.extract_if(|(_, waiting)| waiting.deadline <= now).collect();
+        expired.sort_unstable_by_key(|(ticket, _)| *ticket);
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(KEPT_MAX, |(ticket, _)| hash(*ticket));
+        }
         let refuse = |(_, waiting): (Ticket, Waiting<W>)| {
             let refusal = timeout(waiting.kind);
             (waiting, refusal)
         };
-        expired.map(refuse).collect()
+        expired.into_iter().map(refuse).collect()
     }
 
     /// Refuses a request whose command was never proposed.
@@ -109,7 +120,7 @@ impl<W> Pending<W> {
         ticket: Ticket,
         error: &ProposeError,
     ) -> Option<(W, RequestResult)> {
-        let waiting = self.waiting.remove(&ticket)?;
+        let waiting = self.take(ticket)?;
         let code = match error {
             ProposeError::NotLeader(_) | ProposeError::Transferring(_) => Code::Unavailable,
             ProposeError::TooMuchUncommitted => Code::Overloaded,
@@ -126,7 +137,7 @@ impl<W> Pending<W> {
     pub(crate) fn lose(&mut self, tickets: Vec<Ticket>) -> Vec<(Waiting<W>, Refusal)> {
         let mut lost = Vec::new();
         for ticket in tickets {
-            if let Some(waiting) = self.waiting.remove(&ticket) {
+            if let Some(waiting) = self.take(ticket) {
                 let detail = "the shard lost its leader before the request was answered";
                 let refusal = match waiting.kind {
                     Kind::Read => Refusal::new(Code::Unavailable, detail),
@@ -137,6 +148,11 @@ impl<W> Pending<W> {
         }
         lost
     }
+}
+
+/// Tickets count up, and the table needs all bits to vary.
+fn hash(ticket: Ticket) -> u64 {
+    ticket.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 fn timeout(kind: Kind) -> Refusal {

@@ -250,6 +250,8 @@ pub struct PayloadBuilder {
     /// Empty until the first command of a payload.
     buffer: BytesMut,
     commands: usize,
+    /// The length of the previous payload if it had several commands. A buffer that grows is copied.
+    previous: usize,
 }
 
 impl PayloadBuilder {
@@ -336,8 +338,10 @@ impl PayloadBuilder {
 
     fn begin_command(&mut self) -> &mut BytesMut {
         if self.commands == 0 {
-            if !self.buffer.try_reclaim(SMALL_PAYLOAD_BYTES) {
-                self.buffer = BytesMut::with_capacity(BUFFER_BYTES);
+            let expected =
+                (self.previous + self.previous / 4).clamp(SMALL_PAYLOAD_BYTES, REUSED_BYTES_MAX);
+            if !self.buffer.try_reclaim(expected) {
+                self.buffer = BytesMut::with_capacity(expected.max(BUFFER_BYTES));
             }
             self.buffer.put_bytes(0, HEADER_BYTES);
         }
@@ -349,6 +353,7 @@ impl PayloadBuilder {
     /// have a command.
     #[must_use]
     pub fn finish(&mut self, stamp: ShardTime, level: FeatureLevel) -> Bytes {
+        self.previous = if self.commands > 1 { self.buffer.len() } else { 0 };
         self.commands = 0;
         self.buffer[0] = FORMAT;
         self.buffer[1] = level.0;

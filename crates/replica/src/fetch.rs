@@ -51,6 +51,14 @@ impl<'a> Fetcher<'a> {
         Self { engine, missing: None, values: Vec::new(), claimed: BTreeMap::new() }
     }
 
+    /// Begins to read what a put without a condition replaces. Only applying it needs that, so it can be proposed meanwhile.
+    pub fn blind_put(&mut self, group: GroupId, identity: &CommandIdentity, put: &Operation) {
+        if let CommandIdentity::Session(write) = identity {
+            self.session(group, write);
+        }
+        self.engine.fetch_head(group, &layout::data_key_of(put));
+    }
+
     /// Adds what the leader reads to execute a command.
     pub fn command(&mut self, group: GroupId, identity: &CommandIdentity, of: &[Operation]) {
         let key = |each: &Operation| {
@@ -182,7 +190,8 @@ impl<'a> Fetcher<'a> {
         }
         // An error is reported when the entry is applied.
         let has_own_record = self.engine.get(group, &key).ok().flatten().is_some_and(|stored| {
-            let request = Session::decode(&stored).and_then(|it| it.request(write.sequence));
+            let request =
+                Session::decode_and_find(&stored, write.sequence).and_then(|(_, request)| request);
             request.is_some_and(|request| request.inline.is_none())
         });
         if has_own_record {

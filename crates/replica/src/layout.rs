@@ -204,7 +204,11 @@ pub(crate) fn idempotency_key(
 
 /// The key of a user's session.
 pub(crate) fn session_key(session: SessionId, principal: &[u8]) -> Bytes {
-    [&[SESSION][..], &session.0.to_be_bytes(), principal].concat().into()
+    let mut key = Vec::with_capacity(1 + size_of::<u64>() + principal.len());
+    key.push(SESSION);
+    key.extend_from_slice(&session.0.to_be_bytes());
+    key.extend_from_slice(principal);
+    key.into()
 }
 
 /// Whether a key is that of a session.

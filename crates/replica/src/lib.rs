@@ -73,7 +73,7 @@ pub use machine::{
     Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Removed, Reply,
     Unsuitable, stored_configuration,
 };
-pub use read::{ListPage, ListQuery, ReadResult};
+pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     Attempt, Attempted, ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts,
     Milestones, ProbeOutcome, Replica, Submitted,

@@ -234,6 +234,22 @@ pub(crate) fn list(
     if malformed { Err(MachineError::Malformed("record")) } else { Ok(listed) }
 }
 
+/// The first key that each group stores in the range of a query, with the group's position. It may have expired. Groups without one are
+/// left out. `None`: the engine cannot tell without scans.
+pub fn first_keys<'a>(
+    engine: &'a dyn StorageEngine,
+    mut groups: impl Iterator<Item = GroupId>,
+    query: &ListQuery,
+) -> Option<Vec<(&'a [u8], usize)>> {
+    let (start, end) = bounds(query);
+    let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
+    let mut firsts = engine.first_keys(&mut groups, range)?;
+    for (key, _) in &mut firsts {
+        *key = key.get(DATA_PREFIX_BYTES..)?;
+    }
+    Some(firsts)
+}
+
 /// Start, inclusive, and end, exclusive, of the data keys that match a query.
 pub(crate) fn bounds(query: &ListQuery) -> (Bytes, Bytes) {
     let data = |key: &[u8]| layout::data_key(query.namespace, key);

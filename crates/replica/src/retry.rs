@@ -25,6 +25,11 @@ const NO_OPERATION: u16 = u16::MAX;
 /// Encodes an answer that is to be remembered. `None` for refusals, which are not.
 pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Bytes> {
     let mut out = BytesMut::with_capacity(32);
+    put_remembered(&mut out, fingerprint, reply).map(|()| out.freeze())
+}
+
+/// The same, appended to other bytes.
+pub(crate) fn put_remembered(out: &mut BytesMut, fingerprint: u128, reply: &Reply) -> Option<()> {
     out.put_u128_le(fingerprint);
     put_reply(out, reply)
 }
@@ -32,26 +37,27 @@ pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Byte
 /// Encodes the results or the failure of other shards for a [`Decision`](ringfort_request::Decision). Empty for a refusal.
 #[must_use]
 pub fn encode_reply(reply: &Reply) -> Bytes {
-    put_reply(BytesMut::new(), reply).unwrap_or_default()
+    let mut out = BytesMut::new();
+    put_reply(&mut out, reply).map(|()| out.freeze()).unwrap_or_default()
 }
 
-fn put_reply(mut out: BytesMut, reply: &Reply) -> Option<Bytes> {
+fn put_reply(out: &mut BytesMut, reply: &Reply) -> Option<()> {
     match reply {
-        Reply::Done(done) => put_done(&mut out, done),
+        Reply::Done(done) => put_done(out, done),
         Reply::All(all) => {
             out.put_u8(6);
             out.put_u16_le(u16::try_from(all.len()).ok()?);
             for done in all {
-                put_done(&mut out, done);
+                put_done(out, done);
             }
         }
         Reply::PreconditionFailed { current, operation } => {
             out.put_u8(5);
-            put_failure(&mut out, *current, *operation)?;
+            put_failure(out, *current, *operation)?;
         }
         Reply::Unsuitable { why, current, operation } => {
             out.put_slice(&[10, *why as u8]);
-            put_failure(&mut out, *current, *operation)?;
+            put_failure(out, *current, *operation)?;
         }
         Reply::RangeDeleted { keys, next_after } => {
             out.put_u8(11);
@@ -70,7 +76,7 @@ fn put_reply(mut out: BytesMut, reply: &Reply) -> Option<Bytes> {
             return None;
         }
     }
-    Some(out.freeze())
+    Some(())
 }
 
 /// Encodes a mark that reserves the scope of another operation in an atomic batch.

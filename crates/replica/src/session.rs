@@ -7,7 +7,7 @@
 //! answers   { position(2)  length(4)  remembered }…
 //! ```
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_types::ShardTime;
 
 /// Longer answers have a record of their own, so that other writes do not copy them.
@@ -15,14 +15,15 @@ const INLINE_BYTES_MAX: usize = 64;
 const SESSION_HEAD_BYTES: usize = 16;
 const REQUEST_HEAD_BYTES: usize = 12;
 
-/// A session as it is stored.
-#[derive(Debug)]
+/// A session as it is stored. Each write passes over its requests, so they stay encoded.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Session<'a> {
     /// Writes below this number are refused.
     pub(crate) lowest_open: u64,
     /// When the requests are closed. If there are none, when the record is deleted.
     pub(crate) due: ShardTime,
-    pub(crate) requests: Vec<OpenRequest<'a>>,
+    /// They are well-formed.
+    requests: &'a [u8],
 }
 
 /// A request that was executed and may be repeated.
@@ -43,43 +44,96 @@ impl<'a> OpenRequest<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// `None` if the bytes are malformed.
-    pub(crate) fn decode(mut rest: &'a [u8]) -> Option<Self> {
-        let lowest_open = rest.try_get_u64_le().ok()?;
-        let due = ShardTime(rest.try_get_u64_le().ok()?);
-        let mut requests = Vec::with_capacity(rest.len() / REQUEST_HEAD_BYTES);
-        while !rest.is_empty() {
-            let sequence = rest.try_get_u64_le().ok()?;
-            let len = rest.try_get_u32_le().ok()? as usize;
-            let inline = if len <= INLINE_BYTES_MAX { Some(rest.split_off(..len)?) } else { None };
-            requests.push(OpenRequest { sequence, len, inline });
-        }
-        Some(Self { lowest_open, due, requests })
+    /// A session before its first write.
+    pub(crate) fn new(due: ShardTime) -> Self {
+        Self { lowest_open: 1, due, requests: &[] }
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
-        let inline = self.requests.iter().filter_map(|request| request.inline).map(<[u8]>::len);
-        let heads = SESSION_HEAD_BYTES + REQUEST_HEAD_BYTES * self.requests.len();
-        let mut out = Vec::with_capacity(heads + inline.sum::<usize>());
+    /// `None` if the bytes are malformed.
+    pub(crate) fn decode(stored: &'a [u8]) -> Option<Self> {
+        Some(Self::decode_and_find(stored, 0)?.0)
+    }
+
+    /// The same, with the request that has this number.
+    pub(crate) fn decode_and_find(
+        mut rest: &'a [u8],
+        sequence: u64,
+    ) -> Option<(Self, Option<OpenRequest<'a>>)> {
+        let lowest_open = rest.try_get_u64_le().ok()?;
+        let due = ShardTime(rest.try_get_u64_le().ok()?);
+        let (session, mut found) = (Self { lowest_open, due, requests: rest }, None);
+        while !rest.is_empty() {
+            let request = next_request(&mut rest)?;
+            if request.sequence == sequence {
+                found = Some(request);
+            }
+        }
+        Some((session, found))
+    }
+
+    pub(crate) fn requests(mut self) -> impl Iterator<Item = OpenRequest<'a>> {
+        std::iter::from_fn(move || next_request(&mut self.requests))
+    }
+
+    /// Encodes it with the requests that `keeps` chooses, and then one more.
+    pub(crate) fn encode(
+        self,
+        mut keeps: impl FnMut(OpenRequest<'a>) -> bool,
+        added: Option<OpenRequest<'_>>,
+    ) -> Bytes {
+        let mut out = Vec::with_capacity(
+            SESSION_HEAD_BYTES + self.requests.len() + REQUEST_HEAD_BYTES + INLINE_BYTES_MAX,
+        );
         out.put_u64_le(self.lowest_open);
         out.put_u64_le(self.due.0);
-        for request in &self.requests {
+        // Neighbours that are kept are copied together.
+        let (mut kept, mut rest) = (self.requests, self.requests);
+        while let (behind, Some(request)) = (rest.len(), next_request(&mut rest)) {
+            if !keeps(request) {
+                out.extend_from_slice(&kept[..kept.len() - behind]);
+                kept = rest;
+            }
+        }
+        out.extend_from_slice(kept);
+        if let Some(request) = added {
             out.put_u64_le(request.sequence);
             out.put_u32_le(length(request.len));
             out.put_slice(request.inline.unwrap_or_default());
         }
         out.into()
     }
-
-    pub(crate) fn request(&self, sequence: u64) -> Option<OpenRequest<'a>> {
-        self.requests.iter().copied().find(|request| request.sequence == sequence)
-    }
 }
 
-/// The answers to a request, with one more.
-pub(crate) fn with_answer(answers: &[u8], position: u16, remembered: &[u8]) -> Bytes {
-    let len = length(remembered.len());
-    [answers, &position.to_le_bytes(), &len.to_le_bytes(), remembered].concat().into()
+#[inline]
+fn next_request<'a>(rest: &mut &'a [u8]) -> Option<OpenRequest<'a>> {
+    let (sequence, after) = rest.split_first_chunk()?;
+    let (len, after) = after.split_first_chunk()?;
+    let len = u32::from_le_bytes(*len) as usize;
+    let is_inline = len <= INLINE_BYTES_MAX;
+    let (answers, after) = after.split_at_checked(if is_inline { len } else { 0 })?;
+    *rest = after;
+    Some(OpenRequest {
+        sequence: u64::from_le_bytes(*sequence),
+        len,
+        inline: is_inline.then_some(answers),
+    })
+}
+
+/// The answers to a request, with one more that `remember` appends. `None` if that fails.
+pub(crate) fn with_answer(
+    answers: &[u8],
+    position: u16,
+    remember: impl FnOnce(&mut BytesMut) -> Option<()>,
+) -> Option<BytesMut> {
+    let mut out = BytesMut::with_capacity(answers.len() + INLINE_BYTES_MAX);
+    out.put_slice(answers);
+    out.put_u16_le(position);
+    out.put_u32_le(0);
+    let start = out.len();
+    remember(&mut out)?;
+    let len = length(out.len() - start);
+    out[start - size_of::<u32>()..start].copy_from_slice(&len.to_le_bytes());
+    Some(out)
 }
 
 /// Takes the first answer, and returns it with its position. `None` if the bytes are empty or malformed.

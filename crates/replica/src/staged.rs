@@ -1,10 +1,8 @@
 //! The changes of a batch before they are written to the engine. Reads see them, and an atomic
 //! command can undo its own.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasher, Hasher};
-
 use bytes::Bytes;
+use hashbrown::HashTable;
 use ringfort_engine::{EngineError, StorageEngine, Value, ValueHead, WriteOperation};
 use ringfort_types::GroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -16,7 +14,11 @@ const OPERATIONS_KEPT_MAX: usize = 16;
 #[derive(Debug)]
 pub(crate) struct StagedWrites {
     operations: Vec<WriteOperation>,
-    positions: HashMap<Bytes, usize, KeyHashing>,
+    /// The hash of each key, with its position in `operations`. It is used only for lookups, so no result depends on its order.
+    positions: HashTable<(u64, usize)>,
+    hash_seed: u64,
+    /// The number of changes in the previous batch.
+    expected: usize,
     /// The number of changes when the savepoint was created, if there is one.
     savepoint: Option<usize>,
     /// Changes from before the savepoint that were replaced since.
@@ -50,41 +52,11 @@ impl StoredValue<'_> {
     }
 }
 
-/// Hashes keys with a seed that clients do not know. It is used only for lookups, so no result
-/// depends on the order.
-#[derive(Clone, Copy, Debug)]
-struct KeyHashing(u64);
-
-#[derive(Debug)]
-struct KeyHasher(u64);
-
-impl BuildHasher for KeyHashing {
-    type Hasher = KeyHasher;
-
-    fn build_hasher(&self) -> KeyHasher {
-        KeyHasher(self.0)
-    }
-}
-
-impl Hasher for KeyHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = xxh3_64_with_seed(bytes, self.0);
-    }
-
-    fn write_usize(&mut self, _length: usize) {
-        // The length before a slice is not hashed: the hash of the slice covers it.
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
-
 impl StagedWrites {
     /// Creates an empty set of changes. `hash_seed` must be unknown to clients.
     pub(crate) fn new(hash_seed: u64) -> Self {
-        let positions = HashMap::with_hasher(KeyHashing(hash_seed));
-        Self { operations: Vec::new(), positions, savepoint: None, replaced: Vec::new() }
+        let (operations, positions, expected, savepoint, replaced) = Default::default();
+        Self { operations, positions, hash_seed, expected, savepoint, replaced }
     }
 
     /// Whether there is no change.
@@ -109,8 +81,8 @@ impl StagedWrites {
         group: GroupId,
         key: &[u8],
     ) -> Result<Option<StoredValue<'a>>, EngineError> {
-        if let Some(position) = self.positions.get(key) {
-            return Ok(match &self.operations[*position] {
+        if let Some(staged) = self.find(key) {
+            return Ok(match staged {
                 WriteOperation::Put { head, body, .. } => Some(StoredValue::Staged(head, body)),
                 WriteOperation::Delete { .. } => None,
             });
@@ -125,7 +97,7 @@ impl StagedWrites {
         group: GroupId,
         key: &[u8],
     ) -> Result<Option<(ValueHead, usize)>, EngineError> {
-        Ok(match self.positions.get(key).map(|position| &self.operations[*position]) {
+        Ok(match self.find(key) {
             Some(WriteOperation::Put { head, body, .. }) => {
                 Some((ValueHead::of(head), head.len() + body.len()))
             }
@@ -148,8 +120,11 @@ impl StagedWrites {
     /// Undoes the changes since the savepoint, and removes it.
     pub(crate) fn rollback(&mut self) {
         let Some(savepoint) = self.savepoint.take() else { return };
-        for operation in self.operations.drain(savepoint..) {
-            self.positions.remove(key_of(&operation));
+        for (position, operation) in (savepoint..).zip(self.operations.drain(savepoint..)) {
+            let hash = xxh3_64_with_seed(key_of(&operation), self.hash_seed);
+            if let Ok(entry) = self.positions.find_entry(hash, |(_, at)| *at == position) {
+                entry.remove();
+            }
         }
         for (position, operation) in self.replaced.drain(..).rev() {
             self.operations[position] = operation;
@@ -165,14 +140,31 @@ impl StagedWrites {
 
     /// Returns the vector of [`StagedWrites::take`], so that its capacity is reused.
     pub(crate) fn recycle(&mut self, mut operations: Vec<WriteOperation>) {
+        self.expected = operations.len();
         operations.clear();
-        operations.shrink_to(OPERATIONS_KEPT_MAX);
-        self.operations = operations;
+        if operations.capacity() <= OPERATIONS_KEPT_MAX {
+            self.operations = operations;
+        }
+    }
+
+    fn find(&self, key: &[u8]) -> Option<&WriteOperation> {
+        if self.operations.is_empty() {
+            return None;
+        }
+        let is_same = |(_, position): &(u64, usize)| key_of(&self.operations[*position]) == key;
+        let (_, position) = self.positions.find(xxh3_64_with_seed(key, self.hash_seed), is_same)?;
+        Some(&self.operations[*position])
     }
 
     fn stage(&mut self, operation: WriteOperation) {
-        let next = self.operations.len();
-        let position = *self.positions.entry(key_of(&operation).clone()).or_insert(next);
+        let (next, key) = (self.operations.len(), key_of(&operation));
+        if next == 0 {
+            self.operations.reserve(self.expected + self.expected / 2);
+        }
+        let hash = xxh3_64_with_seed(key, self.hash_seed);
+        let is_same = |(_, position): &(u64, usize)| key_of(&self.operations[*position]) == key;
+        let (_, position) =
+            *self.positions.entry(hash, is_same, |(hash, _)| *hash).or_insert((hash, next)).get();
         match self.operations.get_mut(position) {
             Some(slot) => {
                 let old = std::mem::replace(slot, operation);

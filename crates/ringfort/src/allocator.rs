@@ -3,10 +3,45 @@
 //! mimalloc gives freed memory back to the system a little later, when it is next asked for some. A server that has just
 //! replayed its log has freed as much as it read, and may then have nothing to do for hours.
 //!
-//! This module and `scheduling` have the workspace's only `unsafe` code: calls of C whose arguments carry no promise.
+//! This module and `scheduling` have the workspace's only `unsafe` code: calls of C.
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use mimalloc::MiMalloc;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
+
+/// mimalloc, without its slower function for alignments where every block has them.
+struct Allocator;
+
+// SAFETY: `mi_malloc` returns null or a block of this size that is aligned to a word at least, and `MiMalloc` frees and resizes any block of
+// mimalloc. All other calls are those of `MiMalloc`, under the same conditions.
+#[expect(unsafe_code, reason = "the allocator's own interface is C")]
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        match layout.align() <= align_of::<usize>() {
+            true => unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() },
+            false => unsafe { MiMalloc.alloc(layout) },
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+}
 
 /// Gives memory that was freed back to the system now.
 #[expect(unsafe_code, reason = "the allocator's own interface is C")]

@@ -7,6 +7,8 @@
 //!
 //! The overhead is two bytes per key. A search is binary. An insertion moves at most a few KiB.
 
+use std::hint::black_box;
+
 use crate::store::STORED_KEY_BYTES_MAX;
 
 /// A block with more bytes than this is split, unless it has only one key.
@@ -76,6 +78,31 @@ impl Block {
             }
         }
         Err(low)
+    }
+
+    /// The first key of each block that is not below `key`. The searches advance together, so that their reads of memory overlap.
+    pub(crate) fn first_of_each<'a, const N: usize>(
+        blocks: [Option<&'a Self>; N],
+        key: &[u8],
+    ) -> [Option<&'a [u8]>; N] {
+        let mut spans = blocks.map(|block| 0..block.map_or(0, Self::len));
+        while spans.iter().any(|span| !span.is_empty()) {
+            let middle = |at: usize| spans[at].start.midpoint(spans[at].end);
+            let keys: [_; N] = std::array::from_fn(|at| {
+                blocks[at].filter(|_| !spans[at].is_empty())?.get(middle(at))
+            });
+            // No branch depends on these reads, so the processor begins all of them at once.
+            black_box(keys.iter().flatten().fold(0, |sum, found| sum ^ found.last().unwrap_or(&0)));
+            for (span, found) in spans.iter_mut().zip(keys) {
+                let middle = span.start.midpoint(span.end);
+                match found.map(|found| found < key) {
+                    Some(true) => span.start = middle + 1,
+                    Some(false) => span.end = middle,
+                    None => {}
+                }
+            }
+        }
+        std::array::from_fn(|at| blocks[at]?.get(spans[at].start))
     }
 
     /// Inserts a key at the position that [`Block::search`] returned.

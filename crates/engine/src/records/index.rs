@@ -27,6 +27,9 @@ use crate::store::Range;
 const MERGE_BELOW: usize = BLOCK_BYTES_MAX / 4;
 const MERGED_BYTES_MAX: usize = BLOCK_BYTES_MAX / 4 * 3;
 
+/// The number of blocks that are searched side by side.
+const SEARCHES: usize = 16;
+
 /// Sorted keys without duplicates.
 #[derive(Default)]
 pub(crate) struct OrderedIndex {
@@ -108,6 +111,23 @@ impl OrderedIndex {
             (block, behind)
         });
         Keys { blocks, current, reverse: true }
+    }
+
+    /// The first key of a range in each index that has one, with the position of the index.
+    pub(crate) fn firsts<'a>(indexes: &[&'a Self], range: Range<'_>) -> Vec<(&'a [u8], usize)> {
+        let mut firsts = Vec::new();
+        for (chunk, indexes) in indexes.chunks(SEARCHES).enumerate() {
+            let block_of = |at: usize| {
+                Some(indexes.get(at).filter(|_| !range.reverse)?.entry_at(range.start)?.1)
+            };
+            let found =
+                Block::first_of_each::<SEARCHES>(std::array::from_fn(block_of), range.start);
+            for (position, (index, found)) in (chunk * SEARCHES..).zip(indexes.iter().zip(found)) {
+                let first = found.or_else(|| index.walk(range).next());
+                firsts.extend(first.filter(|key| range.contains(key)).map(|key| (key, position)));
+            }
+        }
+        firsts
     }
 
     fn entry_at(&self, key: &[u8]) -> Option<(&[u8], &Block)> {

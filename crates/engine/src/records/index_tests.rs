@@ -110,3 +110,24 @@ proptest! {
         prop_assert!(index.blocks.is_empty());
     }
 }
+
+#[test]
+fn first_keys_of_many_indexes_are_those_of_their_walks() {
+    let key = |number: u32| format!("{number:0100}").into_bytes();
+    let mut indexes: Vec<_> = (0..37).map(|_| OrderedIndex::default()).collect();
+    // The first index stays empty, and the last ones have many blocks.
+    (1..1369_u32)
+        .for_each(|number| indexes[number.isqrt() as usize].insert(&key(number * 577 % 1369)));
+    let indexes: Vec<_> = indexes.iter().collect();
+    for (start, length, reverse) in (0..1400)
+        .step_by(7)
+        .flat_map(|start| [(start, 10, false), (start, 900, false), (start, 50, true)])
+    {
+        let (start, end) = (key(start), key(start + length));
+        let range = Range { start: &start, end: Some(&end), reverse };
+        let walked = indexes.iter().zip(0..).filter_map(|(index, at)| {
+            Some((index.walk(range).next().filter(|key| range.contains(key))?, at))
+        });
+        assert_eq!(OrderedIndex::firsts(&indexes, range), walked.collect::<Vec<_>>());
+    }
+}

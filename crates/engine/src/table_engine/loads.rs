@@ -54,6 +54,8 @@ pub(crate) struct Load {
     pub(super) flushes: u64,
     pub(super) place: Place,
     pub(super) tables: Arc<dyn Tables>,
+    /// The bytes of values that a piece may keep.
+    pub(super) values_max: usize,
 }
 
 /// What a read has found.
@@ -111,7 +113,7 @@ impl LoadJob {
 
 impl Load {
     fn run(self) -> Loaded {
-        let Self { group, content, flushes, place, tables } = self;
+        let Self { group, content, flushes, place, tables, values_max } = self;
         let found = match &place {
             Place::Value(key) | Place::Head(key) => tables.get(key).map(|value| match value {
                 None => Found::Absent,
@@ -123,7 +125,7 @@ impl Load {
                 Some(value) => Found::Value(value),
             }),
             Place::Range { rows_max, .. } => {
-                Piece::read(&*tables, place.range(), *rows_max).map(Found::Piece)
+                Piece::read(&*tables, place.range(), *rows_max, values_max).map(Found::Piece)
             }
         };
         Loaded { group, content, flushes, place, found }

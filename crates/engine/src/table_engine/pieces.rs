@@ -1,10 +1,11 @@
 //! Pieces of ranges: the keys and heads that one read has found in the tables. Scans merge them with the
-//! buffers, so the worker neither reads values nor passes the deleted rows of the tables.
+//! buffers, so the worker neither reads large values nor passes the deleted rows of the tables.
 //!
 //! A piece is valid until the next flush of its store ends. Compactions do not change what it shows.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::discriminant;
 
 use bytes::Bytes;
 
@@ -24,11 +25,18 @@ const SKIPPED_MAX: usize = 16 << 10;
 const ROW_OVERHEAD: usize = size_of::<Row>() + 16;
 /// Memory of a piece beside its rows and bounds, in bytes.
 const PIECE_OVERHEAD: usize = 256;
+/// A piece of so many rows is the share of one shard in a page. Its values would be read again in a moment.
+const SHORT_ROWS_MAX: usize = 32;
+/// One piece keeps at most this part of the memory of all in values.
+const VALUES_SHARE: usize = 512;
 /// Pieces before a key that a search examines. They may overlap.
 const CANDIDATES_MAX: usize = 8;
 
 /// A key with the head of its value.
 pub(super) type Row = (Box<[u8]>, ValueHead);
+
+/// The head of a value, and all of it if that was kept.
+pub(super) type FoundRow<'a> = (ValueHead, Option<&'a [u8]>);
 
 /// The bound at which a read begins. Of one direction, those that come earlier in it are lower.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,9 +62,12 @@ impl Origin {
 }
 
 /// All rows of the tables from the origin of a range up to a key.
+#[derive(Default)]
 pub(crate) struct Piece {
     /// In the order of the range.
     rows: Vec<Row>,
+    /// The whole values of the first rows, one after the other, and how many they are.
+    values: (Vec<u8>, usize),
     reverse: bool,
     /// The other bound of the range.
     far: Option<Box<[u8]>>,
@@ -66,26 +77,41 @@ pub(crate) struct Piece {
     pub(super) rows_max: usize,
     /// The cost of the rows that were passed.
     pub(super) skip_cost: u64,
+    /// The number of sorted runs in which the read had to find its start.
+    pub(super) runs: u64,
     /// Bytes that were read for it.
     pub(super) read_bytes: usize,
 }
 
 impl Piece {
-    /// Reads up to `rows_max` rows, within the budgets. Examines at least one key if there is one.
+    /// Reads up to `rows_max` rows, within the budgets. Examines at least one key if there is one. A short piece keeps up to
+    /// `values_max` bytes of values.
     pub(super) fn read(
         tables: &dyn Tables,
         range: Range<'_>,
         rows_max: usize,
+        values_max: usize,
     ) -> Result<Self, TableError> {
         let bytes_max = rows_max.saturating_mul(BYTES_PER_ROW).min(READ_BYTES_MAX);
-        let (rows, reverse) = (Vec::new(), range.reverse);
+        let (rows, reverse) = (Vec::with_capacity(rows_max.min(SHORT_ROWS_MAX)), range.reverse);
         let far = if reverse { Some(range.start) } else { range.end }.map(Into::into);
         let mut piece =
-            Self { rows, reverse, far, last: None, rows_max, skip_cost: 0, read_bytes: 0 };
+            Self { rows, reverse, far, rows_max, runs: tables.stats().runs(), ..Self::default() };
+        let values_max = if rows_max <= SHORT_ROWS_MAX { values_max } else { 0 };
         let mut skipped = 0;
         for entry in tables.entries(range) {
             let (key, value_len) = match entry? {
                 TableEntry::Row(key, value) => {
+                    let (values, count) = &mut piece.values;
+                    if *count == piece.rows.len() && values.len() + value.len() < values_max {
+                        values.reserve_exact(if *count == 0 {
+                            values_max.min(value.len() * rows_max)
+                        } else {
+                            0
+                        });
+                        values.extend_from_slice(&value);
+                        *count += 1;
+                    }
                     piece.rows.push((key[..].into(), ValueHead::of(&value)));
                     (key, value.len())
                 }
@@ -113,7 +139,7 @@ impl Piece {
     pub(super) fn of_key(key: &[u8], head: Option<ValueHead>) -> Self {
         let rows = head.map(|head| (key.into(), head)).into_iter().collect();
         let last = Some(Bytes::copy_from_slice(key));
-        Self { rows, reverse: false, far: None, last, rows_max: 1, skip_cost: 0, read_bytes: 0 }
+        Self { rows, last, rows_max: 1, ..Self::default() }
     }
 
     /// The rows from the origin of a range on, which has the same direction.
@@ -125,10 +151,15 @@ impl Piece {
         &self.rows[self.rows.partition_point(is_before)..]
     }
 
-    /// The head of a key that the piece covers. `None`: the tables do not have the key.
-    pub(super) fn head(&self, key: &[u8]) -> Option<ValueHead> {
+    /// The row of a key that the piece covers. `None`: the tables do not have the key.
+    pub(super) fn find(&self, key: &[u8]) -> Option<FoundRow<'_>> {
         let at = self.rows.partition_point(|(other, _)| self.rest().precedes(other, key));
-        self.rows.get(at).filter(|(first, _)| **first == *key).map(|(_, head)| *head)
+        let (_, head) = self.rows.get(at).filter(|(first, _)| **first == *key)?;
+        let value = (at < self.values.1).then(|| {
+            let start: usize = self.rows[..at].iter().map(|(_, head)| head.value_len()).sum();
+            &self.values.0[start..start + head.value_len()]
+        });
+        Some((*head, value))
     }
 
     /// Its range without the origin.
@@ -171,7 +202,7 @@ impl Piece {
         let rows: usize = self.rows.iter().map(|(key, _)| key.len() + ROW_OVERHEAD).sum();
         let ends = self.far.as_deref().map_or(0, <[u8]>::len)
             + self.last.as_deref().map_or(0, <[u8]>::len);
-        PIECE_OVERHEAD + 2 * origin.len() + ends + rows
+        PIECE_OVERHEAD + 2 * origin.len() + ends + rows + self.values.0.capacity()
     }
 }
 
@@ -234,13 +265,17 @@ impl Pieces {
 
     /// Pieces that begin at an origin or shortly before it.
     fn before(&self, of: TablesVersion, origin: Origin) -> impl Iterator<Item = (&Piece, u64)> {
-        let earliest = match origin {
-            Origin::Start(_) => Origin::Start(Box::default()),
-            Origin::End(_) => Origin::End(None),
-        };
-        let (first, last): (Position, Position) = ((of, earliest, 0), (of, origin, u64::MAX));
-        let pieces = self.pieces.range(first..=last).rev().take(CANDIDATES_MAX);
+        let direction = discriminant(&origin);
+        let pieces = self.pieces.range(..=(of, origin, u64::MAX)).rev().take(CANDIDATES_MAX);
+        let pieces = pieces.take_while(move |((tables, origin, _), _)| {
+            *tables == of && discriminant(origin) == direction
+        });
         pieces.map(|((_, _, read_at), piece)| (piece, *read_at))
+    }
+
+    /// The bytes of values that a piece may keep.
+    pub(super) fn values_max(&self) -> usize {
+        self.bytes_max / VALUES_SHARE
     }
 
     /// Approximate memory, in bytes.

@@ -10,7 +10,7 @@ use super::cache::{Cached, head_record};
 use super::errors::engine_error;
 use super::guard::TableGuard;
 use super::loads::{Found, Load, LoadJob, Loaded, Place};
-use super::pieces::{Origin, Piece};
+use super::pieces::{FoundRow, Origin, Piece};
 use super::store::Store;
 use crate::heads::ValueHead;
 use crate::store::{EngineError, Range, Value};
@@ -41,6 +41,7 @@ impl TableEngine {
         let Some((id, tables)) = &store.tables else { return Ok(None) };
         match self.in_pieces(store, key) {
             Some((None, _)) => return Ok(None),
+            Some((Some((_, Some(value))), _)) => return Ok(Some(Value::Borrowed(value))),
             Some((Some(_), true)) => {}
             _ => self.count_blocked(),
         }
@@ -59,7 +60,7 @@ impl TableEngine {
         }
         self.check_readable(store)?;
         match self.in_pieces(store, key) {
-            Some((head, _)) => Ok(head),
+            Some((row, _)) => Ok(row.map(|(head, _)| head)),
             None => Ok(self.read_value(group, key)?.map(|value| ValueHead::of(&value))),
         }
     }
@@ -76,8 +77,10 @@ impl TableEngine {
             return true;
         }
         // A value that is too large for the cache would be read again and again.
-        let is_ready = self.in_pieces(store, key).is_some_and(|(head, is_recent)| {
-            head.is_none_or(|head| is_recent && !self.cache.takes(key.len() + head.value_len()))
+        let is_ready = self.in_pieces(store, key).is_some_and(|(row, is_recent)| {
+            row.is_none_or(|(head, value)| {
+                value.is_some() || is_recent && !self.cache.takes(key.len() + head.value_len())
+            })
         });
         is_ready || self.load(group, Place::Value(key.into()))
     }
@@ -118,7 +121,7 @@ impl TableEngine {
         let (record, head) = match found {
             Err(error) => return self.fail(group, error),
             Ok(Found::Piece(piece)) => {
-                self.count_stored_skips(group, piece.skip_cost);
+                self.count_stored_skips(group, piece.skip_cost, piece.runs);
                 return self.pieces.insert((content, flushes), origin(), self.loads.ended(), piece);
             }
             Ok(_) if is_outdated || matches!(self.find(store, key), Some(Cached::Whole(_))) => {
@@ -141,10 +144,10 @@ impl TableEngine {
         store.find(key).map(Cached::Whole).or_else(|| self.cache.find(store.content, key))
     }
 
-    /// If a piece covers a key: its head in the tables, and whether they have cached its block.
-    fn in_pieces(&self, store: &Store, key: &[u8]) -> Option<(Option<ValueHead>, bool)> {
+    /// If a piece covers a key: its row in the tables, and whether they have cached its block.
+    fn in_pieces(&self, store: &Store, key: &[u8]) -> Option<(Option<FoundRow<'_>>, bool)> {
         let (piece, read_at) = self.pieces.covering(store.version(), key)?;
-        Some((piece.head(key), self.is_recent(read_at)))
+        Some((piece.find(key), self.is_recent(read_at)))
     }
 
     fn is_recent(&self, read_at: u64) -> bool {
@@ -158,7 +161,14 @@ impl TableEngine {
         let Some(store) = store else { return true };
         let Some((_, tables)) = &store.tables else { return true };
         let (content, flushes, tables) = (store.content, store.flushes, Arc::clone(tables));
-        self.loads.begin(Load { group, content, flushes, place, tables });
+        self.loads.begin(Load {
+            group,
+            content,
+            flushes,
+            place,
+            tables,
+            values_max: self.pieces.values_max(),
+        });
         false
     }
 }

@@ -54,7 +54,7 @@ impl TableEngine {
         let read = match (fetched, &store.tables) {
             (None, Some((id, tables))) => {
                 self.count_blocked();
-                let piece = Piece::read(&**tables, range, rows_max);
+                let piece = Piece::read(&**tables, range, rows_max, 0);
                 Some(piece.map_err(|error| engine_error(*id, error))?)
             }
             _ => None,

@@ -1,4 +1,4 @@
-//! Counts the deleted keys that scans pass. When that has cost about as much as removing them, the store
+//! Counts the deleted keys that scans pass, and the runs that they merge. When that has cost about as much as removing them, the store
 //! is flushed or compacted. Otherwise a queue would pay for all its old keys with each listing.
 
 use std::cell::RefCell;
@@ -14,6 +14,8 @@ use crate::store::StorageEngine as _;
 const ROW_BYTES: u64 = 256;
 /// A scan that has passed less than this is not counted.
 const COUNTED_MIN: u64 = 512;
+/// The cost of finding a position in one more run, with the blocks that it reads.
+const RUN_COST: u64 = 128;
 /// The cost of a flush or compaction of a small store, which consists mostly of syncs.
 const REMOVAL_COST_MIN: u64 = 128 << 10;
 
@@ -58,9 +60,11 @@ impl TableEngine {
         due
     }
 
-    /// Counts what a read has passed in the tables of a store, and compacts them if that pays.
-    pub(super) fn count_stored_skips(&mut self, group: GroupId, cost: u64) {
-        let Some(store) = self.stores.get(&group).filter(|_| cost >= COUNTED_MIN) else { return };
+    /// Counts what a read has passed in the tables of a store, and the runs that it has merged. Compacts the tables if that pays.
+    pub(super) fn count_stored_skips(&mut self, group: GroupId, passed: u64, runs: u64) {
+        let cost =
+            if passed >= COUNTED_MIN { passed } else { 0 } + RUN_COST * runs.saturating_sub(1);
+        let Some(store) = self.stores.get(&group).filter(|_| cost > 0) else { return };
         let Some((_, tables)) = &store.tables else { return };
         let stats = tables.stats();
         let sum = self.skips.stored.entry(group).or_default();

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The engine reads for many of them at the same time, and the worker continues meanwhile. A request that waits here was not begun: if its
-//! deadline passes, it has certainly not been executed.
+//! deadline passes, it has certainly not been executed. A put without a condition does not wait: its entry is written and
+//! replicated while the engine reads what it replaces.
 
 use std::collections::BTreeMap;
 use std::slice::from_ref;
@@ -67,7 +68,7 @@ impl<W> Worker<W> {
         if !self.replicas.engine.blocks() {
             return Some(request);
         }
-        let Some(group) = self.missing(context, &request) else { return Some(request) };
+        let Some(group) = self.missing(now, context, &request) else { return Some(request) };
         let (context, waiter) = (context.clone(), waiter());
         self.wait_for_fetch(group, Waiting { context, request, waiter, fetches: 0, since: now });
         None
@@ -90,7 +91,7 @@ impl<W> Worker<W> {
     }
 
     /// Fetches everything that a request reads on this worker. Returns a group for which something is missing.
-    fn missing(&mut self, context: &Context, request: &Request) -> Option<GroupId> {
+    fn missing(&mut self, now: Monotonic, context: &Context, request: &Request) -> Option<GroupId> {
         let principal = context.principal.as_str();
         let group_of = |key: &Key| self.group_to_read(key, Consistency::default());
         let commands: Vec<(GroupId, CommandIdentity, &[Operation])> = match request {
@@ -126,9 +127,22 @@ impl<W> Worker<W> {
             // These read ahead while they proceed.
             Request::List { .. } | Request::Follow(_) => return None,
         };
+        let is_blind = |(group, identity, operations): &(_, _, &[Operation])| {
+            matches!(request, Request::Write(_) | Request::Operations { .. })
+                && self
+                    .replicas
+                    .get(*group)
+                    .is_ok_and(|open| open.replica.is_blind_put(now, identity, operations))
+        };
+        let are_blind = commands.iter().all(is_blind);
+        // The next turn passes the reads on to the host.
+        self.fetches.due |= are_blind;
         let mut fetcher = Fetcher::new(self.replicas.engine.as_mut());
         for (group, identity, operations) in commands {
-            fetcher.command(group, &identity, operations);
+            match operations {
+                [put] if are_blind => fetcher.blind_put(group, &identity, put),
+                _ => fetcher.command(group, &identity, operations),
+            }
         }
         // Gets beyond this limit are refused.
         fetcher.finish(self.config.answer_bytes_max)
@@ -168,7 +182,7 @@ impl<W> Worker<W> {
             self.fetches.len -= waiting.len();
             for mut waiting in waiting {
                 let begun = self.replicas.engine.reads_begun();
-                let missing = self.missing(&waiting.context, &waiting.request);
+                let missing = self.missing(now, &waiting.context, &waiting.request);
                 // Other reads of the group may have ended before its own.
                 waiting.fetches += u32::from(self.replicas.engine.reads_begun() > begun);
                 match missing.filter(|_| waiting.fetches < FETCHES_MAX) {

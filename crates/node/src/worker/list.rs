@@ -8,6 +8,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_proto::RequestId;
 use ringfort_replica::{
     ListPage, ListQuery, MachineError, ProbeOutcome, Replica, Ticket, fetch_key, fetch_list,
+    first_keys,
 };
 use ringfort_request::{
     Code, Consistency, Context, Found, Item, List, Page, Principal, Refusal, Request,
@@ -29,6 +30,9 @@ use crate::pending::Kind;
 
 /// Shards in which all listings together read ahead. More would push each other's records out of the cache.
 const AHEAD_SHARDS_MAX: usize = 128;
+
+/// Looking up so many first keys costs as much as reading one record.
+const FIRST_KEYS_PER_UNIT: usize = 2;
 
 /// A listing that this worker answers.
 #[derive(Debug)]
@@ -290,12 +294,20 @@ impl<W> Worker<W> {
         listing: &mut Listing,
         units: &mut usize,
     ) -> Result<Option<Page>, ListError> {
-        if listing.begun().is_none() {
-            let bound = self.bound_of(now, listing);
-            listing.set_bound(bound);
-        }
         let (list, asked) = (listing.list().clone(), listing.asked());
         let stale = list.consistency == Consistency::Stale;
+        if listing.begun().is_none() {
+            if stale {
+                listing.set_bound(self.bound_of(now, listing));
+            }
+            let groups = listing.shards().map(GroupId::of_shard);
+            if let Some(firsts) =
+                first_keys(self.replicas.engine.as_ref(), groups, &range_of(listing))
+            {
+                *units = units.saturating_sub(listing.shards().count() / FIRST_KEYS_PER_UNIT);
+                listing.narrow(firsts);
+            }
+        }
         let broken = |shard| move |error| ListError::Broken(shard, error);
         let replicas = RefCell::new(&mut self.replicas);
         let fetch = |shard, part: Fetch<'_>| -> Result<ListPage, ListError> {

@@ -128,3 +128,22 @@ fn the_memory_engine_replaces_the_snapshot_of_a_store_that_has_shrunk() {
     pass(&mut node, 16);
     assert_eq!(node.look().stats().flushes, before + 1);
 }
+
+#[test]
+fn only_a_put_without_a_condition_goes_to_the_log_before_its_key_is_read() {
+    let keyed = Identity::IdempotencyKey("once".into());
+    for (condition, identity, is_logged) in [
+        (Condition::Always, Identity::None, true),
+        (Condition::Absent, Identity::None, false),
+        (Condition::Always, keyed, false),
+    ] {
+        let mut node = node_on(&ModelTables::default());
+        fill(&mut node);
+        let (now, key) = (node.now, keys(SHARD).nth(50).unwrap());
+        let operation = Operation::Put { key, value: "v".into(), ttl: None, condition };
+        node.worker().write(now, &context(now), &Write { operation, identity }, || 1).unwrap();
+        node.worker().poll(now);
+        assert!(node.worker().poll_job().is_some(), "the read has begun");
+        assert_eq!(node.worker().poll_submission().is_some(), is_logged);
+    }
+}

@@ -65,6 +65,7 @@ impl Group {
     /// possible at `now`. If the host is interrupted after this call, it must ask again before it
     /// answers.
     #[must_use]
+    #[inline]
     pub fn can_read_now(&self, now: Monotonic) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let committed = self.commit >= leader.term_start || !self.has(Guard::ReadNeedsTermCommit);

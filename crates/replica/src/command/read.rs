@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 use prost::Message;
 use ringfort_request::{Condition, Consume, RestoreStep, Step, TxnStep};
+use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{FeatureLevel, SessionId, ShardTime, Version};
 
 use super::{
@@ -110,7 +111,10 @@ fn read_operations(rest: &mut Bytes) -> Option<Operations> {
     let identity = read_identity(rest)?;
     let encoded = rest.clone();
     let count = read_count(rest, 4)?;
-    let operations = (0..count).map(|_| read_operation(rest)).collect::<Option<Vec<_>>>()?;
+    let mut operations = Vec::with_capacity(count.min(BATCH_OPERATIONS_MAX));
+    for _ in 0..count {
+        operations.push(read_operation(rest)?);
+    }
     let atomic = flags == 1;
     if flags > 1 || operations.is_empty() || (operations.len() > 1 && !atomic) {
         return None;

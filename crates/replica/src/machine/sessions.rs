@@ -10,7 +10,7 @@
 //! - An open record lists at least one request, a closed one none.
 //! - A record has one forget key: at its deadline if it is closed, otherwise then or earlier.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use ringfort_engine::StorageEngine;
 use ringfort_types::ShardTime;
 use ringfort_types::limits::{SESSION_CLOSED_MS, SESSION_OPEN_MAX};
@@ -19,6 +19,7 @@ use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
 use crate::command::{Operations, POSITION_SINGLE, SessionWrite};
 use crate::session::{self, OpenRequest, Session};
+use crate::staged::StoredValue;
 use crate::{layout, retry};
 
 const MALFORMED: MachineError = MachineError::Malformed("session");
@@ -34,9 +35,9 @@ impl Machine {
         let fresh = |reply| Answer { reply, replayed: false };
         let key = layout::session_key(write.session, &write.principal);
         let (stored, due) = (self.stored_session(engine, &key)?, retry_due(at.stamp));
-        let mut session = match &stored {
-            Some(stored) => Session::decode(stored).ok_or(MALFORMED)?,
-            None => Session { lowest_open: 1, due, requests: Vec::new() },
+        let (mut session, known) = match &stored {
+            Some(stored) => Session::decode_and_find(stored, write.sequence).ok_or(MALFORMED)?,
+            None => (Session::new(due), None),
         };
         let lowest_open = session.lowest_open.max(write.lowest_open);
         match write.sequence.checked_sub(lowest_open) {
@@ -44,29 +45,40 @@ impl Machine {
             Some(SESSION_OPEN_MAX..) => return Ok(fresh(Reply::SessionFull)),
             Some(_) => {}
         }
-        let was_open = !session.requests.is_empty();
-        let mut answers = self.answers(engine, &key, session.request(write.sequence))?;
+        let earlier = self.answers(engine, &key, known)?;
         let (position, fingerprint) = (position_of(write, command.atomic), command.fingerprint);
-        let answer = if let Some(answer) = earlier_answer(&answers, position, fingerprint)? {
-            answer
-        } else {
-            let reply = self.execute(engine, at, command)?;
-            let Some(remembered) = retry::encode_remembered(fingerprint, &reply) else {
-                return Ok(fresh(reply));
-            };
-            answers = session::with_answer(&answers, position, &remembered);
-            self.set_answers(&key, &mut session, write.sequence, &answers);
-            fresh(reply)
+        let (answer, answers) = match earlier_answer(&earlier, position, fingerprint)? {
+            Some(answer) => (answer, None),
+            None => {
+                let reply = self.execute(engine, at, command)?;
+                let remember = |out: &mut _| retry::put_remembered(out, fingerprint, &reply);
+                let Some(answers) = session::with_answer(&earlier, position, remember) else {
+                    return Ok(fresh(reply));
+                };
+                (fresh(reply), Some(answers))
+            }
         };
-        if !was_open {
+        if session.requests().next().is_none() {
             if stored.is_some() {
                 self.staged.delete(layout::forget_key(session.due, &key));
             }
             self.forget_at(due, &key);
         }
-        self.remove_requests(&key, &mut session, |sequence| sequence < lowest_open);
-        let session = Session { lowest_open, due, ..session };
-        self.replace(key, stored.as_ref().map(Vec::len), Some(session.encode()));
+        let added = answers.as_ref().map(|answers| OpenRequest::new(write.sequence, answers));
+        let is_removed =
+            |sequence| sequence < lowest_open || added.is_some() && sequence == write.sequence;
+
+        (session.lowest_open, session.due) = (lowest_open, due);
+        let record = session
+            .encode(|request| !is_removed(request.sequence) || self.discard(&key, request), added);
+        if added.is_some_and(|added| added.inline.is_none()) {
+            self.replace(
+                layout::session_answers_key(&key, write.sequence),
+                None,
+                answers.map(BytesMut::freeze),
+            );
+        }
+        self.replace(key, stored.as_ref().map(Bytes::len), Some(record));
         Ok(answer)
     }
 
@@ -83,7 +95,7 @@ impl Machine {
             self.forget_at(session.due, &key);
             return Ok(());
         }
-        let Some(highest) = session.requests.iter().map(|request| request.sequence).max() else {
+        let Some(highest) = session.requests().map(|request| request.sequence).max() else {
             self.replace(key, Some(stored.len()), None);
             return Ok(());
         };
@@ -92,9 +104,9 @@ impl Machine {
         let closes_next = highest == session.lowest_open;
         session.lowest_open = highest.saturating_add(1 + u64::from(closes_next));
         session.due = ShardTime(now.0.saturating_add(SESSION_CLOSED_MS));
-        self.remove_requests(&key, &mut session, |_| true);
+        let record = session.encode(|request| self.discard(&key, request), None);
         self.forget_at(session.due, &key);
-        self.replace(key, Some(stored.len()), Some(session.encode()));
+        self.replace(key, Some(stored.len()), Some(record));
         Ok(())
     }
 
@@ -110,7 +122,7 @@ impl Machine {
             std::iter::from_fn(|| session::next_answer(&mut rest))
                 .any(|(known, _)| overlap(known, write.position))
         };
-        if let Some(answers) = Session::decode(&stored)?.request(write.sequence)?.inline {
+        if let Some(answers) = Session::decode_and_find(&stored, write.sequence)?.1?.inline {
             return Some(has_position(answers));
         }
         let key = layout::session_answers_key(&key, write.sequence);
@@ -125,8 +137,8 @@ impl Machine {
     ) -> Option<u64> {
         let key = layout::session_key(write.session, &write.principal);
         let stored = engine.get(self.group, &key).ok()??;
-        let requests = Session::decode(&stored)?.requests;
-        let closed = requests.iter().filter(|request| request.sequence < write.lowest_open);
+        let requests = Session::decode(&stored)?.requests();
+        let closed = requests.filter(|request| request.sequence < write.lowest_open);
         Some(closed.map(|request| request.len as u64).sum())
     }
 
@@ -134,8 +146,11 @@ impl Machine {
         &self,
         engine: &dyn StorageEngine,
         key: &[u8],
-    ) -> Result<Option<Vec<u8>>, MachineError> {
-        Ok(self.staged.get(engine, self.group, key)?.map(|stored| stored.head().to_vec()))
+    ) -> Result<Option<Bytes>, MachineError> {
+        Ok(self.staged.get(engine, self.group, key)?.map(|stored| match stored {
+            StoredValue::Staged(record, _) => record.clone(),
+            StoredValue::Engine(record) => Bytes::copy_from_slice(&record),
+        }))
     }
 
     fn answers(
@@ -154,33 +169,16 @@ impl Machine {
         }
     }
 
-    fn set_answers<'a>(
-        &mut self,
-        key: &[u8],
-        session: &mut Session<'a>,
-        sequence: u64,
-        answers: &'a Bytes,
-    ) {
-        self.remove_requests(key, session, |other| other == sequence);
-        let request = OpenRequest::new(sequence, answers);
+    /// Deletes the answers of a request if they have a record of their own. Returns false: the request is not kept.
+    fn discard(&mut self, key: &[u8], request: OpenRequest<'_>) -> bool {
         if request.inline.is_none() {
-            self.replace(layout::session_answers_key(key, sequence), None, Some(answers.clone()));
+            self.replace(
+                layout::session_answers_key(key, request.sequence),
+                Some(request.len),
+                None,
+            );
         }
-        session.requests.push(request);
-    }
-
-    fn remove_requests(
-        &mut self,
-        key: &[u8],
-        session: &mut Session<'_>,
-        chosen: impl Fn(u64) -> bool,
-    ) {
-        for request in session.requests.extract_if(.., |request| chosen(request.sequence)) {
-            if request.inline.is_none() {
-                let key = layout::session_answers_key(key, request.sequence);
-                self.replace(key, Some(request.len), None);
-            }
-        }
+        false
     }
 
     /// Creates, replaces or deletes a record, and counts its bytes.

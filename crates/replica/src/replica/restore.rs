@@ -33,6 +33,7 @@ impl Replica {
     }
 
     /// Whether a listing of keys can have a closed one.
+    #[inline]
     #[must_use]
     pub fn is_range_restoring(&self, query: &ListQuery) -> bool {
         self.restoring().filter(|_| query.namespace == NamespaceId::default()).is_some_and(

@@ -16,13 +16,26 @@ const SCANNED_VALUE_BYTES_MAX: usize = 900;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TargetKind {
-    /// Ringfort over HTTP/1.1 with keep-alive
+    /// Ringfort, as --protocol says
     #[default]
     Ringfort,
     /// etcd over gRPC (KV Put and linearizable Range)
     Etcd,
-    /// Redis over RESP (SET and GET)
+    /// Redis or Valkey over RESP (SET and GET)
     Redis,
+}
+
+/// How Ringfort is called.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Protocol {
+    /// HTTP/1.1, with a kept connection for each client
+    #[default]
+    Http,
+    /// A gRPC call for each operation, on one connection to each endpoint; without TLS and listings
+    Grpc,
+    /// One client of the Rust library with its default settings: it routes to leaders, uses pipes, and numbers writes in sessions
+    Client,
 }
 
 /// The operations that are sent.
@@ -38,6 +51,8 @@ pub enum Workload {
     Mixed,
     /// Pages of a listing with 100 keys and their values, each from a random key on; only for Ringfort
     Scan,
+    /// Listings of ten neighbouring keys and their values, selected by their bounds; only for Ringfort
+    Range,
     /// Deletes of random keys, which may be absent already
     Delete,
     /// Increments of random keys, which must be absent or numbers; only for Ringfort
@@ -79,7 +94,10 @@ pub struct Arguments {
     /// The kind of server
     #[arg(long, value_enum, default_value_t)]
     pub target: TargetKind,
-    /// Send each request directly to the leader of the key's shard, instead of spreading connections over the endpoints
+    /// How Ringfort is called
+    #[arg(long, value_enum, default_value_t, conflicts_with = "route")]
+    pub protocol: Protocol,
+    /// Send each request over HTTP directly to the leader of the key's shard, instead of spreading connections over the endpoints
     #[arg(long)]
     pub route: bool,
     /// The operations to send
@@ -188,32 +206,11 @@ impl Arguments {
         {
             return refuse("--rate must be more than 0 and at most 10000000 per second".to_owned());
         }
-        if self.route && self.target != TargetKind::Ringfort {
-            return refuse("--route requires --target ringfort".to_owned());
-        }
-        if self.workload == Workload::Scan {
-            if self.route || self.target != TargetKind::Ringfort {
-                return refuse(
-                    "--workload scan requires --target ringfort without --route".to_owned(),
-                );
-            }
-            if self.value_bytes > SCANNED_VALUE_BYTES_MAX {
-                return refuse(format!(
-                    "--value-bytes must be at most {SCANNED_VALUE_BYTES_MAX} with --workload scan"
-                ));
-            }
-        }
-        if self.workload == Workload::Increment
-            && (self.route || self.load || self.target != TargetKind::Ringfort)
-        {
-            return refuse(
-                "--workload increment requires --target ringfort without --route and --load"
-                    .to_owned(),
-            );
-        }
-        let is_unfit = self.route || self.load || self.target == TargetKind::Redis || self.keys < 2;
-        if self.workload == Workload::Transfer && is_unfit {
-            return refuse("--workload transfer requires two keys or more, and excludes --route, --load and --target redis".to_owned());
+        self.check_workload().map_err(|text| UsageError(text.to_owned()))?;
+        if self.lists() && self.value_bytes > SCANNED_VALUE_BYTES_MAX {
+            return refuse(format!(
+                "--value-bytes must be at most {SCANNED_VALUE_BYTES_MAX} with --workload scan or range"
+            ));
         }
         if self.watchers > 0
             && (self.workload != Workload::Put
@@ -237,5 +234,33 @@ impl Arguments {
             );
         }
         Ok(())
+    }
+
+    fn lists(&self) -> bool {
+        matches!(self.workload, Workload::Scan | Workload::Range)
+    }
+
+    /// Checks that the target and the protocol have the workload.
+    fn check_workload(&self) -> Result<(), &'static str> {
+        let is_ringfort = self.target == TargetKind::Ringfort;
+        match self.workload {
+            _ if !is_ringfort && (self.route || self.protocol != Protocol::Http) => {
+                Err("--route and --protocol require --target ringfort")
+            }
+            _ if self.lists() && (!is_ringfort || self.protocol == Protocol::Grpc) => Err(
+                "--workload scan and range require --target ringfort, and exclude --protocol grpc",
+            ),
+            Workload::Increment if self.load || !is_ringfort => {
+                Err("--workload increment requires --target ringfort without --load")
+            }
+            Workload::Transfer
+                if self.load || self.target == TargetKind::Redis || self.keys < 2 =>
+            {
+                Err(
+                    "--workload transfer requires two keys or more, and excludes --load and --target redis",
+                )
+            }
+            _ => Ok(()),
+        }
     }
 }

@@ -36,7 +36,9 @@ pub(crate) async fn stays(arguments: &Arguments, servers: &Servers, values: &Val
         _ if arguments.clean || arguments.keep => arguments.keep,
         Workload::Load => true,
         // They write nothing.
-        Workload::Get | Workload::Scan | Workload::Delete if !arguments.load => true,
+        Workload::Get | Workload::Scan | Workload::Range | Workload::Delete if !arguments.load => {
+            true
+        }
         _ => is_loaded(arguments, servers, values).await,
     }
 }

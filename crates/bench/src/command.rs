@@ -9,10 +9,10 @@ use ringfort_client::Security;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 
-use crate::arguments::{Arguments, Workload};
+use crate::arguments::{Arguments, Protocol, UsageError, Workload};
 use crate::clean::{self, Trail};
 use crate::drive::{Measured, Phase, Until, drive};
-use crate::drivers::{Servers, endpoint};
+use crate::drivers::{Endpoint, Servers, endpoint};
 use crate::report::Report;
 use crate::workload::{Operations, Random, Values};
 
@@ -38,6 +38,9 @@ pub fn execute_with(mut arguments: Arguments, security: Security) -> anyhow::Res
         .iter()
         .map(|text| endpoint::parse(text, arguments.target))
         .collect::<Result<Vec<_>, _>>()?;
+    if arguments.protocol == Protocol::Grpc && endpoints.iter().any(Endpoint::is_tls) {
+        return Err(UsageError("--protocol grpc has no TLS: use http or client".to_owned()).into());
+    }
     let servers = Servers { endpoints, security };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -141,7 +144,6 @@ pub(crate) mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::arguments::UsageError;
 
     #[derive(Debug, Parser)]
     struct CommandLine {
@@ -170,7 +172,9 @@ pub(crate) mod tests {
             (&["--value-bytes", "99999999"], "--value-bytes"),
             (&["--workload", "load", "--load"], "--workload"),
             (&["--workload", "scan", "--target", "redis"], "--target"),
-            (&["--workload", "scan", "--route"], "--route"),
+            (&["--workload", "range", "--protocol", "grpc"], "--protocol grpc"),
+            (&["--protocol", "client", "--target", "redis"], "--protocol"),
+            (&["--protocol", "grpc", "--endpoint", "https://127.0.0.1:1"], "TLS"),
             (&["--workload", "increment", "--load"], "--load"),
             (&["--workload", "transfer", "--keys", "1"], "two keys"),
             (&["--workload", "scan", "--value-bytes", "901"], "--value-bytes"),

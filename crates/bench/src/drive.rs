@@ -275,6 +275,7 @@ fn start_lanes(clients: Vec<AnyClient>, run: &Rc<Run>, values: &Rc<Values>) -> J
             AnyClient::Routed(client) => lanes.spawn_local(run_lane(run, values, client)),
             AnyClient::Redis(client) => lanes.spawn_local(run_lane(run, values, client)),
             AnyClient::Etcd(client) => lanes.spawn_local(run_lane(run, values, client)),
+            AnyClient::Grpc(client) => lanes.spawn_local(run_lane(run, values, client)),
         };
     }
     lanes

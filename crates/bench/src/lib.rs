@@ -1,4 +1,4 @@
-//! The load generator of `ringfort bench`. It runs the same workload against Ringfort over HTTP, etcd over gRPC and Redis over RESP,
+//! The load generator of `ringfort bench`. It runs the same workload against Ringfort (HTTP, gRPC, the client library), etcd and Redis,
 //! and measures the latency and the server's cost per operation.
 //!
 //! The load generator uses one thread, because the server under test shares the machine. Each connection is a *lane*: a task that sends
@@ -20,7 +20,7 @@
 //!   of the run. The costs of the server are read at the beginning and at the end of the measurement.
 //! - All keys have a special prefix. A run removes the keys that it wrote (see `clean`), unless `--keep` is set or they existed before.
 //!
-//! Not included: pipelining, several threads, and TLS for etcd and Redis.
+//! Not included: pipelining of HTTP and RESP, several threads, and TLS for gRPC and RESP.
 
 mod arguments;
 mod clean;
@@ -35,6 +35,6 @@ mod report;
 mod watchers;
 mod workload;
 
-pub use arguments::{Arguments, Distribution, Output, TargetKind, UsageError, Workload};
+pub use arguments::{Arguments, Distribution, Output, Protocol, TargetKind, UsageError, Workload};
 pub use command::{execute, execute_with};
 pub use report::{Latency, Report, ServerCost, Watched};

@@ -6,7 +6,7 @@ use std::fmt::{self, Write as _};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::arguments::{Arguments, Distribution, TargetKind, Workload};
+use crate::arguments::{Arguments, Distribution, Protocol, TargetKind, Workload};
 use crate::cost::Cost;
 use crate::drive::Measured;
 use crate::workload::Kind;
@@ -107,8 +107,11 @@ impl ServerCost {
 /// The result of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The protocol of the endpoints.
+    /// The kind of server.
     pub target: TargetKind,
+    /// How Ringfort was called.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<Protocol>,
     /// The endpoints.
     pub endpoints: Vec<String>,
     /// The workload.
@@ -195,6 +198,7 @@ impl Report {
         ] = Kind::ALL.map(latency);
         Ok(Self {
             target: arguments.target,
+            protocol: (arguments.target == TargetKind::Ringfort).then_some(arguments.protocol),
             endpoints: arguments.endpoints.clone(),
             workload: arguments.workload,
             read_share: arguments.read_share,

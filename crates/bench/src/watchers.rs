@@ -80,9 +80,13 @@ impl Watchers {
         // Each watcher has a connection of its own.
         let channels =
             if arguments.target == TargetKind::Etcd { arguments.watchers.try_into()? } else { 0 };
-        let channels = etcd::connect_channels(&servers.endpoints, channels, arguments.timeout)
-            .await
-            .map_err(|failure| anyhow::anyhow!(failure.detail))?;
+        let channels = crate::drivers::channel::connect_channels(
+            &servers.endpoints,
+            channels,
+            arguments.timeout,
+        )
+        .await
+        .map_err(|failure| anyhow::anyhow!(failure.detail))?;
         let mut channels = channels.into_iter();
         for number in 0..arguments.watchers {
             let prefix = if arguments.own_prefixes {

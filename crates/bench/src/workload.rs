@@ -19,6 +19,8 @@ pub(crate) const KEYS_MAX: u64 = 10_000_000_000_000_000;
 const _: () = assert!(62_u64.pow(9) >= KEYS_MAX && PREFIX.len() + 9 == KEY_BYTES);
 /// The number of different positions in the random block. The block is longer than the longest value by this many bytes.
 const BLOCK_SLACK_BYTES: usize = 4096;
+/// The keys in a listing of the workload `range`.
+const RANGE_KEYS: u64 = 10;
 /// The exponent of the Zipfian distribution, which is that of YCSB.
 const ZIPF_EXPONENT: f64 = 0.99;
 
@@ -46,13 +48,18 @@ impl Kind {
 pub(crate) struct Operation {
     pub(crate) kind: Kind,
     pub(crate) key: [u8; KEY_BYTES],
-    /// The second key of a transfer.
+    /// The second key of a transfer, or the end of a range. Otherwise zeros.
     pub(crate) to: [u8; KEY_BYTES],
     /// The position in the random block from which the value is taken.
     window: usize,
 }
 
 impl Operation {
+    /// The key before which a scan ends, if there is one.
+    pub(crate) fn end(&self) -> Option<&[u8]> {
+        (self.kind == Kind::Scan && self.to[0] != 0).then_some(&self.to)
+    }
+
     /// A read of a key.
     pub(crate) fn get(number: u64) -> Self {
         Self { kind: Kind::Get, key: key_of(number), to: [0; KEY_BYTES], window: 0 }
@@ -99,6 +106,8 @@ pub(crate) struct Operations {
     random: Random,
     keys: u64,
     source: Source,
+    /// Scans have an end.
+    has_ends: bool,
     /// Counts the generated operations.
     given: Rc<Cell<u64>>,
 }
@@ -121,7 +130,7 @@ impl Operations {
             Workload::Put => (0.0, Kind::Get, Kind::Put),
             Workload::Get => (1.0, Kind::Get, Kind::Put),
             Workload::Mixed => (arguments.read_share, Kind::Get, Kind::Put),
-            Workload::Scan => (1.0, Kind::Scan, Kind::Put),
+            Workload::Scan | Workload::Range => (1.0, Kind::Scan, Kind::Put),
             Workload::Delete => (0.0, Kind::Get, Kind::Delete),
             Workload::Increment => (0.0, Kind::Get, Kind::Increment),
             Workload::Transfer => (0.0, Kind::Get, Kind::Transfer),
@@ -132,6 +141,7 @@ impl Operations {
             random: Random::new(arguments.seed ^ 0x6f70_6572),
             keys: arguments.keys,
             source: Source::Random { read_threshold, read, write, zipf },
+            has_ends: arguments.workload == Workload::Range,
             given: Rc::default(),
         }
     }
@@ -142,6 +152,7 @@ impl Operations {
             random: Random::new(arguments.seed ^ 0x6c6f_6164),
             keys: arguments.keys,
             source: Source::Sequential(0),
+            has_ends: false,
             given: Rc::default(),
         }
     }
@@ -157,7 +168,13 @@ impl Operations {
             written.push((Self::new(arguments), sent));
         }
         let source = Source::Removal(written);
-        Self { random: Random::new(0), keys: arguments.keys, source, given: Rc::default() }
+        Self {
+            random: Random::new(0),
+            keys: arguments.keys,
+            source,
+            has_ends: false,
+            given: Rc::default(),
+        }
     }
 
     /// Adds a counter of generated operations.
@@ -198,6 +215,7 @@ impl Operations {
         };
         let to = match kind {
             Kind::Transfer => key_of((number + 1 + self.random.below(self.keys - 1)) % self.keys),
+            Kind::Scan if self.has_ends => key_of(number + RANGE_KEYS),
             _ => [0; KEY_BYTES],
         };
         Some(Operation { kind, key: key_of(number), to, window })

@@ -1,10 +1,10 @@
 //! Connects to servers of any kind.
 
 use super::{
-    Client, EtcdClient, Failure, HttpCodec, RespCodec, RoutedClient, Servers, WireClient,
-    connect_channels,
+    Caller, Client, EtcdClient, Failure, GrpcClient, HttpCodec, RespCodec, RoutedClient, Servers,
+    WireClient, connect_channels,
 };
-use crate::arguments::{Arguments, TargetKind};
+use crate::arguments::{Arguments, Protocol, TargetKind};
 use crate::workload::{Operation, Values};
 
 /// A client for any kind of server.
@@ -13,6 +13,7 @@ pub(crate) enum AnyClient {
     Routed(RoutedClient),
     Redis(WireClient<RespCodec>),
     Etcd(EtcdClient),
+    Grpc(GrpcClient),
 }
 
 /// Connects the given number of clients, spread over the endpoints.
@@ -40,8 +41,15 @@ async fn connect_all(
     let Servers { endpoints, security } = servers;
     let mut clients = Vec::with_capacity(count);
     match arguments.target {
-        TargetKind::Ringfort if arguments.route => {
-            let client = RoutedClient::new(servers, timeout, allow_absent)?;
+        TargetKind::Ringfort if arguments.protocol == Protocol::Grpc => {
+            let channels = connect_channels(endpoints, endpoints.len().min(count), timeout).await?;
+            for channel in channels.iter().cycle().take(count) {
+                let caller = Caller::new(channel.clone(), timeout, security.credentials.as_ref())?;
+                clients.push(AnyClient::Grpc(GrpcClient { caller, allow_absent }));
+            }
+        }
+        TargetKind::Ringfort if arguments.route || arguments.protocol == Protocol::Client => {
+            let client = RoutedClient::new(servers, arguments)?;
             clients.resize_with(count, || AnyClient::Routed(client.clone()));
         }
         TargetKind::Ringfort => {
@@ -61,7 +69,8 @@ async fn connect_all(
             let channels = arguments.etcd_channels.min(count);
             let channels = connect_channels(endpoints, channels, timeout).await?;
             for channel in channels.iter().cycle().take(count) {
-                let client = EtcdClient::new(channel.clone(), timeout, allow_absent);
+                let client =
+                    EtcdClient::new(Caller::new(channel.clone(), timeout, None)?, allow_absent);
                 clients.push(AnyClient::Etcd(client));
             }
         }
@@ -79,6 +88,7 @@ impl Client for AnyClient {
             Self::Routed(client) => client.prepare().await,
             Self::Redis(client) => client.prepare().await,
             Self::Etcd(client) => client.prepare().await,
+            Self::Grpc(client) => client.prepare().await,
         }
     }
 
@@ -88,6 +98,7 @@ impl Client for AnyClient {
             Self::Routed(client) => client.exchange(operation, values).await,
             Self::Redis(client) => client.exchange(operation, values).await,
             Self::Etcd(client) => client.exchange(operation, values).await,
+            Self::Grpc(client) => client.exchange(operation, values).await,
         }
     }
 }

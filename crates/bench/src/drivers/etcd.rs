@@ -3,21 +3,17 @@
 //! The messages are defined here, with the field numbers of etcd's `rpc.proto` and `kv.proto`, but only with the fields that are
 //! needed. Protobuf ignores the other fields of responses.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use prost::Message;
 use tonic::Request;
 use tonic::client::Grpc;
-use tonic::transport::{Channel, Endpoint as TonicEndpoint};
+use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use super::{Client, Endpoint, Expected, Failure};
+use super::channel::Caller;
+use super::{Client, Expected, Failure};
 use crate::workload::{Kind, Operation, Values};
-
-/// The flow control windows. They are large enough to have no effect.
-const WINDOW_BYTES: u32 = 4 << 20;
 
 #[derive(Clone, PartialEq, Message)]
 struct PutRequest {
@@ -147,62 +143,17 @@ pub(crate) async fn watch(
     anyhow::bail!("the server has ended it")
 }
 
-/// Opens the shared connections.
-pub(crate) async fn connect_channels(
-    endpoints: &[Endpoint],
-    count: usize,
-    timeout: Duration,
-) -> Result<Vec<Channel>, Failure> {
-    let mut channels = Vec::with_capacity(count);
-    for endpoint in endpoints.iter().cycle().take(count) {
-        let channel = TonicEndpoint::from_shared(endpoint.to_string())
-            .map_err(|error| Failure::new("connection", error.to_string()))?
-            .connect_timeout(timeout)
-            .tcp_nodelay(true)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
-            .connect()
-            .await
-            .map_err(|error| Failure::new("connection", chain(&error)))?;
-        channels.push(channel);
-    }
-    Ok(channels)
-}
-
 /// A client on a shared channel.
 #[derive(Debug)]
 pub(crate) struct EtcdClient {
-    grpc: Grpc<Channel>,
-    timeout: Duration,
+    caller: Caller,
     allow_absent: bool,
     value: Vec<u8>,
 }
 
 impl EtcdClient {
-    pub(crate) fn new(channel: Channel, timeout: Duration, allow_absent: bool) -> Self {
-        Self { grpc: Grpc::new(channel), timeout, allow_absent, value: Vec::new() }
-    }
-
-    async fn call<Q, A>(&mut self, path: &'static str, message: Q) -> Result<A, Failure>
-    where
-        Q: Message + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
-    {
-        let path = PathAndQuery::from_static(path);
-        let call = async {
-            let not_ready = |error| Failure::new("connection", chain(&error));
-            self.grpc.ready().await.map_err(not_ready)?;
-            let codec = ProstCodec::<Q, A>::default();
-            let answer = self.grpc.unary(Request::new(message), path, codec).await;
-            answer.map(tonic::Response::into_inner).map_err(|status| {
-                let code = format!("grpc_{:?}", status.code()).to_lowercase();
-                Failure::new(code, status.message())
-            })
-        };
-        match tokio::time::timeout(self.timeout, call).await {
-            Ok(result) => result,
-            Err(_) => Err(Failure::new("timeout", "no response in time")),
-        }
+    pub(crate) fn new(caller: Caller, allow_absent: bool) -> Self {
+        Self { caller, allow_absent, value: Vec::new() }
     }
 }
 
@@ -220,7 +171,7 @@ impl Client for EtcdClient {
                 values.write(operation, &mut self.value);
                 let value = Bytes::copy_from_slice(&self.value);
                 let request = PutRequest { key, value };
-                let answer: PutResponse = self.call("/etcdserverpb.KV/Put", request).await?;
+                let answer: PutResponse = self.caller.call("/etcdserverpb.KV/Put", request).await?;
                 match answer.header {
                     Some(header) if header.revision > 0 => Ok(()),
                     _ => Err(Failure::new("bad_answer", "the response to a put has no revision")),
@@ -228,7 +179,8 @@ impl Client for EtcdClient {
             }
             Kind::Get => {
                 let request = RangeRequest { key };
-                let answer: RangeResponse = self.call("/etcdserverpb.KV/Range", request).await?;
+                let answer: RangeResponse =
+                    self.caller.call("/etcdserverpb.KV/Range", request).await?;
                 let expected = Expected {
                     kind: Kind::Get,
                     key: &operation.key,
@@ -244,7 +196,7 @@ impl Client for EtcdClient {
             Kind::Transfer => {
                 let put = |key| RequestOp { put: Some(PutRequest { key, value: "1".into() }) };
                 let success = [key, Bytes::copy_from_slice(&operation.to)].map(put).into();
-                match self.call("/etcdserverpb.KV/Txn", TxnRequest { success }).await? {
+                match self.caller.call("/etcdserverpb.KV/Txn", TxnRequest { success }).await? {
                     TxnResponse { succeeded: true } => Ok(()),
                     _ => Err(Failure::new("bad_answer", "the transaction has not succeeded")),
                 }
@@ -253,7 +205,7 @@ impl Client for EtcdClient {
             Kind::Delete => {
                 let request = DeleteRangeRequest { key };
                 let path = "/etcdserverpb.KV/DeleteRange";
-                let answer: DeleteRangeResponse = self.call(path, request).await?;
+                let answer: DeleteRangeResponse = self.caller.call(path, request).await?;
                 match answer.header {
                     Some(_) => Ok(()),
                     None => {
@@ -263,18 +215,6 @@ impl Client for EtcdClient {
             }
         }
     }
-}
-
-/// Formats an error with its causes, because the text of tonic's errors is only `transport error`.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -52,6 +52,10 @@ impl Codec for HttpCodec {
         if operation.kind != Kind::Transfer {
             out.extend_from_slice(&operation.key);
         }
+        if let Some(end) = operation.end() {
+            out.extend_from_slice(b"&end=");
+            out.extend_from_slice(end);
+        }
         out.extend_from_slice(&self.after_key);
         match operation.kind {
             Kind::Get | Kind::Scan | Kind::Delete | Kind::Increment => {

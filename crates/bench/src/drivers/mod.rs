@@ -1,8 +1,10 @@
 //! Drivers for the protocols of the servers under test. A driver sends one request and checks the complete response.
 
+pub(crate) mod channel;
 mod connect;
 pub(crate) mod endpoint;
 pub(crate) mod etcd;
+mod grpc;
 mod http;
 mod resp;
 mod routed;
@@ -12,7 +14,9 @@ pub(crate) use connect::{AnyClient, connect};
 pub(crate) use http::fetch;
 pub(crate) use ringfort_client::Endpoint;
 
-use etcd::{EtcdClient, connect_channels};
+use channel::{Caller, connect_channels};
+use etcd::EtcdClient;
+use grpc::GrpcClient;
 use http::HttpCodec;
 use resp::RespCodec;
 use routed::RoutedClient;
@@ -54,7 +58,7 @@ impl Failure {
 
 /// The driver lacks the operation. Arguments with such a run are refused before.
 fn unsupported() -> Failure {
-    Failure::new("unsupported", "only Ringfort without --route supports this workload")
+    Failure::new("unsupported", "this target and protocol lack the workload")
 }
 
 /// The expected response.

@@ -103,6 +103,20 @@ def safe_retries(kv: KVStub) -> None:
         print(f"{name}: replayed {second.replayed}, same version {first.version == second.version}")
 
 
+def pipe(kv: KVStub) -> None:
+    """Sends many requests in one message. Their answers come in any order."""
+    message = kv_pb2.PipeRequests()
+    for number in range(1, 101):
+        message.requests.add(id=number).op.increment.key = b"tour/piped"
+    responses = [
+        each for some in kv.Pipe(iter([message]), timeout=TIMEOUT) for each in some.responses
+    ]
+    print(
+        "piped:", len(responses), "highest:", max(each.result.increment.value for each in responses)
+    )
+    kv.Delete(kv_pb2.DeleteRequest(key=b"tour/piped"), timeout=TIMEOUT)
+
+
 def transaction(kv: KVStub) -> None:
     """Claims a name and counts the claim, or does neither."""
     claim = kv_pb2.TxnRequest(checks=[kv_pb2.Check(key=b"tour/name", if_exists=False)])
@@ -231,6 +245,7 @@ def main() -> None:
         single_keys(kv)
         counters(kv)
         safe_retries(kv)
+        pipe(kv)
         transaction(kv)
         watch(kv)
         folders(kv)

@@ -41,7 +41,8 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode>
 }
 
 fn generate(root: &Path) -> anyhow::Result<Files> {
-    Ok([generate_peer(root)?, generate_public(root)?, generate_gateway(root)?].concat())
+    let all = [generate_peer, generate_public, generate_gateway, generate_pipe];
+    Ok(all.iter().map(|generate| generate(root)).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 fn generate_peer(root: &Path) -> anyhow::Result<Files> {
@@ -90,6 +91,30 @@ fn generate_gateway(root: &Path) -> anyhow::Result<Files> {
     Ok([of_node, code_of(Config::new(), schemas, CLIENT_GENERATED)?].concat())
 }
 
+/// The client library's copy of the messages that a pipe carries.
+fn generate_pipe(root: &Path) -> anyhow::Result<Files> {
+    const CARRIED: [&str; 11] = [
+        "PipeRequest",
+        "PipeResponse",
+        "PipeResponses",
+        "Status",
+        "Operation",
+        "OperationResult",
+        "GetResponse",
+        "PutResponse",
+        "DeleteResponse",
+        "IncrementResponse",
+        "AppendResponse",
+    ];
+    let mut schemas = protox::compile(["ringfort/v1/kv.proto"], [root.join(PUBLIC_SCHEMAS)])?.file;
+    for file in schemas.iter_mut().filter(|file| file.package() != "google.protobuf") {
+        file.message_type.retain(|it| CARRIED.contains(&it.name()));
+        // Comments are found by the position of their message.
+        file.source_code_info = None;
+    }
+    code_of(Config::new(), schemas, CLIENT_GENERATED)
+}
+
 /// One Rust file in `directory` for each package.
 fn code_of(
     mut config: Config,
@@ -131,7 +156,9 @@ mod tests {
                 "ringfort.v1.rs",
                 "descriptors.binpb",
                 "ringfort.gateway.v1.rs",
-                "ringfort.gateway.v1.rs"
+                "ringfort.gateway.v1.rs",
+                "google.rpc.rs",
+                "ringfort.v1.rs"
             ]
         );
         for (name, code) in &files {

@@ -378,6 +378,9 @@ pub trait Serving: 'static {
     /// Notes an answered request.
     fn observe(&self, observation: Observation);
 
+    /// Notes a message of a pipe with so many requests.
+    fn observe_piped(&self, _requests: usize) {}
+
     /// The id of this node, or `router`. Empty: it is not known yet.
     fn own_name(&self) -> String {
         String::new()

@@ -1,14 +1,17 @@
 //! One attempt of a call: one request on one connection, under one timer.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::StatusCode;
 use http::header::{AUTHORIZATION, HOST};
-use http::{HeaderValue, StatusCode};
 use http_body_util::{Full, Limited};
 use hyper::body::{Body, Incoming};
+use ringfort_request::{Done, pipe};
+use ringfort_types::Code;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 use tokio::time::Instant;
 
@@ -17,8 +20,10 @@ use crate::error::{ConnectError, Failure};
 use crate::events::{self, Events};
 use crate::handshake::Mismatch;
 use crate::http2::{Lease, Sent};
+use crate::pipe::{End, Piped, Place, Single};
 use crate::pool::{Connection, Pool};
 use crate::protobuf::Unencoded;
+use crate::requests::http_form;
 use crate::{arrivals, wire};
 
 /// The server's deadline is earlier than the client's by this time, or by a tenth of the remaining time if that is less. Its response
@@ -26,6 +31,9 @@ use crate::{arrivals, wire};
 const GRACE: Duration = Duration::from_millis(100);
 /// A waiting attempt asks at this interval whether its node hangs.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How many pipes an attempt tries. The second is for one that is replaced while the request waits in it.
+const PIPES_MAX: usize = 2;
 
 /// An attempt with its time limits.
 pub(crate) struct Attempt<'a> {
@@ -54,6 +62,87 @@ impl<'a> Attempt<'a> {
 
     /// Makes the attempt. It ends early if `should_leave`, which is told whether the request was sent.
     pub(crate) async fn run(&self, should_leave: impl Fn(bool) -> bool) -> Result<Answer, Failure> {
+        let Some(single) = &self.call.single else {
+            return Box::pin(self.run_over_http(should_leave)).await;
+        };
+        let (pipes, begun) = (&self.pool.pipes, Instant::now());
+        let (mut now, due) = (begun, begun + server_share(self.server_time));
+        for _ in 0..PIPES_MAX {
+            let Some(place) = pipes.enqueue(self.call, single, now, due) else { break };
+            match self.await_end(place, now, &should_leave).await? {
+                End::Unprocessed => now = Instant::now(),
+                End::Lost(cause) => return Err(Failure::Lost(cause.to_string().into())),
+                End::Answered(response) => match single.result(response) {
+                    Err(Failure::Refused(why))
+                        if single.is_get() && why.refusal.code == Code::TooLarge =>
+                    {
+                        break;
+                    }
+                    result => return self.answer_of_pipe(result),
+                },
+            }
+        }
+        Box::pin(self.run_outside(single, begun, should_leave)).await
+    }
+
+    /// Waits for the end of a request in a pipe.
+    async fn await_end(
+        &self,
+        mut place: Place,
+        mut now: Instant,
+        should_leave: impl Fn(bool) -> bool,
+    ) -> Result<End, Failure> {
+        loop {
+            let wake = self.until.min(now + CHECK_INTERVAL);
+            if let Ok(end) =
+                tokio::time::timeout_at(wake, poll_fn(|context| place.poll(context))).await
+            {
+                return Ok(end);
+            }
+            if wake >= self.until {
+                return Err(Failure::TimedOut { after: self.bounds.timeout, sent: place.leave() });
+            }
+            if should_leave(place.is_sent()) {
+                return Err(hanging(place.leave()));
+            }
+            now = Instant::now();
+        }
+    }
+
+    fn answer_of_pipe(&self, result: Result<Piped, Failure>) -> Result<Answer, Failure> {
+        self.pool.pipes.answered.fetch_add(1, Relaxed);
+        let piped = result?;
+        if let Done::Got(Some(found)) = &piped.done
+            && found.value.len() > self.bounds.answer_bytes_max
+        {
+            return Err(Failure::Lost("length limit exceeded".into()));
+        }
+        let head = http::Response::new(()).into_parts().0;
+        Ok(Answer { piped: Some(piped), ..self.answer(head, Bytes::new()) })
+    }
+
+    /// Makes the attempt of a call that no pipe has carried.
+    async fn run_outside(
+        &self,
+        single: &Single,
+        begun: Instant,
+        should_leave: impl Fn(bool) -> bool,
+    ) -> Result<Answer, Failure> {
+        let (pipes, call) = (
+            &self.pool.pipes,
+            http_form(self.call.clone(), single).map_err(|error| error.failure)?,
+        );
+        let (_outside, server_time) =
+            (pipes.outside(), self.server_time.saturating_sub(begun.elapsed()));
+        let answer =
+            Attempt { call: &call, server_time, ..*self }.run_over_http(should_leave).await?;
+        if single.is_get() {
+            pipes.has_large_values.store(answer.body.len() > pipe::VALUE_BYTES_MAX, Relaxed);
+        }
+        Ok(answer)
+    }
+
+    async fn run_over_http(&self, should_leave: impl Fn(bool) -> bool) -> Result<Answer, Failure> {
         let progress = Progress::default();
         let mut exchange = pin!(self.exchange(&progress));
         let mut limit = self.until;
@@ -70,8 +159,7 @@ impl<'a> Attempt<'a> {
                 return Err(Failure::TimedOut { after: self.bounds.timeout, sent });
             }
             if should_leave(sent) {
-                let cause = "the node does not respond to health checks".into();
-                return Err(if sent { Failure::Lost(cause) } else { Failure::NotSent(cause) });
+                return Err(hanging(sent));
             }
         }
     }
@@ -213,6 +301,7 @@ impl<'a> Attempt<'a> {
             headers,
             body,
             rest: None,
+            piped: None,
             may_be_repeated: false,
             unanswered: None,
             endpoint,
@@ -255,10 +344,23 @@ impl<'a> Attempt<'a> {
             headers.entry(AUTHORIZATION).or_insert(credentials.into_header());
         }
         if call.bounded {
-            let timeout = (server_time - GRACE.min(server_time / 10)).as_millis();
-            let timeout = u64::try_from(timeout).unwrap_or(u64::MAX).clamp(1, TIMEOUT_MS_MAX);
-            headers.insert(wire::TIMEOUT, HeaderValue::from(timeout));
+            headers.insert(wire::TIMEOUT, timeout_ms(server_share(server_time)).into());
         }
         Ok(request)
     }
+}
+
+/// The part of an attempt's time that the server gets.
+fn server_share(time: Duration) -> Duration {
+    time - GRACE.min(time / 10)
+}
+
+/// A time as a timeout that servers accept.
+pub(crate) fn timeout_ms(time: Duration) -> u32 {
+    u32::try_from(time.as_millis().clamp(1, TIMEOUT_MS_MAX.into())).unwrap_or(u32::MAX)
+}
+
+fn hanging(is_sent: bool) -> Failure {
+    let cause = "the node does not respond to health checks".into();
+    if is_sent { Failure::Lost(cause) } else { Failure::NotSent(cause) }
 }

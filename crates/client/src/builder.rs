@@ -101,7 +101,7 @@ impl Builder {
         Self { connection_age, ..self }
     }
 
-    /// Which calls use HTTP/2 if the server speaks it. Default: batches and listings.
+    /// Which calls use a pipe or HTTP/2, if the server has them. Default: [`Protocol::Auto`].
     pub fn protocol(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
     }

@@ -13,6 +13,7 @@ use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error, Failure};
 use crate::events::Events;
+use crate::pipe::{Piped, Single};
 use crate::pool::Pool;
 use crate::protobuf::Unencoded;
 use crate::retry::{self, Retries};
@@ -33,6 +34,8 @@ pub(crate) struct Call {
     pub(crate) body: Bytes,
     /// A gateway's batch, in place of the body.
     pub(crate) batch: Option<Arc<Unencoded>>,
+    /// A call that a pipe may carry. Each attempt over HTTP adds the method, the target, the body and their headers.
+    pub(crate) single: Option<Single>,
     pub(crate) safety: RetrySafety,
     /// Whether the route supports `Ringfort-Timeout-Ms`.
     pub(crate) bounded: bool,
@@ -58,6 +61,7 @@ impl Call {
             headers: Vec::new(),
             body: Bytes::new(),
             batch: None,
+            single: None,
             safety,
             bounded: false,
             is_slow: false,
@@ -96,6 +100,8 @@ pub(crate) struct Answer {
     pub(crate) body: Bytes,
     /// Of a stream, the body is the first message without its length, and this has the others.
     pub(crate) rest: Option<Box<Events>>,
+    /// The result, if a pipe has carried the call. It replaces the headers and the body.
+    pub(crate) piped: Option<Piped>,
     /// An earlier attempt of the same call may have been applied.
     pub(crate) may_be_repeated: bool,
     /// The last server that gave no answer to an earlier attempt of a routing client, and when that attempt ended.

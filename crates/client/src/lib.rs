@@ -8,7 +8,8 @@
 //! and prefers the one that answered last. If an attempt fails and a retry is safe, the next endpoint follows, for two rounds or until the
 //! deadline. An endpoint that does not respond gets an equal share of the remaining time. An idempotency key makes a write safe to retry.
 //!
-//! Clients of the builder also speak HTTP/2, and find out by themselves which servers do; see [`Protocol`].
+//! Clients of the builder gather concurrent calls in one pipe to each node, and speak HTTP/2. They find out by themselves which servers
+//! can do so; see [`Protocol`].
 //!
 //! The crate `ringfort_retry` decides what is retried and whether a write may have been applied. All calls of a client share one retry
 //! budget.
@@ -19,7 +20,7 @@
 //!   applied. After one ambiguous attempt, every later failure is `unknown`, except for responses that the write's identity ties to the
 //!   first attempt (412, 422, and every refusal that names the key's version).
 //! - **Sent is sent.** A request that was passed to a connection counts as sent, even if the connection fails. The exceptions are a
-//!   server that refuses the TLS handshake, and one that declares over HTTP/2 that it has not processed the request.
+//!   server that refuses the TLS handshake, and one that declares over HTTP/2 or gRPC that it has not processed the request.
 //! - **Deadlines.** A call ends by its deadline. The server receives a slightly earlier one, so that its response arrives in time.
 //! - **The map.** No failure discards it. A map with an older epoch, or that of another cluster, never replaces it.
 //! - **Connections.** A connection is reused only after its response was read completely.
@@ -55,6 +56,7 @@ mod lock;
 mod messages;
 mod node_address;
 mod pages;
+mod pipe;
 mod pool;
 mod protobuf;
 mod range_delete;

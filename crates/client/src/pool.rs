@@ -25,6 +25,7 @@ use crate::call::Call;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::http2::{self, Lease, Protocol};
+use crate::pipe::Pipes;
 use crate::security::{Credentials, Security};
 use crate::stream::Stream;
 use crate::tls::Tls;
@@ -59,6 +60,7 @@ pub(crate) struct Pool {
     shared: Arc<Shared>,
     idle: Mutex<Vec<Idle>>,
     pub(crate) http2: Arc<http2::Connections>,
+    pub(crate) pipes: Pipes,
     /// Whether the server takes batches in protobuf. Only a gateway finds that out.
     pub(crate) takes_protobuf: AtomicBool,
 }
@@ -132,6 +134,7 @@ impl Pool {
         Ok(Self {
             authority: http::HeaderValue::try_from(endpoint.authority())?,
             http2: http2::Connections::new(endpoint.clone(), Arc::clone(&shared)),
+            pipes: Pipes::new(endpoint.clone(), Arc::clone(&shared)),
             endpoint,
             shared,
             idle: Mutex::default(),
@@ -184,12 +187,14 @@ impl Pool {
     pub(crate) fn close_expired(&self) {
         self.lock().retain(|idle| self.is_usable(idle));
         self.http2.close_expired();
+        self.pipes.close_expired();
     }
 
     /// Closes all idle connections.
     pub(crate) fn close_idle(&self) {
         self.lock().clear();
         self.http2.close_all();
+        self.pipes.close();
     }
 
     fn is_usable(&self, Idle { connection, since }: &Idle) -> bool {

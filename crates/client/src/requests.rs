@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
-use ringfort_request::{Operation, OperationResult};
+use ringfort_request::{Done, Operation, OperationResult};
 use ringfort_retry::RetrySafety;
 use ringfort_types::request::{Consistency, Found, Got, Identity};
 use ringfort_types::{Key, SessionId};
@@ -16,7 +16,9 @@ use crate::call::{Answer, Bounds, Call};
 use crate::client::{Client, is_success};
 use crate::error::Error;
 use crate::gateway::Envelope;
+use crate::http2::Protocol;
 use crate::keys::{ListPage, ListQuery};
+use crate::pipe::{Piped, Single};
 use crate::protobuf::{self, Unencoded};
 use crate::security::Credentials;
 use crate::trace::TraceContext;
@@ -41,13 +43,14 @@ pub(crate) struct Requester<'a> {
 
 impl Requester<'_> {
     pub(crate) async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
-        let mut target = wire::key_target("/v1/kv/", key);
-        if consistency == Consistency::Stale {
-            target.push_str("?consistency=stale");
-        }
-        let call = self.call(Method::GET, target, RetrySafety::Read);
+        let (operation, identity) = (Operation::Get { key: key.clone() }, Identity::None);
+        let call =
+            self.call_for_one(Single { operation, identity, consistency }, RetrySafety::Read)?;
         let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
         let answer = self.execute(Some(key), &call, accepts).await?;
+        if let Some(Piped { done: Done::Got(found), staleness_ms, .. }) = answer.piped {
+            return Ok(Got { found, staleness_ms });
+        }
         self.client.decode(&call, &answer, |answer| {
             let staleness_ms = answer.number(&wire::STALENESS);
             if answer.status == StatusCode::NOT_FOUND {
@@ -147,14 +150,18 @@ impl Requester<'_> {
         operation: &Operation,
         identity: &Identity,
     ) -> Result<OperationResult, Error> {
-        let (method, target) = write_wire::request_line(operation)?;
-        let body = operation.value().cloned().unwrap_or_default();
-        let mut call = Call { body, ..self.call(method, target, RetrySafety::of_write(identity)) };
-        write_wire::add_condition(&mut call, operation.condition())?;
-        write_wire::add_identity(&mut call, identity)?;
+        let single = Single {
+            operation: operation.clone(),
+            identity: identity.clone(),
+            consistency: Consistency::Linearizable,
+        };
+        let call = self.call_for_one(single, RetrySafety::of_write(identity))?;
         let answer = self.execute(Some(operation.key()), &call, is_success).await;
         let answer = answer
             .map_err(|error| write_wire::name_old_server(error, batch_wire::is_new(operation)))?;
+        if let Some(Piped { done, replayed, .. }) = answer.piped {
+            return Ok(OperationResult { done, replayed });
+        }
         let done =
             self.client.decode(&call, &answer, |answer| write_wire::done(operation, answer))?;
         Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
@@ -214,6 +221,15 @@ impl Requester<'_> {
         result
     }
 
+    /// The request for one key.
+    fn call_for_one(&self, single: Single, safety: RetrySafety) -> Result<Call, Error> {
+        let call = self.call(Method::GET, String::new(), safety);
+        if self.client.shared.protocol == Protocol::Auto && single.suits_pipe(safety) {
+            return Ok(Call { single: Some(single), ..call });
+        }
+        http_form(call, &single)
+    }
+
     /// The request of a batch or a listing.
     fn call_for_many(&self, method: Method, target: String, safety: RetrySafety) -> Call {
         let call = Call { has_many_keys: true, ..self.call(method, target, safety) };
@@ -244,6 +260,23 @@ impl Requester<'_> {
         }
         call
     }
+}
+
+/// Completes a call for one key as a request of HTTP.
+pub(crate) fn http_form(mut call: Call, single: &Single) -> Result<Call, Error> {
+    let Single { operation, identity, consistency } = single;
+    if let (Operation::Get { key }, RetrySafety::Read) = (operation, call.safety) {
+        call.target = wire::key_target("/v1/kv/", key);
+        if *consistency == Consistency::Stale {
+            call.target.push_str("?consistency=stale");
+        }
+        return Ok(call);
+    }
+    (call.method, call.target) = write_wire::request_line(operation)?;
+    call.body = operation.value().cloned().unwrap_or_default();
+    write_wire::add_condition(&mut call, operation.condition())?;
+    write_wire::add_identity(&mut call, identity)?;
+    Ok(call)
 }
 
 /// Decodes a page, and the bound of its age if it is stale.

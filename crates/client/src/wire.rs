@@ -263,6 +263,7 @@ mod tests {
     fn an_answer_of_another_program_is_still_a_failure_with_an_outcome() {
         let answer = |status: u16, body: &'static str| Answer {
             rest: None,
+            piped: None,
             status: StatusCode::from_u16(status).unwrap(),
             headers: http::HeaderMap::new(),
             body: Bytes::from_static(body.as_bytes()),

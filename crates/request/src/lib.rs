@@ -17,6 +17,7 @@ mod follow;
 mod history;
 mod messages;
 mod operation;
+pub mod pipe;
 mod range;
 mod refusal;
 mod released;

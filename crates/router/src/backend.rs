@@ -293,6 +293,10 @@ impl Serving for RouterBackend {
         self.worker().figures().requests.observe(observation);
     }
 
+    fn observe_piped(&self, requests: usize) {
+        self.worker().figures().requests.observe_piped(requests);
+    }
+
     fn own_name(&self) -> String {
         "router".to_owned()
     }

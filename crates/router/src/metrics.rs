@@ -41,6 +41,7 @@ struct NodeFigures {
     is_failing: bool,
     requests: u64,
     failures: u64,
+    piped: u64,
 }
 
 impl RouterMetrics {
@@ -76,6 +77,7 @@ impl RouterMetrics {
             figures.is_failing |= !node.is_healthy;
             figures.requests += node.requests;
             figures.failures += node.failures;
+            figures.piped += node.piped;
         }
     }
 
@@ -118,6 +120,9 @@ impl RouterMetrics {
         self.by_node(encoder, name, help, |node| ConstGauge::new(u64::from(!node.is_failing)))?;
         let (name, help) = ("ringfort_router_node_requests", "Attempts sent to a node");
         self.by_node(encoder, name, help, |node| ConstCounter::new(node.requests))?;
+        let (name, help) =
+            ("ringfort_router_node_piped", "Attempts that a node answered in a pipe");
+        self.by_node(encoder, name, help, |node| ConstCounter::new(node.piped))?;
         let (name, help) = ("ringfort_router_node_failures", "Attempts that a node failed");
         self.by_node(encoder, name, help, |node| ConstCounter::new(node.failures))
     }

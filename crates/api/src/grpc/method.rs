@@ -1,7 +1,7 @@
 //! The methods: their paths, their permissions and the size of their messages.
 
 use ringfort_auth::Verb;
-use ringfort_request::{Code, Limits, Refusal};
+use ringfort_request::{Code, Limits, Refusal, pipe};
 use ringfort_types::limits::KEY_BYTES_MAX;
 
 use crate::OperationKind;
@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 26] = [
+pub const METHODS: [MethodInfo; 27] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -31,6 +31,7 @@ pub const METHODS: [MethodInfo; 26] = [
     row("/ringfort.v1.KV/Count", Keys, Method::Count),
     row("/ringfort.v1.KV/DeleteRange", Keys, Method::DeleteRange),
     row("/ringfort.v1.KV/OpenSession", Identity, Method::OpenSession),
+    row(pipe::PATH, Keys, Method::Pipe),
     row("/ringfort.v1.Cluster/GetStatus", FOR_CLUSTER, Method::GetStatus),
     row("/ringfort.v1.Cluster/ListNodes", Identity, Method::ListNodes),
     row("/ringfort.v1.Cluster/ListShards", Identity, Method::ListShards),
@@ -80,6 +81,7 @@ pub(super) enum Method {
     Count,
     DeleteRange,
     OpenSession,
+    Pipe,
     GetStatus,
     ListNodes,
     ListShards,
@@ -124,6 +126,7 @@ impl Method {
             | Self::Batch
             | Self::Txn
             | Self::OpenSession
+            | Self::Pipe
             | Self::DrainNode
             | Self::CancelDrain
             | Self::RemoveNode
@@ -148,7 +151,7 @@ impl Method {
     }
 
     pub(super) fn is_streaming(self) -> bool {
-        matches!(self, Self::Scan | Self::Watch | Self::WatchHealth | Self::Reflect)
+        matches!(self, Self::Scan | Self::Watch | Self::Pipe | Self::WatchHealth | Self::Reflect)
     }
 
     /// Whether its request needs admission. The others are small, and bounded by their number.
@@ -165,6 +168,7 @@ impl Method {
             ),
             Self::Batch | Self::Txn => (limits.request_bytes_max, "limits.max_request_bytes"),
             Self::CheckHealth | Self::WatchHealth => (PUBLIC_BYTES_MAX, "fixed"),
+            Self::Pipe => (pipe::MESSAGE_BYTES_MAX, "fixed"),
             Self::List => (FIELDS_BYTES_MAX + KEY_BYTES_MAX, "fixed"),
             _ => (FIELDS_BYTES_MAX, "fixed"),
         };
@@ -186,11 +190,5 @@ pub(super) fn services() -> Vec<&'static str> {
 
 /// The refusal of a path that names no method.
 pub(super) fn unknown(path: &str) -> Refusal {
-    let detail = match path {
-        "/ringfort.v1.KV/Pipe" => {
-            format!("{path} is reserved for a later version")
-        }
-        _ => format!("this listener has no method {path:.100}"),
-    };
-    Refusal::new(Code::RouteNotFound, detail)
+    Refusal::new(Code::RouteNotFound, format!("this listener has no method {path:.100}"))
 }

@@ -37,6 +37,7 @@ mod kv;
 mod metadata;
 mod method;
 mod pages;
+mod pipe;
 mod reflection;
 mod scan;
 mod serve;

@@ -194,6 +194,9 @@ impl<B: Backend> Arrival<B> {
             Method::Count => Box::pin(pages::count(call)).await,
             Method::DeleteRange => Box::pin(pages::delete_range(call)).await,
             Method::OpenSession => kv::open_session(call).await,
+            Method::Pipe => {
+                Box::pin(super::pipe::serve(call, &self.api, &self.link, &self.parts)).await
+            }
             Method::GetStatus => cluster::get_status(call).await,
             Method::ListNodes => cluster::list_nodes(call).await,
             Method::ListShards => cluster::list_shards(call).await,

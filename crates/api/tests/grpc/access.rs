@@ -15,7 +15,7 @@ use crate::client::{House, run};
 use crate::fake::Mood;
 
 /// An API with the user `app`, and a client with its password.
-async fn secured() -> (House, Stub) {
+pub(super) async fn secured() -> (House, Stub) {
     let house = House::new();
     grant(&house, json!([])).await;
     assert_eq!(manage(&house, "POST", "enable", r#"{"password":"r"}"#).await.status, 200);
@@ -28,12 +28,12 @@ async fn secured() -> (House, Stub) {
     (house, stub)
 }
 
-async fn grant(house: &House, grants: Value) {
+pub(super) async fn grant(house: &House, grants: Value) {
     let role = json!({ "grants": grants }).to_string();
     assert_eq!(manage(house, "PUT", "roles/app", &role).await.status, 200);
 }
 
-fn reading(prefixes: &[&str]) -> Value {
+pub(super) fn reading(prefixes: &[&str]) -> Value {
     prefixes.iter().map(|prefix| json!({"prefix": prefix, "allow": ["read"]})).collect()
 }
 
@@ -56,6 +56,18 @@ async fn try_method(stub: &Stub, path: &str) -> Code {
             let settings = Some(v1::Settings { moves_max: Some(1), ..Default::default() });
             stub.stream(path, v1::UpdateSettingsRequest { settings, dry_run: false }).await
         }
+        "Pipe" => {
+            let requests = vec![super::pipe::request(1, put_op("a", None))];
+            return match stub
+                .call::<v1::PipeResponses>("KV/Pipe", v1::PipeRequests { requests })
+                .await
+            {
+                Ok(answer) => {
+                    answer.responses[0].result.clone().unwrap().status.unwrap().code.into()
+                }
+                Err(status) => status.code(),
+            };
+        }
         "ServerReflectionInfo" => stub.stream(path, super::reflection::list_services()).await,
         // The first field is a key, a prefix or a node.
         _ => stub.stream(path, "a".to_owned()).await,
@@ -77,7 +89,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 21),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 22),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

@@ -5,6 +5,7 @@ mod client;
 mod kv;
 mod lifecycle;
 mod malformed;
+mod pipe;
 mod raw;
 mod reflection;
 mod scan;

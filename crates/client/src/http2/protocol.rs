@@ -9,12 +9,12 @@ use crate::call::Call;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Protocol {
-    /// HTTP/2 for batches and listings. HTTP/1.1, which costs less for each call, for everything else.
+    /// A pipe of gRPC for concurrent calls on single keys with small values, HTTP/2 for batches and listings, and HTTP/1.1 for the rest.
     #[default]
     Auto,
     /// Only HTTP/1.1: a connection for each call that is under way.
     Http1,
-    /// HTTP/2 for all calls. Many concurrent calls need fewer connections.
+    /// HTTP/2 for all calls, each as a request of its own.
     PreferHttp2,
 }
 

@@ -1,5 +1,6 @@
 //! The health of the nodes and the map, for readiness checks and metrics.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringfort_types::ShardId;
@@ -46,6 +47,8 @@ pub struct NodeHealth {
     pub requests: u64,
     /// How many of them got no response, or `unavailable`.
     pub failures: u64,
+    /// How many of them were answered in a pipe. It stays 0 if the node, or a proxy before it, has none.
+    pub piped: u64,
 }
 
 impl Health {
@@ -70,6 +73,7 @@ impl Routing {
                 is_breaker_open: status.breaker.is_open(),
                 requests: status.requests,
                 failures: status.failures,
+                piped: node.pool.pipes.answered.load(Ordering::Relaxed),
             }
         });
         let leaders = (0..map.shards).filter_map(|shard| map.leader(ShardId(shard)));

@@ -7,7 +7,7 @@ use prometheus_client::registry::Unit;
 use ringfort_api::{Observation, OperationKind};
 use ringfort_types::Outcome;
 
-use super::encoding::Encoded;
+use super::encoding::{Encoded, counter};
 use super::histogram::Latencies;
 
 /// How a request ended, as a label. `rejected`: the request was wrong; `failed`: the server could not execute it.
@@ -29,6 +29,8 @@ pub struct RequestMetrics {
     latencies: [[Latencies; ENDINGS.len()]; OperationKind::ALL.len()],
     /// Few statuses occur, so a short list finds them fastest.
     statuses: [Vec<(u16, u64)>; OperationKind::ALL.len()],
+    pipe_messages: u64,
+    pipe_requests: u64,
 }
 
 impl RequestMetrics {
@@ -40,6 +42,12 @@ impl RequestMetrics {
         self.count(kind, observation.status, 1);
     }
 
+    /// Counts a message of a pipe with so many requests.
+    pub fn observe_piped(&mut self, requests: usize) {
+        self.pipe_messages += 1;
+        self.pipe_requests += requests as u64;
+    }
+
     fn count(&mut self, kind: usize, status: u16, count: u64) {
         match self.statuses[kind].iter_mut().find(|(known, _)| *known == status) {
             Some((_, counted)) => *counted += count,
@@ -49,6 +57,8 @@ impl RequestMetrics {
 
     /// Adds those of another worker.
     pub fn add(&mut self, other: &Self) {
+        self.pipe_messages += other.pipe_messages;
+        self.pipe_requests += other.pipe_requests;
         for (kind, endings) in other.latencies.iter().enumerate() {
             for (mine, others) in self.latencies[kind].iter_mut().zip(endings) {
                 mine.add(others);
@@ -61,6 +71,18 @@ impl RequestMetrics {
 
     /// Writes counts and durations.
     pub fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        counter(
+            encoder,
+            "ringfort_pipe_messages",
+            "Messages received in pipes",
+            self.pipe_messages,
+        )?;
+        counter(
+            encoder,
+            "ringfort_pipe_requests",
+            "Requests received in pipes",
+            self.pipe_requests,
+        )?;
         let help = "Requests answered, by operation and status";
         let mut metric =
             encoder.encode_descriptor("ringfort_requests", help, None, MetricType::Counter)?;

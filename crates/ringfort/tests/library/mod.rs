@@ -2,6 +2,7 @@
 
 mod counters;
 mod nginx;
+mod pipes;
 mod streams;
 
 use std::error::Error;

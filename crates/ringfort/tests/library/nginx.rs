@@ -15,7 +15,7 @@ use ringfort_testkit::{Process, Router, Server, ServerOptions, free_ports, wait_
 use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{Key, Version};
 
-use super::{TIMEOUT, streams};
+use super::{TIMEOUT, pipes, streams};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
@@ -33,7 +33,7 @@ struct Proxied {
 }
 
 impl Proxied {
-    /// Starts both, with these additions to nginx's `listen` and `location`. `None`: there is no nginx.
+    /// Starts both, with these additions to nginx's `listen` and `location`, where `NODE` is the port. `None`: there is no nginx.
     fn start(listen: &str, location: &str) -> Result<Option<Self>> {
         let is_installed = |program: &&str| Command::new(program).arg("-v").output().is_ok();
         let Some(program) = ["nginx", "/usr/sbin/nginx"].into_iter().find(is_installed) else {
@@ -48,6 +48,7 @@ impl Proxied {
             (options.set("cluster.shards", "2").start()?, authority.sign_server()?);
         let (cert, key, node_port) =
             (certificate.cert.display(), certificate.key.display(), node.port());
+        let location = location.replace("NODE", &node_port.to_string());
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|kind| format!("{kind}_temp_path nginx-{kind};"))
             .concat();
@@ -159,6 +160,25 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
         let statuses: BTreeSet<_> =
             calls.iter().filter_map(|call| call.split(' ').nth(3)).collect();
         assert_eq!(statuses, ["200"].into(), "{listen} {location}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn concurrent_calls_take_a_pipe_only_if_nginx_passes_grpc() -> Result {
+    let grpc = "location /ringfort.v1.KV/ { grpc_pass 127.0.0.1:NODE; }";
+    for (listen, location) in [("", ""), ("ssl", ""), ("ssl http2", ""), ("ssl http2", grpc)] {
+        let Some(proxied) = Proxied::start(listen, location)? else { return Ok(()) };
+        let tls = Tls::from_files(Some(&proxied.certificate.ca), None)?;
+        let builder = Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT);
+        let client = std::sync::Arc::new(
+            builder.security(Security::default().with_tls(tls)).sessions(false).build()?,
+        );
+        pipes::count_concurrently(&client).await?;
+        match location {
+            "" => assert_eq!(pipes::piped(&client), 0, "{listen}"),
+            _ => pipes::open_pipe(&client).await?,
+        }
     }
     Ok(())
 }

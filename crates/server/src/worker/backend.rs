@@ -274,6 +274,10 @@ impl Serving for NodeBackend {
         self.host.requests.borrow_mut().observe(observation);
     }
 
+    fn observe_piped(&self, requests: usize) {
+        self.host.requests.borrow_mut().observe_piped(requests);
+    }
+
     fn own_name(&self) -> String {
         self.host.shared.info.node_id.to_string()
     }

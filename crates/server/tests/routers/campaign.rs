@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use ringfort_check::{Report, Verdict, check, write_history};
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
-use ringfort_testkit::{Cluster, Leaders, Random, Router, binary, seed_from_environment};
+use ringfort_testkit::{
+    Cluster, Leaders, Random, Router, binary, seed_from_environment, wait_until,
+};
 
 use crate::cluster::sessions;
 
@@ -78,6 +80,12 @@ impl Campaign {
     fn make_faults(&mut self, during: Duration) -> Result<u64> {
         let (begun, mut rounds) = (Instant::now(), 0);
         self.await_writes()?;
+        let is_piped = |line: &str| {
+            line.starts_with("ringfort_router_node_piped_total") && !line.ends_with(" 0")
+        };
+        wait_until("pipes from the routers to the nodes", PROGRESS_DEADLINE, || {
+            Ok(self.routers[0].client().get("/metrics")?.text().lines().any(is_piped).then_some(()))
+        })?;
         while rounds == 0 || begun.elapsed() < during {
             for (name, fault) in FAULTS {
                 fault(self).and_then(|()| self.await_writes()).context(name)?;

@@ -310,6 +310,60 @@ pub struct AppendResponse {
     #[prost(bool, tag = "2")]
     pub replayed: bool,
 }
+/// At most 1,000 requests and 256 KiB. A message without a request is answered by a message, which may be empty too.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PipeRequests {
+    #[prost(message, repeated, tag = "1")]
+    pub requests: ::prost::alloc::vec::Vec<PipeRequest>,
+}
+/// Requests of a pipe are concurrent, also those for the same key. A value above 64 KiB is refused with the code `too_large`, in a write and
+/// in the answer to a read. Use the other methods for it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PipeRequest {
+    /// Any number. The response repeats it.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub op: ::core::option::Option<Operation>,
+    /// From when the server reads the request, at most 60,000. 0: 5,000.
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+    /// Only for a get.
+    #[prost(enumeration = "Consistency", tag = "4")]
+    pub consistency: i32,
+    /// This and the following three fields are as in PutRequest, and only for a write.
+    #[prost(string, tag = "5")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub session: u64,
+    #[prost(uint64, tag = "7")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "8")]
+    pub lowest_open: u64,
+    /// Replaces the metadata `authorization` of the pipe for this request.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub authorization: ::prost::bytes::Bytes,
+    /// W3C Trace Context.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub traceparent: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "11")]
+    pub tracestate: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PipeResponses {
+    #[prost(message, repeated, tag = "1")]
+    pub responses: ::prost::alloc::vec::Vec<PipeResponse>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PipeResponse {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub result: ::core::option::Option<OperationResult>,
+    /// Of a refused request: its name in the server's log.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnRequest {
     /// They see the state before the operations.

@@ -116,7 +116,7 @@ impl Heads {
             bytes = match self.place {
                 Place::Done => return,
                 Place::Body(left) | Place::ChunkData(left) => self.skip(left, bytes),
-                Place::Rest => match bytes.iter().position(|byte| *byte == b'\n') {
+                Place::Rest => match memchr::memchr(b'\n', bytes) {
                     Some(end) => {
                         self.place = Place::FieldStart;
                         &bytes[end + 1..]
@@ -137,9 +137,8 @@ impl Heads {
     /// Goes over the bytes of a target, or of a name as far as it is the one that is looked for, and says how many they are.
     fn skip_run(&mut self, bytes: &[u8]) -> usize {
         match &mut self.place {
-            Place::Target => {
-                bytes.iter().take_while(|byte| !matches!(byte, b' ' | b'#' | b'\n')).count()
-            }
+            Place::Target => memchr::memchr3(b' ', b'#', b'\n', bytes).unwrap_or(bytes.len()),
+            Place::Method => bytes.iter().take_while(|byte| byte.is_ascii_uppercase()).count(),
             Place::FieldName(name, at) => {
                 let pairs = name[*at..].iter().zip(bytes);
                 let same = pairs.take_while(|(known, byte)| byte.eq_ignore_ascii_case(known));

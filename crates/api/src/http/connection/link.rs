@@ -30,6 +30,8 @@ pub(crate) struct Link {
     pub(crate) carries_stream: Cell<bool>,
     /// The open requests that are watches. They end only with the connection.
     pub(crate) watches: Cell<u32>,
+    /// The open requests that are pipes.
+    pub(crate) pipes: Cell<u32>,
     /// Over HTTP/1, the watch has changes in memory until its client has taken what is being sent.
     pub(crate) holds_changes: Cell<bool>,
     /// Bytes were read since the last head was complete (over HTTP/1: of the next head).

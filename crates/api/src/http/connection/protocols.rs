@@ -20,6 +20,8 @@ const CANCELLED_MAX: usize = 4 * STREAMS_MAX as usize;
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// The same for a whole HTTP/2 connection: what a connection can hold of bodies that were not yet admitted.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
+/// The largest frame of HTTP/2. A usual message of a pipe fits into one, and so is not copied.
+const FRAME_BYTES_MAX: u32 = 96 << 10;
 /// How often a silent HTTP/2 client is asked for a sign of life.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -42,6 +44,7 @@ impl Protocols {
             .keep_alive_interval(PING_INTERVAL)
             .max_concurrent_streams(STREAMS_MAX)
             .max_pending_accept_reset_streams(CANCELLED_MAX)
+            .max_frame_size(FRAME_BYTES_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_header_list_size(HEAD_BYTES_MAX);

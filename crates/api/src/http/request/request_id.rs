@@ -21,16 +21,25 @@ impl RequestIds {
 
     /// The next id, as a number and as a header.
     pub(crate) fn next(&self) -> (u64, HeaderValue) {
-        let number = self.next.get();
-        self.next.set(number.wrapping_add(STEP));
-        let mut digits = [0; 16];
-        for (digit, byte) in digits.chunks_exact_mut(2).zip(number.to_be_bytes()) {
-            let hex = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
-            digit.copy_from_slice(&[hex(byte >> 4), hex(byte & 0xf)]);
-        }
-        // Hexadecimal digits are visible ASCII.
-        (number, HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static("")))
+        let number = self.next_number();
+        (number, header_of(number))
     }
+
+    /// The next id.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next.replace(self.next.get().wrapping_add(STEP))
+    }
+}
+
+/// An id as a header.
+pub(crate) fn header_of(number: u64) -> HeaderValue {
+    let mut digits = [0; 16];
+    for (digit, byte) in digits.chunks_exact_mut(2).zip(number.to_be_bytes()) {
+        let hex = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+        digit.copy_from_slice(&[hex(byte >> 4), hex(byte & 0xf)]);
+    }
+    // Hexadecimal digits are visible ASCII.
+    HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 #[cfg(test)]

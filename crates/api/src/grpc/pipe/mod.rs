@@ -1,0 +1,120 @@
+//! `Pipe`: many requests for single keys on one stream (RFD 31).
+//!
+//! ```text
+//!   inbox ─► read ─► a task for each request ─► answers ─► write ─► outbox
+//!              └── waits while too much is open or unsent ──┘
+//! ```
+//!
+//! # Invariants
+//!
+//! - Requests have tasks of their own, so a client that does not read holds nothing of the backend.
+//! - A request is checked, admitted, counted and recorded like a call of its own. It shares no memory with its message.
+//! - If the pipe ends with a status of its own, each request that was begun has been answered. No other is ever executed.
+
+mod answers;
+mod request;
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key};
+use ringfort_request::pipe::MESSAGE_REQUESTS_MAX;
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Outcome;
+
+use super::call::Call;
+use super::fields::invalid;
+use super::inbox::Inbox;
+use super::v1;
+use crate::http::connection::link::{Link, OpenRequest, closing};
+use crate::{Backend, HttpApi};
+use answers::Answers;
+
+/// The most pipes of one connection. What each holds without admission is small, and so bounded by their number.
+const PIPES_MAX: u32 = 8;
+
+/// What the requests of a pipe share.
+struct Pipe<B: Backend> {
+    api: Rc<HttpApi<B>>,
+    link: Rc<Link>,
+    /// For requests without credentials of their own.
+    authorization: Option<Bytes>,
+    answers: Answers<B::Admission>,
+}
+
+pub(super) async fn serve<B: Backend>(
+    call: &mut Call<'_, B>,
+    api: &Rc<HttpApi<B>>,
+    link: &Rc<Link>,
+    parts: &Parts,
+) -> Result<(), Refusal> {
+    if link.pipes.get() >= PIPES_MAX {
+        let detail = format!("this connection has {PIPES_MAX} pipes, as many as it may");
+        return Err(Refusal::not_applied(Code::Overloaded, detail));
+    }
+    let _open = OpenRequest::among(&link.pipes);
+    call.hand_over().await?;
+    let authorization = parts.headers.get(AUTHORIZATION);
+    let pipe = Rc::new(Pipe {
+        api: Rc::clone(api),
+        link: Rc::clone(link),
+        authorization: authorization.map(|header| Bytes::copy_from_slice(header.as_bytes())),
+        answers: Answers::default(),
+    });
+    call.outbox.open();
+    let read = async {
+        let end = tokio::select! {
+            biased;
+            () = link.until_closing() => Err(closing()),
+            end = read(&pipe, &mut call.inbox) => end,
+        };
+        pipe.answers.close();
+        end.map_err(|refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal })
+    };
+    let write = async {
+        while let Some((message, reservations)) = pipe.answers.next().await {
+            call.outbox.send(message, Some(reservations)).await;
+        }
+    };
+    tokio::join!(read, write).0
+}
+
+/// Begins the requests of each message, until the client has sent its last one.
+async fn read<B: Backend>(pipe: &Rc<Pipe<B>>, inbox: &mut Inbox<'_, B>) -> Result<(), Refusal> {
+    let (backend, mut expected) = (&*pipe.api.backend, 0);
+    loop {
+        pipe.answers.room().await;
+        let Some(message) = inbox.next().await? else { return Ok(()) };
+        if pipe.link.ends.get() {
+            return Err(closing());
+        }
+        let mut parsed = v1::PipeRequests { requests: Vec::with_capacity(expected) };
+        parse(&message, &mut parsed)?;
+        let (requests, arrived) = (parsed.requests, backend.now());
+        expected = requests.len();
+        backend.observe_piped(requests.len());
+        pipe.answers.expect(requests.len());
+        for request in requests {
+            // The runtime would copy a future without a box several times.
+            tokio::task::spawn_local(Box::pin(request::serve(Rc::clone(pipe), request, arrived)));
+        }
+    }
+}
+
+/// Decodes a message field by field, because an empty request takes a hundred times its two bytes.
+fn parse(mut message: &[u8], parsed: &mut v1::PipeRequests) -> Result<(), Refusal> {
+    while !message.is_empty() {
+        let field = decode_key(&mut message).and_then(|(tag, kind)| {
+            parsed.merge_field(tag, kind, &mut message, DecodeContext::default())
+        });
+        field.map_err(|error| invalid(format!("the message is malformed: {error}")))?;
+        if parsed.requests.len() > MESSAGE_REQUESTS_MAX {
+            let detail = format!("the message has more than {MESSAGE_REQUESTS_MAX} requests");
+            return Err(Refusal::new(Code::TooLarge, detail));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,10 @@
+//! The limits of a pipe, which its two ends share.
+
+/// The path of the gRPC method.
+pub const PATH: &str = "/ringfort.v1.KV/Pipe";
+/// The most requests in one message.
+pub const MESSAGE_REQUESTS_MAX: usize = 1000;
+/// The largest message with requests.
+pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
+/// The largest value, in both directions. Everything behind a value waits for it.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;

@@ -41,9 +41,11 @@ cargo xtask COMMAND
   perf [--seconds S]       measure the CPU time of a put on a single node
   perf --cluster [--seconds S] [-o table|json]
                            measure the CPU time of a put on the leader and each follower
-  compare [--rounds N] [--seconds S] [--quick] [-o table|json]
-                           compare a single node with etcd and Redis, and measure its restart with
-                           1,000,000 records; --quick: one short round, 100,000 records
+  instructions             count the instructions, allocations, copies and system calls of a node
+                           for each operation, under Valgrind
+  compare [--rounds N] [--seconds S] [--quick]
+                           compare one node and three with etcd and with Valkey or Redis, and write
+                           the result to docs/reference/benchmarks.md; --quick: one round that only prints
   compare-cluster [--parts speed,equal-load,syncs,idle,catch-up] [--rounds N] [--seconds S]
           [--missed-writes N] [-o table|json]
                            compare three nodes with three etcd members: see docs/reference/benchmarks.md
@@ -60,7 +62,7 @@ cargo xtask COMMAND
                            compare a router with haproxy, and offer it twice its sustainable rate
                            over N connections for 4 x S seconds
   restart [--records N] [-o table|json]
-                           only the restart part of `compare`
+                           measure the restart of a node with 1,000,000 records
   failover [--kills N] [--rounds N] [--interval-ms N] [-o table|json]
                            measure how long writes fail after kill -9 of the node that leads the
                            most shards, compared with three etcd members
@@ -89,6 +91,7 @@ fn main() -> ExitCode {
         "upgrade-test" => lab::upgrade_test(&root, rest),
         "peers" => lab::peers(rest),
         "perf" => lab::perf(&root, rest),
+        "instructions" => lab::instructions(&root, rest),
         "compare" => lab::compare(&root, rest),
         "compare-cluster" => lab::compare_cluster(&root, rest),
         "compare-builds" => lab::compare_builds(&root, rest),

@@ -1,6 +1,7 @@
 //! Benchmarks, slow tests and releases on this machine. They start servers, load them over loopback, and always stop them again.
 
 mod builds;
+mod chart;
 mod cluster;
 mod compare;
 mod deploy;
@@ -9,8 +10,10 @@ mod earlier;
 mod engines;
 mod failover;
 mod http;
+mod instructions;
 mod load;
 mod options;
+mod page;
 mod peers;
 mod perf;
 mod process;
@@ -30,6 +33,7 @@ pub(crate) use deploy::{chart, chart_test, deploy_test, package_test, release};
 pub(crate) use dist::dist;
 pub(crate) use engines::engines;
 pub(crate) use failover::failover;
+pub(crate) use instructions::instructions;
 pub(crate) use peers::peers;
 pub(crate) use perf::perf;
 pub(crate) use restart::restart;

@@ -11,7 +11,8 @@ use super::process::run;
 use super::servers::is_installed;
 
 /// Each program with its package, its purpose, and the service that Debian starts after the installation.
-const PEERS: [(&str, &str, &str, Option<&str>); 3] = [
+const PEERS: [(&str, &str, &str, Option<&str>); 4] = [
+    ("valgrind", "valgrind", "counts instructions", None),
     ("etcd", "etcd-server", "compared with", Some("etcd")),
     ("redis-server", "redis-server", "compared with", Some("redis-server")),
     ("perf", "linux-perf", "samples for the CPU table", None),

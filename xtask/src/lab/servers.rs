@@ -26,8 +26,6 @@ pub(super) enum System {
 }
 
 impl System {
-    pub(super) const ALL: [Self; 3] = [Self::Ringfort, Self::Etcd, Self::Redis];
-
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Ringfort => "ringfort",
@@ -124,7 +122,7 @@ impl Server {
     }
 }
 
-fn ringfort(executable: &Path, data: &Path, client: u16, peer: u16) -> Command {
+pub(super) fn ringfort(executable: &Path, data: &Path, client: u16, peer: u16) -> Command {
     let mut command = Command::new(executable);
     command.arg("server");
     for (key, value) in [
@@ -154,9 +152,14 @@ fn etcd(data: &Path, client: u16, peer: u16) -> Command {
     command
 }
 
-/// The command of Debian's Redis, which syncs each write before it responds.
+/// Valkey if it is installed, otherwise Redis. Their programs begin with this name.
+pub(super) fn redis_family() -> &'static str {
+    if is_installed("valkey-server") { "valkey" } else { "redis" }
+}
+
+/// The command of Valkey or Redis, which syncs each write before it responds.
 fn redis(data: &Path, client: u16) -> Command {
-    let mut command = Command::new("redis-server");
+    let mut command = Command::new(format!("{}-server", redis_family()));
     command.args(["--bind", "127.0.0.1", "--port"]).arg(client.to_string());
     command.args(["--appendonly", "yes", "--appendfsync", "always"]);
     command.args(["--save", "", "--dir"]).arg(data);

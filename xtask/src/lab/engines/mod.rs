@@ -3,10 +3,9 @@
 //! The engines run one after the other in each round, always with an empty directory. The medians over all rounds are printed. A
 //! complete run also replaces the tables and the chart in `docs/reference/benchmarks.md`.
 
-mod chart;
 mod copy;
 mod measure;
-mod page;
+
 mod report;
 
 use std::collections::BTreeMap;
@@ -80,7 +79,8 @@ pub(crate) fn engines(root: &Path, arguments: &[String]) -> anyhow::Result<ExitC
         Output::Json => println!("{:#}", report.json(rounds, seconds)),
     }
     if !quick {
-        page::write(root, &report)?;
+        let title = "Operations per second by storage engine, longer is better";
+        super::page::write(root, "engines", title, &report.panels(), &report.markdown())?;
     }
     Ok(ExitCode::SUCCESS)
 }

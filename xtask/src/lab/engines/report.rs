@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::chart::{Bar, Group, Panel};
 use super::measure::{CACHE_MIB, Measured, Work};
 use super::{Engine, Rounds};
+use crate::lab::chart::{Bar, Group, Panel, thousands};
 use crate::lab::load::{known, median};
 
 /// A figure of an engine, and how it is written.
@@ -163,19 +163,6 @@ fn seconds(seconds: f64) -> String {
     format!("{seconds:.1} s")
 }
 
-/// Rounds a number, and separates its thousands.
-pub(super) fn thousands(number: f64) -> String {
-    let digits = format!("{number:.0}");
-    let mut text = String::new();
-    for (position, digit) in digits.chars().enumerate() {
-        if position > 0 && (digits.len() - position).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -221,11 +208,5 @@ mod tests {
         );
         assert_eq!(panels[0].groups.len(), Work::ALL.len());
         assert_eq!(panels[0].groups[0].bars.len(), 1, "engines without results have no bars");
-    }
-
-    #[test]
-    fn thousands_are_separated() {
-        let texts = [0.4, 999.0, 1000.0, 1_234_567.8].map(thousands);
-        assert_eq!(texts, ["0", "999", "1,000", "1,234,568"]);
     }
 }

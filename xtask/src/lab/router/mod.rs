@@ -2,7 +2,7 @@
 
 mod cost;
 mod overload;
-mod setup;
+pub(super) mod setup;
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -34,10 +34,10 @@ pub(super) fn puts(until: Until, rate: Option<f64>) -> Load {
 }
 
 /// A router or haproxy.
-pub(super) struct Proxy {
+pub(in crate::lab) struct Proxy {
     pub(super) process: Guarded,
     /// Measures the CPU time of the proxy alone.
-    pub(super) target: Target,
+    pub(in crate::lab) target: Target,
 }
 
 impl Proxy {
@@ -50,15 +50,15 @@ impl Proxy {
 }
 
 /// The running processes.
-pub(super) struct Setup {
+pub(in crate::lab) struct Setup {
     pub(super) executable: PathBuf,
-    pub(super) router: Proxy,
-    pub(super) cluster: Cluster,
+    pub(in crate::lab) router: Proxy,
+    pub(in crate::lab) cluster: Cluster,
     directory: LabDirectory,
 }
 
 impl Setup {
-    pub(super) fn start(executable: PathBuf, target: &Path) -> anyhow::Result<Self> {
+    pub(in crate::lab) fn start(executable: PathBuf, target: &Path) -> anyhow::Result<Self> {
         // The load generator inherits the limit, and needs a file for each connection.
         let maximum = getrlimit(Resource::Nofile).maximum;
         setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;

@@ -11,8 +11,6 @@
 
 use std::fmt::Write as _;
 
-use super::report::thousands;
-
 /// A bar.
 #[derive(Clone, Debug)]
 pub(super) struct Bar {
@@ -37,7 +35,7 @@ pub(super) struct Panel {
 // All lengths are in pixels.
 const MARGIN: f64 = 16.0;
 const TITLE_WIDTH: f64 = 130.0;
-const NAME_WIDTH: f64 = 62.0;
+const NAME_WIDTH: f64 = 100.0;
 const BAR_WIDTH_MAX: f64 = 210.0;
 const VALUE_WIDTH: f64 = 70.0;
 const PANEL_WIDTH: f64 = BAR_WIDTH_MAX + VALUE_WIDTH;
@@ -54,6 +52,7 @@ const STYLE: &str = "\
     .bar0 { fill: #3b76c4 }
     .bar1 { fill: #d9822b }
     .bar2 { fill: #7a8794 }
+    .bar3 { fill: #3f9b6b }
     @media (prefers-color-scheme: dark) {
       text { fill: #e6edf3 }
       .name { fill: #9aa4af }
@@ -61,6 +60,7 @@ const STYLE: &str = "\
       .bar0 { fill: #5b95e0 }
       .bar1 { fill: #e39a4d }
       .bar2 { fill: #8b98a5 }
+      .bar3 { fill: #57b584 }
     }
 ";
 
@@ -135,6 +135,19 @@ fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
+/// Rounds a number, and separates its thousands.
+pub(super) fn thousands(number: f64) -> String {
+    let digits = format!("{number:.0}");
+    let mut text = String::new();
+    for (position, digit) in digits.chars().enumerate() {
+        if position > 0 && (digits.len() - position).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -168,5 +181,11 @@ mod tests {
         let svg = draw("", &[panel("left", &[10.0]), panel("right", &[10.0, 10.0, 0.0])]);
         assert_eq!(widths(&svg), ["210.0", "210.0", "210.0", "1.0"]);
         assert!(draw("", &[]).ends_with("</svg>\n"));
+    }
+
+    #[test]
+    fn thousands_are_separated() {
+        let texts = [0.4, 999.0, 1000.0, 1_234_567.8].map(thousands);
+        assert_eq!(texts, ["0", "999", "1,000", "1,234,568"]);
     }
 }

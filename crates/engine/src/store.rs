@@ -537,6 +537,11 @@ pub trait StorageEngine: Send {
         0
     }
 
+    /// Number of those that have not ended.
+    fn reads_under_way(&self) -> u64 {
+        0
+    }
+
     /// Returns the space of a store's deleted and replaced records to the disk, as soon as they are
     /// flushed. Nothing is to do for an engine whose flushes write whole stores.
     fn reclaim(&mut self, _group: GroupId) {}

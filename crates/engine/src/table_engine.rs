@@ -500,6 +500,10 @@ impl StorageEngine for TableEngine {
         self.loads.begun()
     }
 
+    fn reads_under_way(&self) -> u64 {
+        self.loads.begun() - self.loads.ended()
+    }
+
     fn reclaim(&mut self, group: GroupId) {
         self.compact_all_when_flushed(group);
     }

@@ -245,6 +245,18 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.reads_begun()
     }
 
+    fn reads_under_way(&self) -> u64 {
+        self.engine.reads_under_way()
+    }
+
+    fn first_keys(
+        &self,
+        groups: &mut dyn Iterator<Item = GroupId>,
+        range: Range<'_>,
+    ) -> Option<Vec<(&[u8], usize)>> {
+        self.engine.first_keys(groups, range)
+    }
+
     fn reclaim(&mut self, group: GroupId) {
         self.engine.reclaim(group);
     }

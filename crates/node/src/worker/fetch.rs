@@ -27,6 +27,9 @@ use crate::pending::Kind;
 /// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
 const FETCHES_MAX: u32 = 8;
 
+/// With so many reads under way, puts without a condition wait too. Only the requests that wait here limit the reads.
+const BLIND_READS_MAX: u64 = 1024;
+
 struct Waiting<W> {
     context: Context,
     request: Request,
@@ -134,7 +137,8 @@ impl<W> Worker<W> {
                     .get(*group)
                     .is_ok_and(|open| open.replica.is_blind_put(now, identity, operations))
         };
-        let are_blind = commands.iter().all(is_blind);
+        let has_room = self.replicas.engine.reads_under_way() < BLIND_READS_MAX;
+        let are_blind = has_room && commands.iter().all(is_blind);
         // The next turn passes the reads on to the host.
         self.fetches.due |= are_blind;
         let mut fetcher = Fetcher::new(self.replicas.engine.as_mut());

@@ -132,14 +132,24 @@ fn the_memory_engine_replaces_the_snapshot_of_a_store_that_has_shrunk() {
 #[test]
 fn only_a_put_without_a_condition_goes_to_the_log_before_its_key_is_read() {
     let keyed = Identity::IdempotencyKey("once".into());
-    for (condition, identity, is_logged) in [
-        (Condition::Always, Identity::None, true),
-        (Condition::Absent, Identity::None, false),
-        (Condition::Always, keyed, false),
+    for (condition, identity, other_reads, is_logged) in [
+        (Condition::Always, Identity::None, 0, true),
+        (Condition::Absent, Identity::None, 0, false),
+        (Condition::Always, keyed, 0, false),
+        (Condition::Always, Identity::None, 900, true),
+        (Condition::Always, Identity::None, 1500, false),
     ] {
         let mut node = node_on(&ModelTables::default());
         fill(&mut node);
-        let (now, key) = (node.now, keys(SHARD).nth(50).unwrap());
+        let now = node.now;
+        for key in (10_000..).map(key).filter(|key| shard_of(key) == SHARD).take(other_reads) {
+            let operation =
+                Operation::Put { key, value: "v".into(), ttl: None, condition: Condition::Absent };
+            node.worker()
+                .write(now, &context(now), &Write { operation, identity: Identity::None }, || 1)
+                .unwrap();
+        }
+        let key = keys(SHARD).nth(50).unwrap();
         let operation = Operation::Put { key, value: "v".into(), ttl: None, condition };
         node.worker().write(now, &context(now), &Write { operation, identity }, || 1).unwrap();
         node.worker().poll(now);

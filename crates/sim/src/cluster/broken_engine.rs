@@ -291,6 +291,10 @@ impl StorageEngine for BrokenEngine {
         self.inner.reads_begun()
     }
 
+    fn reads_under_way(&self) -> u64 {
+        self.inner.reads_under_way()
+    }
+
     fn flushes_max(&self) -> usize {
         self.inner.flushes_max()
     }

@@ -59,6 +59,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/api/tests/grpc/access.rs", "virtual time"),
     ("crates/api/tests/grpc/kv.rs", "virtual time"),
     ("crates/api/tests/grpc/lifecycle.rs", "virtual time"),
+    ("crates/api/tests/grpc/pipe.rs", "virtual time"),
     ("crates/api/tests/grpc/scan.rs", "virtual time"),
     ("crates/api/tests/leaving.rs", "time is virtual there"),
     ("crates/api/tests/slow.rs", "time is virtual there"),

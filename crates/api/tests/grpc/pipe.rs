@@ -156,25 +156,54 @@ fn requests_wait_in_the_client_while_many_are_open() {
 }
 
 #[test]
-fn answers_that_are_not_read_count_as_memory_and_stop_the_requests() {
+fn small_messages_beyond_the_open_requests_are_refused() {
     run(async {
         let (house, _stub, mut pipe) = start().await;
-        house.fake.bytes_max.set(1 << 20);
+        house.fake.set_mood(Mood::Delay(Duration::from_secs(1)));
+        for id in 0..8000 {
+            pipe.send([request(id, put_op("a", None))]);
+            tokio::task::yield_now().await;
+            // The test's own `h2` allows no more unread messages than the server's.
+            if id >= 4096 {
+                assert_eq!(pipe.codes(1).await, [Code::ResourceExhausted]);
+            }
+        }
+        assert!(pipe.codes(4096).await.iter().all(|code| *code == Code::Ok));
+    });
+}
+
+#[test]
+fn answers_that_are_not_read_take_little_memory_and_stop_the_requests() {
+    run(async {
+        let (house, _stub, mut pipe) = start().await;
         house.fake.insert(b"a", vec![0; 10_000]);
-        pipe.send((0..1000).map(|id| request(id, get_op("a"))));
+        house.fake.insert(b"small", "v");
+        pipe.send(
+            (0..999).map(|id| request(id, get_op("a"))).chain([request(999, get_op("small"))]),
+        );
         sleep(MOMENT).await;
         // The first of them may have been asked for already.
         (1000..1010).for_each(|id| pipe.send([request(id, put_op("b", None))]));
         sleep(Duration::from_secs(1)).await;
-        assert!(house.fake.writes_begun.get() <= 1 && house.fake.admitted.get() > 900_000);
-        let codes = pipe.codes(1010).await;
-        let served = codes[..1000].iter().filter(|code| **code == Code::Ok).count();
-        assert!(
-            (100..150).contains(&served) && codes.contains(&Code::ResourceExhausted),
-            "{served}"
-        );
+        assert!(house.fake.writes_begun.get() <= 1 && house.fake.admitted.get() > 1 << 20);
+        let first = pipe.take(300).await;
+        assert!(first.contains_key(&999), "the small value does not wait for all large ones");
+        assert!(pipe.codes(1010 - first.len()).await.iter().all(|code| *code == Code::Ok));
         sleep(MOMENT).await;
-        assert_eq!(house.fake.admitted.get(), 0);
+        assert!(house.fake.admitted.get() == 0 && house.fake.admitted_most.get() < 3 << 20);
+    });
+}
+
+#[test]
+fn a_large_trace_needs_admission() {
+    run(async {
+        let (house, _stub, mut pipe) = start().await;
+        house.fake.bytes_max.set(10_000);
+        pipe.send([PipeRequest {
+            tracestate: vec![b'x'; 100_000].into(),
+            ..request(1, get_op("a"))
+        }]);
+        assert_eq!(pipe.codes(1).await, [Code::ResourceExhausted]);
     });
 }
 

@@ -16,15 +16,13 @@ use ringfort_request::pipe::{MESSAGE_REQUESTS_MAX, PATH};
 use tokio::time::{Instant, timeout};
 
 use super::messages::{is_unprocessed, is_unsupported};
-use super::table::{Driver, End};
+use super::table::{Driver, End, PATIENCE};
 use crate::attempt::timeout_ms;
 use crate::endpoint::Endpoint;
 use crate::generated::v1::PipeResponses;
 use crate::stream::Stream;
 use crate::tls::Tls;
 
-/// Calls wait for this long for a pipe that is being opened.
-const PATIENCE: Duration = Duration::from_millis(200);
 /// The limit for opening.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(5);
 /// The time that the server gets to end a pipe that is no longer needed, and then its connection.
@@ -73,8 +71,16 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             ended = receive(&driver, &mut answers) => {
-                let end = ended.unwrap_or_else(|cause| End::Lost(format!("the pipe has failed: {cause}").into()));
-                driver.finish(&end, FAILURE_PAUSE);
+                let (end, pause) = match ended {
+                    Ok(end) => (end, FAILURE_PAUSE),
+                    Err(cause) => {
+                        // A node never resets a pipe. A proxy that limits the size of requests would do it again.
+                        let is_reset = cause.downcast_ref().is_some_and(h2::Error::is_reset);
+                        let pause = if is_reset { UNSUPPORTED_PAUSE } else { FAILURE_PAUSE };
+                        (End::Lost(format!("the pipe has failed: {cause}").into()), pause)
+                    }
+                };
+                driver.finish(&end, pause);
             }
             () = send(&driver, &mut upload) => {}
         }
@@ -116,6 +122,8 @@ async fn open(
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size(WINDOW_BYTES)
+        // By default, 2,000 unread small messages end the connection. The window limits them already.
+        .data_frame_budget(usize::MAX / 2)
         .max_header_list_size(64 << 10)
         .handshake(stream);
     let (sender, connection) = handshake.await.map_err(|_| FAILURE_PAUSE)?;

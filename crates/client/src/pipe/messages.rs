@@ -104,7 +104,9 @@ impl Single {
         let own = own.map(|credentials| (AUTHORIZATION, credentials.into_header()));
         let mut is_authorized = false;
         for (name, value) in call.headers.iter().chain(&own) {
-            is_authorized |= name == AUTHORIZATION;
+            if name == AUTHORIZATION && std::mem::replace(&mut is_authorized, true) {
+                return None;
+            }
             let field = match name.as_str() {
                 "authorization" if Some(value) == of_pipe => continue,
                 "authorization" => &mut request.authorization,
@@ -230,11 +232,14 @@ fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
     }))
 }
 
-/// Whether the head of a response shows a server without pipes, or a proxy without gRPC.
+/// Whether the head of a response shows a server without pipes, a proxy without gRPC, or credentials that open none.
 pub(super) fn is_unsupported(headers: &HeaderMap) -> bool {
-    const UNIMPLEMENTED: &str = "12";
+    /// `PERMISSION_DENIED`, `UNIMPLEMENTED` and `UNAUTHENTICATED`.
+    const LASTING: [&str; 3] = ["7", "12", "16"];
     headers.get(CONTENT_TYPE).is_none_or(|kind| !kind.as_bytes().starts_with(b"application/grpc"))
-        || headers.get("grpc-status").is_some_and(|status| status == UNIMPLEMENTED)
+        || headers
+            .get("grpc-status")
+            .is_some_and(|status| LASTING.iter().any(|lasting| status == lasting))
 }
 
 /// Whether the server declares with these trailers that it has executed no request without an answer.

@@ -11,6 +11,8 @@ use crate::generated::v1::{PipeRequest, PipeResponse};
 
 /// A pipe that owes answers and is silent for this long may be dead. It is no longer than the shortest attempt that leaves time for another.
 const SILENCE_MAX: Duration = Duration::from_millis(900);
+/// Calls with much more time wait for this long for a pipe that is being opened.
+pub(super) const PATIENCE: Duration = Duration::from_millis(200);
 /// With fewer requests at the server, no call waits for others.
 const GATHER_FROM: usize = 8;
 /// The most calls of a pipe, including those that have left without an answer.
@@ -54,13 +56,16 @@ enum Slot {
     },
     Ended(End),
     /// The caller is gone, but the id is in the queue or at the server.
-    Left,
+    Left {
+        is_sent: bool,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// It is open, or will be in a moment.
-    Taking,
+    /// It will probably be open in a moment.
+    Opening,
+    Open,
     /// It takes long to open.
     Late,
     /// It takes no call, and ends with the last one.
@@ -97,7 +102,7 @@ impl Pipe {
     pub(super) fn new(now: Instant) -> Arc<Self> {
         let (slots, free, queue, owed, waiting, driver) = Default::default();
         let table = Table {
-            phase: Phase::Taking,
+            phase: Phase::Opening,
             slots,
             free,
             queue,
@@ -114,15 +119,13 @@ impl Pipe {
     }
 
     /// `is_young` is told when the pipe was last used.
-    pub(super) fn usability(
-        &self,
-        now: Instant,
-        is_young: impl FnOnce(Instant) -> bool,
-    ) -> Usability {
+    pub(super) fn usability(&self, now: Instant, is_young: impl Fn(Instant) -> bool) -> Usability {
         let table = self.lock();
         let is_silent = table.owed > 0 && now >= table.progressed + SILENCE_MAX;
         match table.phase {
-            Phase::Taking if !is_silent && is_young(table.progressed) => Usability::Usable,
+            Phase::Opening | Phase::Open if !is_silent && is_young(table.progressed) => {
+                Usability::Usable
+            }
             Phase::Late => Usability::Paused,
             Phase::Ended(until) if now < until => Usability::Paused,
             _ => Usability::Over,
@@ -132,7 +135,8 @@ impl Pipe {
     /// Adds a request to the queue. `None`: the pipe does not take it.
     pub(super) fn enqueue(self: &Arc<Self>, mut queued: Queued, now: Instant) -> Option<Place> {
         let mut table = self.lock();
-        if table.phase != Phase::Taking || table.owed >= SLOTS_MAX {
+        let can_wait = table.phase == Phase::Opening && queued.due >= now + 4 * PATIENCE;
+        if table.phase != Phase::Open && !can_wait || table.owed >= SLOTS_MAX {
             return None;
         }
         let slot = table.free.pop().unwrap_or_else(|| {
@@ -197,7 +201,7 @@ impl Table {
                 self.slots[slot] = Slot::Ended(end);
                 self.waiting -= 1;
             }
-            Slot::Left => drop(self.vacate(slot)),
+            Slot::Left { .. } => drop(self.vacate(slot)),
             Slot::Free | Slot::Ended(_) => return,
         }
         self.owed -= 1;
@@ -240,7 +244,9 @@ impl Place {
         }
         table.waiting -= 1;
         table.wake_driver();
-        std::mem::replace(&mut table.slots[slot], Slot::Left).is_sent()
+        let is_sent = table.slots[slot].is_sent();
+        table.slots[slot] = Slot::Left { is_sent };
+        is_sent
     }
 }
 
@@ -261,8 +267,8 @@ impl Driver {
     pub(super) fn set_late(&self, is_late: bool) {
         let mut table = self.0.lock();
         match (table.phase, is_late) {
-            (Phase::Taking, true) => table.pause(Phase::Late),
-            (Phase::Late, false) => table.phase = Phase::Taking,
+            (Phase::Opening, true) => table.pause(Phase::Late),
+            (Phase::Opening | Phase::Late, false) => table.phase = Phase::Open,
             _ => {}
         }
     }
@@ -320,7 +326,7 @@ impl Driver {
             let is_owed = |slot: &usize| {
                 matches!(
                     table.slots.get(*slot),
-                    Some(Slot::Waiting { is_sent: true, .. } | Slot::Left)
+                    Some(Slot::Waiting { is_sent: true, .. } | Slot::Left { is_sent: true })
                 )
             };
             let slot = usize::try_from(response.id).ok().filter(is_owed);

@@ -194,3 +194,35 @@ async fn without_sessions_a_node_that_stops_leaves_no_write_in_doubt() -> Result
     assert_eq!(count_of(&builder(node.port()).build()?).await?, 200 + acknowledged);
     Ok(())
 }
+
+#[tokio::test]
+async fn calls_with_little_time_do_not_wait_for_a_pipe() -> Result {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    // It answers HTTP/1.1, and lets HTTP/2 wait.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let client = builder(listener.local_addr()?.port())
+        .route(false)
+        .sessions(false)
+        .timeout(Duration::from_millis(190));
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let mut head = [0; 4096];
+                while socket.read(&mut head).await.is_ok_and(|bytes| bytes > 0)
+                    && head.starts_with(b"GET")
+                {
+                    socket
+                        .write_all(b"HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 1\r\n\r\n7")
+                        .await
+                        .unwrap();
+                }
+                std::future::pending::<()>().await;
+            });
+        }
+    });
+    let client = client.build()?;
+    let (first, second) = tokio::join!(count_of(&client), count_of(&client));
+    assert_eq!((first?, second?), (7, 7));
+    Ok(())
+}

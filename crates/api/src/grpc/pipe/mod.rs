@@ -29,12 +29,16 @@ use super::call::Call;
 use super::fields::invalid;
 use super::inbox::Inbox;
 use super::v1;
-use crate::http::connection::link::{Link, OpenRequest, closing};
+use crate::http::connection::link::{Link, closing};
 use crate::{Backend, HttpApi};
 use answers::Answers;
 
 /// The most pipes of one connection. What each holds without admission is small, and so bounded by their number.
 const PIPES_MAX: u32 = 8;
+
+/// The library `h2` ends a connection with about 2,000 unread messages below this size, long before its window is full. So they are
+/// refused instead of left unread.
+const SMALL_MESSAGE_BYTES: usize = 256;
 
 /// What the requests of a pipe share.
 struct Pipe<B: Backend> {
@@ -43,6 +47,13 @@ struct Pipe<B: Backend> {
     /// For requests without credentials of their own.
     authorization: Option<Bytes>,
     answers: Answers<B::Admission>,
+}
+
+/// A pipe counts until its last request has ended, also if it was cancelled.
+impl<B: Backend> Drop for Pipe<B> {
+    fn drop(&mut self) {
+        self.link.pipes.update(|pipes| pipes - 1);
+    }
 }
 
 pub(super) async fn serve<B: Backend>(
@@ -55,8 +66,7 @@ pub(super) async fn serve<B: Backend>(
         let detail = format!("this connection has {PIPES_MAX} pipes, as many as it may");
         return Err(Refusal::not_applied(Code::Overloaded, detail));
     }
-    let _open = OpenRequest::among(&link.pipes);
-    call.hand_over().await?;
+
     let authorization = parts.headers.get(AUTHORIZATION);
     let pipe = Rc::new(Pipe {
         api: Rc::clone(api),
@@ -64,6 +74,8 @@ pub(super) async fn serve<B: Backend>(
         authorization: authorization.map(|header| Bytes::copy_from_slice(header.as_bytes())),
         answers: Answers::default(),
     });
+    link.pipes.update(|pipes| pipes + 1);
+    call.hand_over().await?;
     call.outbox.open();
     let read = async {
         let end = tokio::select! {
@@ -84,9 +96,9 @@ pub(super) async fn serve<B: Backend>(
 
 /// Begins the requests of each message, until the client has sent its last one.
 async fn read<B: Backend>(pipe: &Rc<Pipe<B>>, inbox: &mut Inbox<'_, B>) -> Result<(), Refusal> {
-    let (backend, mut expected) = (&*pipe.api.backend, 0);
+    let (backend, mut expected, mut is_small) = (&*pipe.api.backend, 0, false);
     loop {
-        pipe.answers.room().await;
+        pipe.answers.room(!is_small).await;
         let Some(message) = inbox.next().await? else { return Ok(()) };
         if pipe.link.ends.get() {
             return Err(closing());
@@ -94,12 +106,18 @@ async fn read<B: Backend>(pipe: &Rc<Pipe<B>>, inbox: &mut Inbox<'_, B>) -> Resul
         let mut parsed = v1::PipeRequests { requests: Vec::with_capacity(expected) };
         parse(&message, &mut parsed)?;
         let (requests, arrived) = (parsed.requests, backend.now());
-        expected = requests.len();
+        (expected, is_small) = (requests.len(), message.len() < SMALL_MESSAGE_BYTES);
+        let is_refused = is_small && pipe.answers.is_full();
         backend.observe_piped(requests.len());
         pipe.answers.expect(requests.len());
         for request in requests {
             // The runtime would copy a future without a box several times.
-            tokio::task::spawn_local(Box::pin(request::serve(Rc::clone(pipe), request, arrived)));
+            tokio::task::spawn_local(Box::pin(request::serve(
+                Rc::clone(pipe),
+                request,
+                arrived,
+                is_refused,
+            )));
         }
     }
 }

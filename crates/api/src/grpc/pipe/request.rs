@@ -8,11 +8,12 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
 use ringfort_request::pipe::{PATH, VALUE_BYTES_MAX};
 use ringfort_request::{
-    Code, Consistency, Context, Get, Identity, Limits, Operation, Refusal, Write, aged,
+    Code, Consistency, Context, Get, Got, Identity, Limits, Operation, Refusal, Write, aged,
 };
 use ringfort_types::Monotonic;
 
 use super::Pipe;
+use super::answers::Hold;
 use crate::access::{Access, Permission};
 use crate::grpc::batch::{operation_of, result_of};
 use crate::grpc::fields::{self, invalid};
@@ -27,15 +28,19 @@ use crate::rules::deadline::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::rules::outcome::Progress;
 use crate::{Backend, Observation, OperationKind};
 
-/// Answers a request.
+/// Credentials and traces up to this size need no admission.
+const UNCOUNTED_BYTES: usize = 2 << 10;
+
+/// Answers a request. `is_refused`: the pipe has too many.
 pub(super) async fn serve<B: Backend>(
     pipe: Rc<Pipe<B>>,
     mut request: v1::PipeRequest,
     arrived: Monotonic,
+    is_refused: bool,
 ) {
     let (api, id, kind) = (&*pipe.api, request.id, kind_of(&request));
     let (backend, number) = (&*api.backend, api.request_ids.next_number());
-    let (own, trace) = (std::mem::take(&mut request.authorization), trace_of(&request));
+    let (own, trace) = (request.authorization.clone(), trace_of(&request));
     let authorization = if own.is_empty() { pipe.authorization.as_deref() } else { Some(&own[..]) };
     let notes = Notes::new(&api.recorder, number, &trace);
     let access = Access::new(&pipe.link.client, authorization, &notes);
@@ -52,7 +57,13 @@ pub(super) async fn serve<B: Backend>(
         responded: None,
         is_finished: false,
     };
-    let result = caught(pin!(execute(&pipe, &access, &progress, &mut request, arrived))).await;
+    let result = match is_refused {
+        true => Ok(Err(Refusal::new(
+            Code::Overloaded,
+            "the pipe has too many open requests: wait for their answers",
+        ))),
+        false => caught(pin!(execute(&pipe, &access, &progress, &mut request, arrived))).await,
+    };
     let result = result.unwrap_or_else(|panicked| Err(panicked.report(&header_of(number))));
     let (at, mut request_id) = (backend.now(), String::new());
     let mut ending = Ending { at, status: 200, code: None, outcome: None };
@@ -89,12 +100,17 @@ async fn execute<B: Backend>(
     progress: &Progress,
     request: &mut v1::PipeRequest,
     arrived: Monotonic,
-) -> Result<(v1::OperationResult, Option<B::Admission>), Refusal> {
+) -> Result<(v1::OperationResult, Option<Hold<B::Admission>>), Refusal> {
     let backend = &*pipe.api.backend;
     let deadline = arrived + timeout_of(request.timeout_ms)?;
     // The value is here already, and stays while the caller is looked for.
     let asked = parse(request, backend.limits());
-    let bytes = asked.as_ref().map_or(0, Asked::value_bytes);
+    let others = request.authorization.len()
+        + request.traceparent.len()
+        + request.tracestate.len()
+        + request.idempotency_key.len();
+    let bytes =
+        asked.as_ref().map_or(0, Asked::value_bytes) + others.saturating_sub(UNCOUNTED_BYTES);
     let _reservation = (bytes > 0).then(|| backend.admit(bytes)).transpose()?;
     access.admit(backend, Permission::Keys, arrived, || deadline).await?;
     let asked = asked?;
@@ -107,17 +123,45 @@ async fn execute<B: Backend>(
             Ok((result_of(Ok(access.write(backend, &context, write).await?)), None))
         }
         Asked::Get(get) => {
-            let got = access.get(backend, &context, get).await?;
-            let mut response = fields::got(got.found);
-            check_size(response.value.len())?;
-            let reservation = pipe.answers.admit(backend, response.value.len())?;
-            if got.staleness_ms.is_some() {
-                response.staleness =
-                    aged(got.staleness_ms, backend.now().since(arrived)).map(fields::duration);
-            }
-            let (status, response) = (Some(Default::default()), Some(Response::Get(response)));
-            Ok((v1::OperationResult { status, response }, reservation))
+            read(pipe, access, context, get).await.map(|(result, hold)| (result, Some(hold)))
         }
+    }
+}
+
+/// Reads a key. A large value that would have to wait for the client is dropped, and read again when there is room for it.
+async fn read<B: Backend>(
+    pipe: &Pipe<B>,
+    access: &Access<'_>,
+    mut context: Context,
+    get: Get,
+) -> Result<(v1::OperationResult, Hold<B::Admission>), Refusal> {
+    let (backend, mut share) = (&*pipe.api.backend, None);
+    loop {
+        let Got { found, staleness_ms } = access.get(backend, &context, get.clone()).await?;
+        let bytes = check_size(found.as_ref().map_or(0, |found| found.value.len()))?;
+        if let Some(hold) = pipe.answers.hold(backend, bytes, share.take())? {
+            let staleness =
+                staleness_ms.and_then(|_| aged(staleness_ms, backend.now().since(context.arrived)));
+            let response = v1::GetResponse {
+                staleness: staleness.map(fields::duration),
+                ..fields::got(found)
+            };
+            let (status, response) = (Some(Default::default()), Some(Response::Get(response)));
+            return Ok((v1::OperationResult { status, response }, hold));
+        }
+        drop(found);
+        let waiting = tokio::time::timeout(
+            context.deadline.since(backend.now()),
+            pipe.answers.wait_for_share(bytes),
+        );
+        let late = |_| {
+            Refusal::new(
+                Code::Timeout,
+                "the request's time passed while earlier answers of the pipe were not read",
+            )
+        };
+        share = Box::pin(waiting).await.map_err(late)?;
+        context.principal = access.confirm(backend, context.deadline).await?;
     }
 }
 
@@ -154,9 +198,10 @@ fn parse(request: &mut v1::PipeRequest, limits: Limits) -> Result<Asked, Refusal
     }
 }
 
-fn check_size(bytes: usize) -> Result<(), Refusal> {
-    if bytes <= VALUE_BYTES_MAX {
-        return Ok(());
+/// The size of a value, if a pipe carries it.
+fn check_size(bytes: usize) -> Result<u32, Refusal> {
+    if let (Ok(size), true) = (u32::try_from(bytes), bytes <= VALUE_BYTES_MAX) {
+        return Ok(size);
     }
     let detail = format!(
         "the value has {bytes} bytes; a pipe carries {VALUE_BYTES_MAX}: use Get or Put for it"

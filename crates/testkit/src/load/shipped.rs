@@ -112,7 +112,12 @@ impl Access for Arc<Shipped> {
                 println!("a read in a batch was refused: {refusal}");
                 refused(&refusal, None)
             }
-            Err(refusal) => refused(&refusal, refusal.outcome),
+            Err(refusal) => {
+                if !atomic && refusal.code != Code::PreconditionFailed {
+                    println!("a write in a batch was refused: {refusal}");
+                }
+                refused(&refusal, refusal.outcome)
+            }
         });
         outcomes.collect::<Result<_>>().map(Some)
     }

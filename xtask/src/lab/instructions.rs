@@ -63,7 +63,7 @@ pub(crate) fn instructions(root: &Path, arguments: &[String]) -> anyhow::Result<
     };
     Load::of_all(KEYS).run(&executable, &target)?;
     println!(
-        "| for each operation | instructions | allocations | copies | system calls |\n| --- | --- | --- | --- | --- |"
+        "| for each operation | instructions | allocations | copies | system calls and clock reads |\n| --- | --- | --- | --- | --- |"
     );
     for (number, (protocol, workload, connections, operations)) in (1..).zip(CASES) {
         let load = Load {

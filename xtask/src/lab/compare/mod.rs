@@ -91,11 +91,10 @@ pub(crate) fn compare(root: &Path, arguments: &[String]) -> anyhow::Result<ExitC
         ensure!(is_installed(&program), "{program} is missing: run cargo xtask peers");
     }
     let (executable, directory) = (release_executable(root, chosen)?, target_directory(root));
-    let labs = ["etcd-3.4", "etcd-3.5", "single"]
-        .map(|name| LabDirectory::new(&directory.join("lab").join(name)));
-    let [older, newer, single] = labs;
-    let (older, newer, single) = (older?, newer?, single?);
-    let three = Setup::start(executable.clone(), &directory)?;
+    let lab = LabDirectory::new(&directory)?;
+    let part = |name| LabDirectory::new(&lab.fresh(name)?);
+    let (older, newer, single) = (part("etcd-3.4")?, part("etcd-3.5")?, part("single")?);
+    let three = Setup::start(executable.clone(), &lab.fresh("three")?)?;
     let etcds = [
         Cluster::start(&executable, &older, Contender::Etcd34, &[])?,
         Cluster::start(&executable, &newer, Contender::Etcd35, &[])?,

@@ -1,0 +1,224 @@
+// Translates commands into calls. It uses only what all runtimes have.
+
+import {
+  Client,
+  type Effect,
+  type LocalCopy,
+  type Lock,
+  type Operation,
+  type WriteOptions,
+} from "ringfort";
+import {
+  decode,
+  decodeOptional,
+  encode,
+  fromEffect,
+  fromError,
+  fromItem,
+  type Json,
+  toCheck,
+  toOperation,
+} from "./wire.js";
+
+type Handle = { stop(): unknown; lock?: Lock; copy?: LocalCopy };
+type Emit = (event: Json) => void;
+type Command = (client: Client, command: Json, emit: Emit) => unknown;
+
+const clients = new Map<string, Client>();
+const handles = new Map<string, Handle>();
+/** The trace context of the call that is beginning. */
+let traceparent: string | undefined;
+
+/** Runs one command, and writes its answer and its events. */
+export async function interpret(line: string, write: (line: string) => void): Promise<void> {
+  const command: Json = JSON.parse(line);
+  const { id, handle } = command;
+  try {
+    const run = COMMANDS[command.do] as Command;
+    const emit = (event: Json) => write(JSON.stringify({ handle, event }));
+    const ok = await run(clients.get(command.client) as Client, command, emit);
+    write(JSON.stringify({ id, ok: ok ?? null }));
+  } catch (error) {
+    write(JSON.stringify({ id, error: fromError(error) }));
+  }
+}
+
+/** Ends what lasts. The clients stay open, because an idle one must keep no process alive. */
+export async function finish(): Promise<void> {
+  await Promise.allSettled([...handles.values()].map(async (handle) => handle.stop()));
+}
+
+const COMMANDS: Record<string, Command> = {
+  connect(_, { client, url }) {
+    clients.set(client, new Client(url, { trace: () => ({ traceparent }) }));
+  },
+  close: (client) => client.close(),
+  async call(client, command) {
+    const options = { idempotencyKey: command.idempotency_key, stale: command.stale };
+    traceparent = command.traceparent;
+    const effect = call(client, toOperation(command.op), options);
+    traceparent = undefined;
+    return fromEffect(command.op, await effect);
+  },
+  async batch(client, { ops, atomic }) {
+    const effects = await client.batch((ops as Json[]).map(toOperation), { atomic: !!atomic });
+    return effects.map((effect, at) => fromEffect(ops[at], effect));
+  },
+  async txn(client, { checks = [], ops }) {
+    const effects = await client.txn({
+      checks: checks.map(toCheck),
+      ops: (ops as Json[]).map(toOperation),
+    });
+    return effects.map((effect, at) => fromEffect(ops[at], effect));
+  },
+  async scan(client, { reverse, keys_only: keysOnly, page_size: pageSize, ...range }) {
+    const [prefix, start, end] = [range.prefix, range.start, range.end].map(decodeOptional);
+    const items = [];
+    for await (const item of client.scan({ prefix, start, end, reverse, keysOnly, pageSize })) {
+      items.push({ ...fromItem(item), ttl_ms: undefined });
+    }
+    return items;
+  },
+  count: (client, { prefix }) => client.count({ prefix: decode(prefix) }),
+  delete_prefix: (client, { prefix }) => client.deletePrefix(decode(prefix)),
+  async update(client, { key, suffix }) {
+    const value = await client.update(decode(key), (old) =>
+      suffix === undefined ? undefined : Uint8Array.of(...(old ?? []), ...decode(suffix)),
+    );
+    return value && encode(value);
+  },
+  transfer,
+  watch,
+  async copy(client, { handle, prefix }) {
+    const copy = await client.localCopy(decode(prefix));
+    handles.set(handle, { copy, stop: () => copy.close() });
+  },
+  copied(_, { handle }) {
+    const items = handles.get(handle)?.copy?.items();
+    return items?.map(({ key, value }) => ({ key: encode(key), value: encode(value) }));
+  },
+  async read(client, { stream, after, limit, wait_ms: waitMs }) {
+    const { messages } = await client.stream(decode(stream)).read({ after, limit, waitMs });
+    return messages.map(({ id, value }) => ({ id, value: encode(value) }));
+  },
+  consume,
+  lock,
+  async fenced_put(client, { handle, key, value }) {
+    const { check } = (handles.get(handle) as Required<Handle>).lock;
+    await client.txn({
+      checks: [check],
+      ops: [{ op: "put", key: decode(key), value: decode(value) }],
+    });
+  },
+  async leader(client, { key }) {
+    const value = await client.leader(decode(key));
+    return value && encode(value);
+  },
+  async stop(_, { handle }) {
+    await handles.get(handle)?.stop();
+  },
+  puts,
+};
+
+function call(client: Client, operation: Operation, common: WriteOptions): Promise<Effect> {
+  const { key } = operation;
+  switch (operation.op) {
+    case "get":
+      return client.get(key, common);
+    case "put":
+      return client.put(key, operation.value, { ...operation, ...common });
+    case "delete":
+      return client.delete(key, { ...operation, ...common });
+    case "increment":
+      return client.increment(key, { ...operation, ...common });
+    case "expire":
+      return client.expire(key, operation.ttlMs, { ...operation, ...common });
+    case "publish":
+      return client.publish(key, operation.value, common);
+    case "append":
+      return client.stream(key).append(operation.value, { ...operation, ...common });
+  }
+}
+
+async function transfer(client: Client, command: Json): Promise<boolean> {
+  const [from, to, amount] = [decode(command.from), decode(command.to), BigInt(command.amount)];
+  const tooLittle = new Error("the balance is too low");
+  try {
+    await client.transact(async (txn) => {
+      const balance = async (key: Uint8Array) => BigInt((await txn.get(key))?.text() ?? 0);
+      const [source, target] = await Promise.all([balance(from), balance(to)]);
+      if (source < amount) throw tooLittle;
+      txn.put(from, String(source - amount));
+      txn.put(to, String(target + amount));
+    });
+    return true;
+  } catch (error) {
+    if (error === tooLittle) return false;
+    throw error;
+  }
+}
+
+async function watch(client: Client, command: Json, emit: Emit): Promise<void> {
+  const { key, prefix, channel, channel_prefix, from, keys_only: keysOnly } = command;
+  const name = decode(key ?? prefix ?? channel ?? channel_prefix);
+  const events = await ((key ?? prefix) !== undefined
+    ? client.watch(key === undefined ? { prefix: name } : { key: name }, { from, keysOnly })
+    : client.subscribe(channel === undefined ? { prefix: name } : { channel: name }, { from }));
+  const loop = async () => {
+    for await (const event of events) {
+      emit({ type: event.type, token: event.token, ...("key" in event && fromItem(event)) });
+    }
+  };
+  keep(command.handle, loop(), () => events.close(), emit);
+}
+
+function consume(client: Client, command: Json, emit: Emit): void {
+  const stopper = new AbortController();
+  const loop = client.stream(decode(command.stream)).consume(
+    command.group,
+    ({ id, value, deliveries }) => {
+      emit({ type: "delivery", id, value: encode(value), deliveries });
+      if (command.fail_first && deliveries === 1) throw new Error("the first delivery fails");
+    },
+    { leaseMs: command.lease_ms, signal: stopper.signal, onError: () => {} },
+  );
+  keep(command.handle, loop, () => stopper.abort(), emit);
+}
+
+/** Registers a loop, and reports its failure as an event. */
+function keep(handle: string, loop: Promise<void>, end: () => void, emit: Emit): void {
+  const ended = loop.catch((error) => emit({ type: "error", error: fromError(error) }));
+  const stop = () => {
+    end();
+    return ended;
+  };
+  handles.set(handle, { stop });
+}
+
+async function lock(client: Client, command: Json, emit: Emit): Promise<Json> {
+  const [key, value] = [decode(command.key), decodeOptional(command.value)];
+  const options = { ttlMs: command.ttl_ms, waitMs: command.wait_ms };
+  const lock = await (value ? client.elect(key, value, options) : client.lock(key, options));
+  lock.signal.addEventListener("abort", () => emit({ type: "lost" }));
+  handles.set(command.handle, { lock, stop: () => lock.release() });
+  return { fencing_number: lock.fencingNumber };
+}
+
+async function puts(client: Client, { callers, seconds, plain }: Json): Promise<number> {
+  const body = new Uint8Array(100).fill(120);
+  const putPlainly = async (key: string) => {
+    const response = await fetch(`${plain}/v1/kv/${key}`, { method: "PUT", body });
+    const text = await response.text();
+    if (!response.ok) throw new Error(text);
+  };
+  const put = plain ? putPlainly : (key: string) => client.put(key, body);
+  const end = performance.now() + 1000 * seconds;
+  let count = 0;
+  const work = async (_: unknown, caller: number) => {
+    for (let turn = 0; performance.now() < end; turn++, count++) {
+      await put(`bench/${caller}/${turn % 1000}`);
+    }
+  };
+  await Promise.all(Array.from({ length: callers }, work));
+  return count;
+}

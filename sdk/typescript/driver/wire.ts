@@ -1,0 +1,73 @@
+// The JSON of the driver's protocol: see sdk/conformance.md.
+
+import { type Condition, type Effect, type Item, type Operation, RingfortError } from "ringfort";
+
+// biome-ignore lint/suspicious/noExplicitAny: the suite is trusted, and each command has other members.
+export type Json = Record<string, any>;
+
+export function decode(base64: string): Uint8Array {
+  const binary = atob(base64);
+  return new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at));
+}
+
+export function decodeOptional(base64: string | undefined): Uint8Array | undefined {
+  return base64 === undefined ? undefined : decode(base64);
+}
+
+export function encode(bytes: Uint8Array): string {
+  let binary = "";
+  for (let at = 0; at < bytes.length; at += 8192) {
+    binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  }
+  return btoa(binary);
+}
+
+export function toCheck(check: Json): Condition & { key: Uint8Array } {
+  return {
+    key: decode(check.key),
+    ifVersion: check.if_version,
+    ifExists: check.if_exists,
+    ifValue: decodeOptional(check.if_value),
+  };
+}
+
+export function toOperation(op: Json): Operation {
+  const [by, min, max] = [op.by, op.min, op.max].map((text) => text && BigInt(text));
+  const ttlMs = op.ttl_ms ?? (op.op === "expire" ? null : undefined);
+  const value = decodeOptional(op.value);
+  return {
+    op: op.op,
+    ...toCheck(op),
+    value,
+    ttlMs,
+    keepTtl: op.keep_ttl,
+    by,
+    min,
+    max,
+  } as Operation;
+}
+
+export function fromItem({ key, value, version, ttlMs }: Item): Json {
+  return { key: encode(key), value: encode(value), version, ttl_ms: ttlMs };
+}
+
+export function fromEffect({ op }: Json, effect: Effect | RingfortError): Json | null {
+  if (effect instanceof RingfortError) return { error: fromError(effect) };
+  if (effect === undefined) return null;
+  if (typeof effect === "object") return { ...fromItem(effect), key: undefined };
+  if (typeof effect === "bigint") return { number: String(effect) };
+  if (typeof effect === "boolean") return { deleted: effect };
+  return op === "append" ? { id: effect } : { version: effect };
+}
+
+export function fromError(error: unknown): Json {
+  if (!(error instanceof RingfortError)) return { code: "driver", message: String(error) };
+  return {
+    code: error.code,
+    message: error.message,
+    outcome: error.outcome,
+    current_version: error.currentVersion,
+    failed_op: error.failedOp,
+    failed_check: error.failedCheck,
+  };
+}

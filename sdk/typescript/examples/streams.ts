@@ -1,0 +1,35 @@
+import type { Client, Delivery } from "ringfort";
+
+const WEEK_MS = 7 * 24 * 60 * 60_000;
+
+/** A job whose handler fails is delivered again after its lease. */
+export async function jobQueue(client: Client): Promise<string> {
+  const jobs = client.stream("jobs");
+  await jobs.append("resize 17", { ttlMs: WEEK_MS });
+
+  const stop = new AbortController();
+  let report = "";
+  const work = ({ value, deliveries }: Delivery) => {
+    if (deliveries === 1) throw new Error("the image is not ready");
+    report = `${value.text()} is done in delivery ${deliveries}`;
+    stop.abort();
+  };
+  await jobs.consume("workers", work, {
+    leaseMs: 1000,
+    signal: stop.signal,
+    onError: (error, { id }) => console.error(`job ${id} will be repeated after ${error}`),
+  });
+  return report;
+}
+
+/** The change and its message both happen, or neither. */
+export async function outbox(client: Client): Promise<string> {
+  await client.txn({
+    ops: [
+      { op: "put", key: "order/17", value: "paid", ifExists: false },
+      { op: "append", key: "outbox", value: "order 17 is paid", ttlMs: WEEK_MS },
+    ],
+  });
+  const { messages } = await client.stream("outbox").read();
+  return messages.map((message) => message.value.text()).join(", ");
+}

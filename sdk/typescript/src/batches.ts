@@ -1,0 +1,77 @@
+// The caller's own batches, and transactions of one request.
+
+import type { Part, WriteOptions } from "./call.js";
+import { BATCH, BATCH_PATH, type Core } from "./core.js";
+import { RingfortError } from "./errors.js";
+import { Malformed } from "./json.js";
+import { type Effect, type Prepared, readResults } from "./operations.js";
+
+const OPERATIONS_MAX = 1000;
+
+/** Returns a result or an error for each operation. Throws if no operation has got its own. */
+export async function batch(
+  core: Core,
+  operations: Prepared[],
+  options: WriteOptions,
+): Promise<(Effect | RingfortError)[]> {
+  if (operations.length === 0) return [];
+  if (operations.length > OPERATIONS_MAX) {
+    throw new RingfortError("too_large", `a batch has at most ${OPERATIONS_MAX} operations`);
+  }
+  const call = core.call(options, operations.some(isWrite));
+  const parts = operations.map((operation) => call.add(operation, isWrite(operation)));
+  await call.run(() => void core.fly({ ...BATCH, isOrdered: isOrdered(operations) }, parts));
+  if (parts.every((part) => part.result instanceof RingfortError && !part.failure?.isPartial)) {
+    throw (parts.find((part) => part.inDoubt) ?? parts.find((part) => part.writes) ?? parts[0])
+      ?.result;
+  }
+  failOvertakenGets(parts);
+  return parts.map((part) => part.result as Effect | RingfortError);
+}
+
+/** Sends an atomic batch, or with `checks`, which are JSON, a transaction. */
+export async function atomic(
+  core: Core,
+  checks: string[] | undefined,
+  operations: Prepared[],
+  options: WriteOptions,
+): Promise<Effect[]> {
+  if (operations.length === 0 && !checks?.length) return [];
+  const ops = `"ops":[${operations.map((operation) => operation.json)}]`;
+  const read = async (response: Response) =>
+    (await readResults(operations, response)).map((result) => {
+      if ("code" in result) throw new Malformed("a part of an atomic request has failed");
+      return result.value as Effect;
+    });
+  const target = checks
+    ? { path: "/v1/txn?encoding=base64", body: `{"checks":[${checks}],${ops}}` }
+    : { path: BATCH_PATH, body: `{"atomic":true,${ops}}` };
+  const safety = operations.some(isWrite) ? "numbered" : undefined;
+  return core.request({ method: "POST", ...target, read }, options, safety);
+}
+
+function isWrite({ op }: Prepared): boolean {
+  return op !== "get";
+}
+
+/** Whether the batch writes a key that it names twice. */
+function isOrdered(operations: Prepared[]): boolean {
+  const counts = new Map<string, number>();
+  for (const { key } of operations) counts.set(key, (counts.get(key) ?? 0) + 1);
+  return operations.some((operation) => isWrite(operation) && counts.get(operation.key) !== 1);
+}
+
+/** A repeated get may have seen a later write of its own batch, from an earlier attempt. */
+function failOvertakenGets(parts: Part<Prepared>[]): void {
+  const written = new Set<string>();
+  for (const part of parts.toReversed()) {
+    const { op, key } = part.subject;
+    const isUnknown = part.result instanceof RingfortError && part.result.outcome === "unknown";
+    if (op === "get" && written.has(key)) {
+      const message = "the get may have seen a later write of its batch; read the key again";
+      part.result = new RingfortError("unavailable", message);
+    } else if (op !== "publish" && op !== "append" && (part.isReplayed || isUnknown)) {
+      written.add(key);
+    }
+  }
+}

@@ -1,0 +1,63 @@
+import { invalid } from "./errors.js";
+
+/** A key, value or name. A string stands for its UTF-8. */
+export type Data = string | Uint8Array;
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** A `Uint8Array` that can be decoded. */
+export class Bytes extends Uint8Array {
+  /** Decodes UTF-8, and keeps a byte-order mark. Throws a `TypeError` for invalid UTF-8. */
+  text(): string {
+    return decoder.decode(this);
+  }
+
+  /** Parses the text. Throws a `SyntaxError` if it is not JSON. The type is not checked. */
+  json<T = unknown>(): T {
+    return JSON.parse(this.text());
+  }
+}
+
+/** The result may share its memory with `data`. `what` names the argument in errors. */
+export function toBytes(data: Data, what: string): Uint8Array {
+  if (typeof data === "string") {
+    if (!data.isWellFormed()) throw invalid(`the ${what} has a lone surrogate, which is not UTF-8`);
+    return globalThis.Buffer?.from(data) ?? encoder.encode(data);
+  }
+  // `instanceof` would refuse the arrays of another realm, such as a frame or a test sandbox.
+  if (data?.[Symbol.toStringTag] === "Uint8Array") return data;
+  throw invalid(`the ${what} must be a string or a Uint8Array`);
+}
+
+/** One character for each byte. Such strings compare like the bytes, and serve as keys of maps. */
+export function toBinary(bytes: Uint8Array): string {
+  let binary = "";
+  for (let at = 0; at < bytes.length; at += 8192) {
+    binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  }
+  return binary;
+}
+
+export function toBase64(bytes: Uint8Array): string {
+  const buffer = globalThis.Buffer?.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  return buffer?.toString("base64") ?? btoa(toBinary(bytes));
+}
+
+export function fromBase64(text: string): Bytes {
+  // The copy keeps the pool of Node's buffers, which holds other data, away from the caller.
+  if (globalThis.Buffer) return new Bytes(globalThis.Buffer.from(text, "base64"));
+  const binary = atob(text);
+  return new Bytes(binary.length).map((_, at) => binary.charCodeAt(at)) as Bytes;
+}
+
+/** Encodes any bytes as a segment of a path, or as a value of a query. */
+export function percentEncode(bytes: Uint8Array): string {
+  const escaped = (byte: string) => `%${byte.charCodeAt(0).toString(16).padStart(2, "0")}`;
+  return toBinary(bytes).replace(/[^\w.~-]/g, (byte) => escaped(byte).toUpperCase());
+}
+
+/** `fetch` removes the segments `.` and `..` from a path, also if they are encoded. */
+export function isDotSegment(segment: string): boolean {
+  return segment === "." || segment === "..";
+}

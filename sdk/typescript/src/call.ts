@@ -1,0 +1,172 @@
+// A call has a deadline and signals. It waits for one part, or for each operation of a batch.
+
+import { invalid, RingfortError } from "./errors.js";
+import { type Failure, isRemembered, type Success } from "./failure.js";
+import { TIMEOUT_MAX_MS } from "./settings.js";
+import { onAbort } from "./signals.js";
+import { duration, now } from "./time.js";
+
+export interface CallOptions {
+  /** Ends the call with the code `cancelled`. */
+  signal?: AbortSignal;
+  /** The limit for all attempts, up to 60,000. By default that of the client. */
+  timeoutMs?: number;
+}
+
+export interface WriteOptions extends CallOptions {
+  /** Lets your program repeat the call for 10 minutes, with one effect: 1 to 64 visible characters. */
+  idempotencyKey?: string;
+}
+
+/** A W3C trace context. A malformed one is ignored. */
+export interface TraceContext {
+  traceparent?: string;
+  tracestate?: string;
+}
+
+export interface CallContext {
+  readonly timeoutMs: number;
+  readonly closing: AbortSignal;
+  readonly trace?: () => TraceContext | undefined;
+}
+
+/** A queue or a flight. */
+export interface Carrier {
+  /** Notes that a part no longer waits. Returns whether it may be applied all the same. */
+  leave(part: Part): boolean;
+}
+
+const TRACEPARENT = /^[\da-f]{2}-[\da-f]{32}-[\da-f]{16}-([\da-f]{2})(-[!-~]*)?$/;
+
+export class Call {
+  readonly deadline: number;
+  /** The trace context and the idempotency key. */
+  readonly headers: Record<string, string> = {};
+  /** Whether the call may share a request with others. */
+  readonly mayShare: boolean;
+  readonly #limitMs: number;
+  readonly #signals: (AbortSignal | undefined)[];
+  readonly #parts: Part[] = [];
+  #open = 0;
+  #end = () => {};
+
+  constructor(context: CallContext, options: WriteOptions, waitMs = 0) {
+    const timeoutMs = options.timeoutMs ?? context.timeoutMs;
+    this.#limitMs = duration(timeoutMs, "timeoutMs", 1, TIMEOUT_MAX_MS) + waitMs;
+    this.deadline = now() + this.#limitMs;
+    this.#signals = [options.signal, context.closing];
+    const key = options.idempotencyKey;
+    if (key !== undefined) this.headers["idempotency-key"] = idempotencyHeader(key);
+    const isSampled = this.#addTrace(context.trace?.());
+    this.mayShare = key === undefined && !isSampled && timeoutMs >= 500;
+  }
+
+  add<S>(subject: S, writes: boolean): Part<S> {
+    const part = new Part(this, subject, writes, () => {
+      if (--this.#open === 0) this.#end();
+    });
+    this.#open += 1;
+    this.#parts.push(part);
+    return part;
+  }
+
+  /** Calls `start` unless the call is cancelled, and ends when each part has a result. */
+  run(start: () => void): Promise<void> {
+    return new Promise((resolve) => {
+      const aborted = this.#signals.find((signal) => signal?.aborted);
+      if (aborted) return resolve(this.#cancel(aborted));
+      const timer = setTimeout(() => {
+        this.#giveUp({ code: "timeout", message: `there is no result after ${this.#limitMs} ms` });
+      }, this.#limitMs);
+      const detachers = this.#signals.map((signal) => onAbort(signal, () => this.#cancel(signal)));
+      this.#end = () => {
+        clearTimeout(timer);
+        for (const detach of detachers) detach();
+        resolve();
+      };
+      start();
+    });
+  }
+
+  #cancel(signal?: AbortSignal): void {
+    const message = "the call was cancelled, or its client was closed";
+    this.#giveUp({ code: "cancelled", message, details: { cause: signal?.reason } });
+  }
+
+  #giveUp(failure: Failure): void {
+    const waiting = this.#parts.filter((part) => part.isWaiting);
+    // All leave first, so that their flight knows whether it will be sent again.
+    for (const part of waiting) part.isWaiting = false;
+    for (const part of waiting) {
+      if (part.carrier?.leave(part)) part.inDoubt = true;
+      const latest = part.failure ? `; the latest failure: ${part.failure.message}` : "";
+      part.fail({ ...failure, message: failure.message + latest });
+    }
+  }
+
+  /** Returns whether the context is sampled. */
+  #addTrace({ traceparent = "", tracestate = "" }: TraceContext = {}): boolean {
+    const flags = TRACEPARENT.exec(traceparent)?.[1];
+    if (flags === undefined) return false;
+    this.headers.traceparent = traceparent;
+    if (/^[ -~]{1,512}$/.test(tracestate)) this.headers.tracestate = tracestate;
+    return (Number.parseInt(flags, 16) & 1) === 1;
+  }
+}
+
+/** What a call knows about one of its results. */
+export class Part<S = unknown> {
+  isWaiting = true;
+  /** An attempt may have applied it, and no remembered answer has followed. */
+  inDoubt = false;
+  isReplayed = false;
+  /** The latest failure. It is not final while the request may be sent again. */
+  failure?: Failure;
+  /** The value, or a `RingfortError`. */
+  result: unknown;
+  carrier?: Carrier;
+
+  constructor(
+    readonly call: Call,
+    readonly subject: S,
+    readonly writes: boolean,
+    private readonly onEnd: () => void,
+  ) {}
+
+  note(failure: Failure): void {
+    this.failure = failure;
+    this.isReplayed = failure.isReplayed === true;
+    this.inDoubt =
+      this.writes && !isRemembered(failure) && (this.inDoubt || failure.mayBeApplied === true);
+  }
+
+  succeed({ value, isReplayed = false }: Success): void {
+    this.isReplayed = isReplayed;
+    this.#finish(value);
+  }
+
+  fail({ code, message, details }: Failure): void {
+    const outcome = !this.writes ? undefined : this.inDoubt ? "unknown" : "not_applied";
+    this.#finish(new RingfortError(code, message, { ...details, outcome }));
+  }
+
+  /** Returns the value, or throws the error. */
+  unwrap<T>(): T {
+    if (this.result instanceof RingfortError) throw this.result;
+    return this.result as T;
+  }
+
+  #finish(result: unknown): void {
+    this.isWaiting = false;
+    this.result = result;
+    this.onEnd();
+  }
+}
+
+function idempotencyHeader(key: string): string {
+  if (typeof key !== "string" || !/^[!-~]{1,64}$/.test(key)) {
+    throw invalid("an idempotency key must have 1 to 64 visible ASCII characters");
+  }
+  // A server would take the quotes of a key for those of the header.
+  return key.startsWith('"') ? `"${key.replace(/["\\]/g, "\\$&")}"` : key;
+}

@@ -1,0 +1,214 @@
+import { atomic, batch } from "./batches.js";
+import type { Bytes, Data } from "./bytes.js";
+import type { CallOptions, WriteOptions } from "./call.js";
+import { type ClientOptions, Core } from "./core.js";
+import { type RingfortError, unsent } from "./errors.js";
+import { count, deletePrefix, type RangeOptions, type ScanOptions, scan } from "./listings.js";
+import { LocalCopy } from "./local-copy.js";
+import { acquire, type LockOptions } from "./lock/acquire.js";
+import { candidateOf } from "./lock/holder.js";
+import type { Lock } from "./lock/lock.js";
+import {
+  type Check,
+  type Condition,
+  type Effect,
+  type IncrementSettings,
+  type Item,
+  type Operation,
+  type PutSettings,
+  prepare,
+  prepareCheck,
+} from "./operations.js";
+import { getStale } from "./stale.js";
+import { Stream } from "./stream.js";
+import { type Transaction, transact, type Updater, update } from "./transaction.js";
+import {
+  channelTarget,
+  keyTarget,
+  type SubscribeOptions,
+  Watch,
+  type WatchOptions,
+} from "./watch.js";
+
+export interface GetOptions extends CallOptions {
+  /** Lets any replica answer from its own state. */
+  stale?: boolean;
+}
+
+/** One result for each operation, in their order. */
+export type Effects<Ops extends readonly Operation[], Else = never> = {
+  -readonly [At in keyof Ops]: Effect<Ops[At]> | Else;
+};
+
+/**
+ * A client of a cluster. Create one, and share it: concurrent calls are gathered into batches.
+ * A call is repeated on all endpoints until its deadline, and a write is applied at most once.
+ * Calls fail with a {@link RingfortError}.
+ */
+export class Client implements Disposable {
+  readonly #core: Core;
+
+  /**
+   * Sends nothing. Throws `invalid_argument` for a wrong setting, or a file that cannot be read.
+   * @param url such as `https://ada:secret@db1,db2:7410?ca=ca.pem&timeout=10s`. Without it,
+   * `RINGFORT_URL` and the other variables apply.
+   */
+  constructor(url?: string, options: ClientOptions = {}) {
+    this.#core = new Core(url, options);
+  }
+
+  /** Returns nothing if the key is absent. */
+  get(key: Data, options: GetOptions = {}): Promise<Item | undefined> {
+    if (options.stale) return getStale(this.#core, key, options);
+    return this.#core.operate({ op: "get", key }, options);
+  }
+
+  /** Returns the new version. Without `ttlMs` or `keepTtl`, it removes an earlier time to live. */
+  put(key: Data, value: Data, options: PutSettings & WriteOptions = {}): Promise<number> {
+    return this.#core.operate({ ...options, op: "put", key, value }, options);
+  }
+
+  /** Returns whether the key existed. */
+  delete(key: Data, options: Condition & WriteOptions = {}): Promise<boolean> {
+    return this.#core.operate({ ...options, op: "delete", key }, options);
+  }
+
+  /** Adds to a signed 64-bit number, and returns the sum. An absent key counts as 0. */
+  increment(key: Data, options: IncrementSettings & WriteOptions = {}): Promise<bigint> {
+    return this.#core.operate({ ...options, op: "increment", key }, options);
+  }
+
+  /** Sets the time to live; `null` removes it. Returns the new version, or throws `key_not_found`. */
+  expire(key: Data, ttlMs: number | null, options: Condition & WriteOptions = {}): Promise<number> {
+    return this.#core.operate({ ...options, op: "expire", key, ttlMs }, options);
+  }
+
+  /** Lists items in the byte order of their keys. It is no snapshot. The timeout is for each page. */
+  scan(options: ScanOptions = {}): AsyncGenerator<Item, void> {
+    return scan(this.#core, options);
+  }
+
+  count(options: RangeOptions = {}): Promise<number> {
+    return count(this.#core, options);
+  }
+
+  /** Returns the number of deleted keys. It is not atomic. An empty prefix is refused. */
+  deletePrefix(prefix: Data, options: CallOptions = {}): Promise<number> {
+    return writing(() => deletePrefix(this.#core, prefix, options));
+  }
+
+  /** Applies all operations or none. Their keys need the same hash tag. */
+  batch<const Ops extends readonly Operation[]>(
+    operations: Ops,
+    options: WriteOptions & { atomic: true },
+  ): Promise<Effects<Ops>>;
+  /**
+   * Sends up to 1,000 operations, and returns a result or an error for each. Throws if the batch
+   * fails as a whole. Operations on one key take effect in order.
+   */
+  batch<const Ops extends readonly Operation[]>(
+    operations: Ops,
+    options?: WriteOptions & { atomic?: boolean },
+  ): Promise<Effects<Ops, RingfortError>>;
+  batch(operations: Operation[], options: WriteOptions & { atomic?: boolean } = {}) {
+    return writing<unknown>(() => {
+      const prepared = operations.map(prepare);
+      if (options.atomic) return atomic(this.#core, undefined, prepared, options);
+      return batch(this.#core, prepared, options);
+    }, operations);
+  }
+
+  /** Applies all operations at one moment if all checks and conditions hold, and otherwise none. */
+  txn<const Ops extends readonly Operation[]>(
+    { checks = [], ops }: { checks?: readonly Check[]; ops: Ops },
+    options: WriteOptions = {},
+  ): Promise<Effects<Ops>> {
+    const send = () => atomic(this.#core, checks.map(prepareCheck), ops.map(prepare), options);
+    return writing(send, ops) as Promise<Effects<Ops>>;
+  }
+
+  /**
+   * Runs a function, and commits its writes if nothing that it has read has changed. Otherwise it
+   * runs the function again, for up to 30 s, so the function should have no other effects. Its error
+   * is thrown only if its reads were consistent. The timeout is for each request.
+   */
+  transact<T>(body: (txn: Transaction) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
+    return transact(this.#core, body, options);
+  }
+
+  /**
+   * As `transact`, for one key. The function gets the value and returns the new one, or `undefined`
+   * to delete the key. The time to live stays. Returns the new value.
+   */
+  update(key: Data, updater: Updater, options: CallOptions = {}): Promise<Bytes | undefined> {
+    return update(this.#core, key, updater, options);
+  }
+
+  /** Watches a key or a prefix. No change after its return is missed. */
+  async watch(
+    target: { key: Data } | { prefix: Data },
+    options: WatchOptions = {},
+  ): Promise<Watch> {
+    return Watch.open(this.#core, keyTarget(target, options.keysOnly), options);
+  }
+
+  /** Copies all keys with a prefix, and keeps them current until it is closed or `signal` aborts. */
+  localCopy(prefix: Data, options: CallOptions = {}): Promise<LocalCopy> {
+    return LocalCopy.open(this.#core, prefix, options);
+  }
+
+  /** Sends a message to all subscribers of a channel, and returns its version. */
+  publish(channel: Data, value: Data, options: WriteOptions = {}): Promise<number> {
+    return this.#core.operate({ op: "publish", key: channel, value }, options);
+  }
+
+  /** Watches one channel, or all with a prefix. The `key` of a message is its channel. */
+  async subscribe(
+    target: { channel: Data } | { prefix: Data },
+    options: SubscribeOptions = {},
+  ): Promise<Watch> {
+    return Watch.open(this.#core, channelTarget(target), options);
+  }
+
+  /** Sends nothing. */
+  stream(name: Data): Stream {
+    return new Stream(this.#core, name);
+  }
+
+  /**
+   * Waits for a lock, and renews it. Throws `lock_held` when the wait is over, and `lock_refused` if
+   * a node evicts. After another error, the key may be taken for one time to live.
+   */
+  lock(key: Data, options: LockOptions = {}): Promise<Lock> {
+    return acquire(this.#core, key, undefined, options);
+  }
+
+  /** As `lock`, with a value that `leader` shows, such as an address. */
+  elect(key: Data, value: Data, options: LockOptions = {}): Promise<Lock> {
+    return acquire(this.#core, key, value, options);
+  }
+
+  /** Returns the value of the present leader, or nothing if there is none. */
+  async leader(key: Data, options: CallOptions = {}): Promise<Bytes | undefined> {
+    const item = await this.#core.operate({ op: "get", key }, options);
+    return item && candidateOf(item.value);
+  }
+
+  /** Cancels all calls, watches and consumers. Locks count as lost, and are left to expire. */
+  close(): void {
+    this.#core.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+}
+
+/** Gives an outcome to the errors from before sending, unless the operations are all gets. */
+async function writing<T>(send: () => Promise<T>, operations?: readonly Operation[]): Promise<T> {
+  try {
+    return await send();
+  } catch (error) {
+    throw operations?.every(({ op }) => op === "get") ? error : unsent(error);
+  }
+}

@@ -1,0 +1,127 @@
+// What all abilities of a client share: it turns requests and operations into calls and flights.
+
+import { Budget } from "./budget.js";
+import { Call, type CallContext, type Part, type TraceContext, type WriteOptions } from "./call.js";
+import { Credentials, type TokenFunction } from "./credentials.js";
+import { invalid, unsent } from "./errors.js";
+import { Flight, type FlightContext, LARGE_BYTES, type Plan, type Safety } from "./flight.js";
+import { Queue } from "./gathering.js";
+import { type Effect, type Operation, type Prepared, prepare, readResults } from "./operations.js";
+import { Sessions } from "./sessions.js";
+import { readSettings, TIMEOUT_MAX_MS } from "./settings.js";
+import { duration } from "./time.js";
+import { tlsFetch } from "./tls.js";
+import { type Fetch, type Request, Transport, waitLeftMs } from "./transport.js";
+
+export interface ClientOptions {
+  /** The limit of a call with all its attempts, up to 60,000. It replaces the URL's `timeout`. */
+  timeoutMs?: number;
+  /** Is called before the first request, when its token is a minute old, and after a 401. */
+  token?: TokenFunction;
+  /** Returns the caller's trace context. It is called when a call begins. */
+  trace?: () => TraceContext | undefined;
+  /** Replaces the global `fetch`. It excludes `ca`, `cert` and `key`. */
+  fetch?: Fetch;
+}
+
+export const BATCH_PATH = "/v1/batch?encoding=base64";
+
+/** A batch that is not atomic. */
+export const BATCH: Plan<Prepared> = {
+  safety: "numbered",
+  request: (operations) => ({
+    method: "POST",
+    path: BATCH_PATH,
+    body: `{"ops":[${operations.map((operation) => operation.json)}]}`,
+    read: (response) => readResults(operations, response),
+  }),
+};
+
+export class Core implements CallContext, FlightContext {
+  readonly #closer = new AbortController();
+  readonly closing: AbortSignal = this.#closer.signal;
+  readonly timeoutMs: number;
+  readonly trace?: () => TraceContext | undefined;
+  readonly transport: Transport;
+  readonly credentials: Credentials;
+  readonly sessions: Sessions;
+  readonly budget = new Budget();
+  readonly #gets = this.#queue();
+  readonly #writes = this.#queue();
+
+  constructor(url: string | undefined, { timeoutMs, token, trace, fetch }: ClientOptions) {
+    const settings = readSettings(url, token !== undefined);
+    this.timeoutMs = duration(timeoutMs ?? settings.timeoutMs, "timeoutMs", 1, TIMEOUT_MAX_MS);
+    this.trace = trace;
+    if (fetch && (settings.ca ?? settings.cert)) {
+      throw invalid(
+        "the option `fetch` excludes ca, cert and key: configure them in that function",
+      );
+    }
+    const chosen = fetch ?? tlsFetch(settings, this.closing);
+    this.transport = new Transport(
+      settings.endpoints,
+      chosen ?? ((...all) => globalThis.fetch(...all)),
+    );
+    this.credentials = new Credentials(
+      { ...settings, timeoutMs: this.timeoutMs },
+      token,
+      this.closing,
+    );
+    this.sessions = new Sessions(this.transport);
+  }
+
+  close(): void {
+    this.#closer.abort();
+  }
+
+  /** Begins a call. Only a write takes an idempotency key. */
+  call(options: WriteOptions, writes: boolean, waitMs?: number): Call {
+    this.budget.addCall();
+    return new Call(this, writes ? options : { ...options, idempotencyKey: undefined }, waitMs);
+  }
+
+  fly<S>(plan: Plan<S>, parts: Part<S>[]): Promise<void> {
+    return new Flight(this, plan, parts).run();
+  }
+
+  /** Executes one operation, in a batch with those of other calls unless `isAlone`. */
+  async operate<O extends Operation>(
+    operation: O,
+    options: WriteOptions,
+    isAlone = false,
+  ): Promise<Effect<O>> {
+    const writes = operation.op !== "get";
+    try {
+      const prepared = prepare(operation);
+      const call = this.call(options, writes);
+      const part = call.add(prepared, writes);
+      await call.run(() => {
+        if (isAlone || !call.mayShare || prepared.json.length >= LARGE_BYTES) {
+          void this.fly(BATCH, [part]);
+        } else {
+          (writes ? this.#writes : this.#gets).add(part);
+        }
+      });
+      return part.unwrap();
+    } catch (error) {
+      throw writes ? unsent(error) : error;
+    }
+  }
+
+  /** Executes a request that has one result. Without a `safety`, it is a read. */
+  async request<T>(request: Request<T>, options: WriteOptions, safety?: Safety): Promise<T> {
+    const call = this.call(options, safety === "numbered", waitLeftMs(request));
+    const part = call.add(undefined, safety !== undefined);
+    const read = async (response: Response, abort: () => void) => [
+      { value: await request.read(response, abort) },
+    ];
+    const plan = { safety: safety ?? "idempotent", request: () => ({ ...request, read }) };
+    await call.run(() => void this.fly(plan, [part]));
+    return part.unwrap();
+  }
+
+  #queue(): Queue {
+    return new Queue((parts) => this.fly({ ...BATCH, isGathered: true }, parts));
+  }
+}

@@ -1,0 +1,118 @@
+// What went wrong with one attempt, or with one operation in it.
+
+import { type ErrorCode, type ErrorDetails, isTransientCode } from "./errors.js";
+import * as json from "./json.js";
+import { isBrowser } from "./runtime.js";
+
+export interface Failure {
+  code: ErrorCode;
+  message: string;
+  details?: ErrorDetails;
+  /** The status of the whole answer, if that was a refusal. */
+  status?: number;
+  /** It is the result of one operation in an answer. */
+  isPartial?: boolean;
+  /** The request has reached no server. */
+  isUnsent?: boolean;
+  mayBeApplied?: boolean;
+  isReplayed?: boolean;
+  retryAfterMs?: number;
+  /** The position of the endpoint, and the header `Authorization` that it got. */
+  endpoint?: number;
+  authorization?: string;
+}
+
+export interface Success<T = unknown> {
+  value: T;
+  isReplayed?: boolean;
+}
+
+export type Result<T = unknown> = Success<T> | Failure;
+
+/** Whether the servers give this answer to every repetition. It ends the doubt about a write. */
+export function isRemembered(failure: Failure): boolean {
+  return failure.isReplayed === true || failure.details?.currentVersion !== undefined;
+}
+
+export function isRepeatable(failure: Failure): boolean {
+  return isTransientCode(failure.code) && !isRemembered(failure);
+}
+
+/** The refusal of a request, or of one of its operations. */
+export function fromProblem(problem: json.Json, headers: Headers): Failure {
+  const code = json.string(problem.code);
+  // A browser silently repeats a request whose connection breaks. So a refusal that depends on the
+  // moment may answer a second copy, after the first one was applied.
+  const mayHideCopy = isBrowser() && isTransientCode(code);
+  return {
+    code,
+    message: json.optional(json.string, problem.detail) ?? code,
+    details: {
+      currentVersion: json.optional(json.number, problem.current_version),
+      failedOp: json.optional(json.number, problem.failed_op),
+      failedCheck: json.optional(json.number, problem.failed_check),
+      requestId: headers.get("ringfort-request-id") ?? undefined,
+    },
+    mayBeApplied: problem.outcome !== "not_applied" || mayHideCopy,
+    isReplayed: problem.replayed === true,
+    retryAfterMs: retryAfterMs(headers),
+  };
+}
+
+/** An answer whose status is not 200. It may come from a proxy. */
+export function fromRefusal({ status, headers }: Response, body: string, url: string): Failure {
+  try {
+    const isReplayed = headers.has("ringfort-replayed");
+    if (status >= 400) return { ...fromProblem(json.parse(body), headers), status, isReplayed };
+  } catch (error) {
+    if (!(error instanceof json.Malformed)) throw error;
+  }
+  const message = `${url} has answered with status ${status}, and without a code of Ringfort`;
+  if (status === 413) return { code: "too_large", message, status };
+  if (status === 429) return { code: "overloaded", message, retryAfterMs: retryAfterMs(headers) };
+  const code = status === 408 || status >= 500 ? "unavailable" : "invalid_response";
+  return { code, message, mayBeApplied: true };
+}
+
+// Runtimes have no common errors. Node and Bun have codes, Deno has texts, and browsers hide the
+// cause. An error that matches neither pattern counts as a request that may have arrived.
+const REFUSED_CERTIFICATE =
+  /CERT|SELF_SIGNED|UNKNOWN_CA|INVALID_CA|UNABLE_TO_(GET|VERIFY)_|WRONG_VERSION_NUMBER|ALERT_(HANDSHAKE_FAILURE|DECRYPT_ERROR)|invalid peer certificate|fatal alert: (\w*Certificate|UnknownCA)|\(Connect\): received corrupt|TLS handshake failed/;
+const NO_CONNECTION =
+  /ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|syscall:(connect|getaddrinfo)|client error \(Connect\)|before secure TLS connection|bad port/;
+
+/** A request that has ended without an answer. `url` has no key in it. */
+export function fromException(error: unknown, url: string, hasHead: boolean): Failure {
+  const causes = causesOf(error);
+  const reason = causes.findLast((cause) => cause.message)?.message?.trim() ?? String(error);
+  const traits = causes
+    .map(({ code, syscall, message }) => `${code} syscall:${syscall} ${message}`)
+    .join(" ")
+    // A key in a URL must not match a pattern.
+    .replace(/https?:\/\/\S*/g, "");
+  const details = { cause: error };
+  if (!hasHead && REFUSED_CERTIFICATE.test(traits)) {
+    return {
+      code: "tls",
+      message: `TLS with ${url} has failed: ${reason}`,
+      details,
+      isUnsent: true,
+    };
+  }
+  const isUnsent = !hasHead && NO_CONNECTION.test(traits);
+  const hint = isBrowser() ? "; check that security.allowed_origins has this page's origin" : "";
+  const message = `the connection to ${url} has failed: ${reason}${hint}`;
+  return { code: "unavailable", message, details, isUnsent, mayBeApplied: !isUnsent };
+}
+
+type Cause = { code?: unknown; syscall?: unknown; message?: string; cause?: unknown; errors?: [] };
+
+function causesOf(error: unknown, depth = 4): Cause[] {
+  if (typeof error !== "object" || error === null || depth === 0) return [];
+  const { cause, errors } = error as Cause;
+  return [error, ...causesOf(cause ?? errors?.at(0), depth - 1)];
+}
+
+function retryAfterMs(headers: Headers): number {
+  return 1000 * (Number(headers.get("retry-after")) || 0);
+}

@@ -1,0 +1,204 @@
+// A flight is one request with all its attempts. It carries the parts of one or more calls.
+//
+// - Once a server may have seen the request, it is repeated unchanged and with the same number.
+// - So a refusal of a write is held back until the flight ends, unless it is remembered.
+// - A write moves to another flight only after this one has ended, and only if it is not in doubt.
+
+import type { Carrier, Part } from "./call.js";
+import { type Failure, isRemembered, isRepeatable, type Result } from "./failure.js";
+import { Retries, type RetryContext } from "./retries.js";
+import type { Sessions, Ticket } from "./sessions.js";
+import { now } from "./time.js";
+import { type Attempt, type Request, waitLeftMs } from "./transport.js";
+
+export const LARGE_BYTES = 64 << 10;
+const SESSION_MOVES_MAX = 2;
+/** A call that is about to time out does not shorten the attempts of the others below this. */
+const SHARED_TIME_MIN_MS = 500;
+
+export interface FlightContext extends RetryContext {
+  readonly sessions: Sessions;
+  readonly closing: AbortSignal;
+}
+
+/** How a write may be repeated: with a number or an idempotency key, freely, or not in doubt. */
+export type Safety = "numbered" | "idempotent" | "once";
+
+export interface Plan<S> {
+  /** Its answer has one result for each subject. */
+  request(subjects: S[]): Request<Result[]>;
+  safety: Safety;
+  /** The parts belong to different calls. */
+  isGathered?: boolean;
+  /** The parts must take effect in order, so an answer with results ends the flight. */
+  isOrdered?: boolean;
+}
+
+export class Flight<S> implements Carrier {
+  readonly #context: FlightContext;
+  readonly #plan: Plan<S>;
+  readonly #moves: number;
+  readonly #retries: Retries;
+  /** Aborts when no part waits. */
+  readonly #abandoned = new AbortController();
+  #parts: Part<S>[];
+  #ticket?: Ticket;
+  /** The request, from the moment at which a server may have seen it. */
+  #sent?: Request<Result[]>;
+  #isAwaitingAnswer = false;
+
+  constructor(context: FlightContext, plan: Plan<S>, parts: Part<S>[], moves = 0) {
+    this.#context = context;
+    this.#plan = plan;
+    this.#parts = parts;
+    this.#moves = moves;
+    this.#retries = new Retries(context);
+    for (const part of parts) part.carrier = this;
+  }
+
+  leave(): boolean {
+    const goesOn = this.#parts.some((part) => part.isWaiting);
+    if (!goesOn) this.#abandoned.abort();
+    return this.#isAwaitingAnswer || (goesOn && this.#sent !== undefined);
+  }
+
+  /** Gives each part its result. Never throws. */
+  async run(): Promise<void> {
+    let failure: Failure | undefined;
+    do failure = await this.#attempt();
+    while (failure && (await this.#pause(failure)));
+    this.#ticket?.close();
+    await Promise.all(this.#conclude().map((flight) => flight.run()));
+  }
+
+  /** Returns the failure that decides about a further attempt, if there is one. */
+  async #attempt(): Promise<Failure | undefined> {
+    const { transport } = this.#context;
+    const { signal } = this.#abandoned;
+    const headers = await this.#prepare();
+    if (signal.aborted) return undefined;
+    if ("code" in headers) return this.#noteForAll(headers);
+
+    const earlier = this.#sent;
+    if (!earlier) this.#parts = this.#waiting();
+    const request = earlier ?? this.#plan.request(this.#parts.map((part) => part.subject));
+    const takesAll = this.#plan.safety === "once" || (request.body?.length ?? 0) >= LARGE_BYTES;
+    const limits = this.#limits(waitLeftMs(request), takesAll);
+    this.#isAwaitingAnswer = true;
+    const answer = await transport.send(request, { headers: headers.value, signal, ...limits });
+    this.#isAwaitingAnswer = false;
+    if (signal.aborted) return undefined;
+    if ("value" in answer || !answer.isUnsent) this.#sent = request;
+    return "code" in answer
+      ? this.#noteForAll(answer)
+      : this.#noteEach(answer.value, answer.endpoint);
+  }
+
+  /** Obtains the credentials and the number, and returns the headers. */
+  async #prepare(): Promise<Result<Record<string, string>>> {
+    const { credentials, sessions, closing } = this.#context;
+    const authorization = await credentials.header();
+    if ("code" in authorization) return authorization;
+    const login: Attempt["headers"] = authorization.value
+      ? { authorization: authorization.value }
+      : {};
+    const waiting = this.#waiting();
+    const isShared = this.#plan.isGathered && this.#parts.length > 1;
+    const headers = { ...login, ...(isShared ? {} : waiting[0]?.call.headers) };
+    const needsNumber = this.#plan.safety === "numbered" && waiting.some((part) => part.writes);
+    if (needsNumber && !this.#ticket && !headers["idempotency-key"]) {
+      // Other flights may join the opening, so it outlasts this one.
+      const ticket = await sessions.take(() => ({
+        headers: login,
+        signal: closing,
+        ...this.#limits(),
+      }));
+      if ("code" in ticket) return ticket;
+      this.#ticket = ticket.value;
+    }
+    if (this.#ticket) headers["ringfort-session"] = this.#ticket.header();
+    return { value: headers };
+  }
+
+  #limits(waitMs = 0, takesAll = false): Pick<Attempt, "patienceMs" | "deadline"> {
+    const deadlines = this.#deadlines();
+    const [earliest, deadline, time] = [Math.min(...deadlines), Math.max(...deadlines), now()];
+    const end = Math.max(earliest, Math.min(deadline, time + SHARED_TIME_MIN_MS));
+    const leftMs = Math.max(1, end - time - waitMs);
+    return { patienceMs: this.#retries.patience(leftMs, takesAll), deadline };
+  }
+
+  #noteForAll(failure: Failure): Failure {
+    for (const part of this.#waiting()) part.note(failure);
+    this.#learn(failure);
+    return failure;
+  }
+
+  #noteEach(results: Result[], endpoint: number): Failure | undefined {
+    let reason: Failure | undefined;
+    for (const [at, part] of this.#parts.entries()) {
+      const result = results[at] as Result;
+      if (!part.isWaiting) continue;
+      if ("value" in result) {
+        part.succeed(result);
+        continue;
+      }
+      const failure = { ...result, endpoint, isPartial: true };
+      part.note(failure);
+      this.#learn(failure);
+      if (isRepeatable(failure)) {
+        if (!reason || failure.code === "overloaded") reason = failure;
+      } else if (isRemembered(failure) || !(part.writes || this.#goesAlone(part, failure))) {
+        part.fail(failure);
+      }
+    }
+    return this.#plan.isOrdered ? undefined : reason;
+  }
+
+  #learn(failure: Failure): void {
+    if (failure.code === "session_expired") this.#ticket?.expire();
+    if (isRepeatable(failure) || failure.code === "tls" || failure.code === "invalid_response") {
+      this.#context.transport.leave(failure);
+    }
+  }
+
+  async #pause(failure: Failure): Promise<boolean> {
+    if (this.#plan.safety === "once" && this.#parts.some((part) => part.inDoubt)) return false;
+    return this.#retries.pause(failure, Math.max(...this.#deadlines()), this.#abandoned.signal);
+  }
+
+  /** Makes the latest failures final, or returns the flights that take their parts over. */
+  #conclude(): Flight<S>[] {
+    const groups: Part<S>[][] = [];
+    const moved: Part<S>[] = [];
+    for (const part of this.#waiting()) {
+      const failure = part.failure as Failure;
+      const isExpired = failure.code === "session_expired";
+      const keepsOrder = !(this.#plan.isOrdered && failure.isPartial);
+      if (isExpired && part.inDoubt) {
+        const message = "the session has expired before the write was confirmed";
+        part.fail({ ...failure, code: "unavailable", message });
+      } else if (isExpired && keepsOrder && this.#moves < SESSION_MOVES_MAX) moved.push(part);
+      else if (this.#goesAlone(part, failure)) groups.push([part]);
+      else part.fail(failure);
+    }
+    const follow = (parts: Part<S>[], moves: number) =>
+      new Flight(this.#context, this.#plan, parts, moves);
+    const flights = groups.map((parts) => follow(parts, this.#moves));
+    return moved.length > 0 ? [...flights, follow(moved, this.#moves + 1)] : flights;
+  }
+
+  /** Whether another call of the batch may be the cause of a failure. */
+  #goesAlone(part: Part, { code, status }: Failure): boolean {
+    if (!this.#plan.isGathered || this.#parts.length === 1 || part.inDoubt) return false;
+    return code === "too_large" || status === 400 || status === 403;
+  }
+
+  #waiting(): Part<S>[] {
+    return this.#parts.filter((part) => part.isWaiting);
+  }
+
+  #deadlines(): number[] {
+    return this.#waiting().map((part) => part.call.deadline);
+  }
+}

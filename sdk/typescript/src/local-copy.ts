@@ -1,0 +1,129 @@
+import { type Bytes, type Data, toBinary, toBytes } from "./bytes.js";
+import type { CallOptions } from "./call.js";
+import type { Core } from "./core.js";
+import type { RingfortError } from "./errors.js";
+import type { Item } from "./operations.js";
+import { cancelled, onAbort } from "./signals.js";
+import { now } from "./time.js";
+import { keyTarget, Watch, type WatchEvent } from "./watch.js";
+
+/** `confirmed`: it has all changes that were acknowledged at that time. */
+type State = { items: Map<string, Item>; confirmed: number };
+
+/**
+ * A prefix in memory, which a watch keeps current. Its reads send no request, and go on while no
+ * server answers. It may show a part of a transaction before the rest. Do not modify its bytes.
+ */
+export class LocalCopy implements Disposable {
+  readonly #waiters = new Set<() => void>();
+  #shown: State = { items: new Map(), confirmed: now() };
+  /** A new state replaces the shown one only when it is complete. */
+  #next?: State = this.#shown;
+  #isComplete = false;
+  #hasEnded = false;
+  #error?: RingfortError;
+  #watch?: Watch;
+
+  private constructor() {}
+
+  /** @internal */
+  static async open(core: Core, prefix: Data, options: CallOptions): Promise<LocalCopy> {
+    const copy = new LocalCopy();
+    const onRefusal = (error: unknown) => {
+      if (!copy.#isComplete) throw error;
+      copy.#error = error as RingfortError;
+      copy.#notify();
+    };
+    const { signal, timeoutMs } = options;
+    const settings = { from: "state", signal, timeoutMs };
+    copy.#watch = await Watch.open(core, keyTarget({ prefix }), settings, onRefusal);
+    void copy.#follow(copy.#watch);
+    await copy.changed();
+    return copy;
+  }
+
+  get(key: Data): Bytes | undefined {
+    return this.#shown.items.get(toBinary(toBytes(key, "key")))?.value;
+  }
+
+  /** All items, in the order of their keys. */
+  items(): Item[] {
+    const { items } = this.#shown;
+    return [...items.keys()].sort().map((key) => items.get(key) as Item);
+  }
+
+  /** The copy has all changes that were acknowledged this long ago: normally a few seconds. */
+  get stalenessMs(): number {
+    return now() - this.#shown.confirmed;
+  }
+
+  /** Why the copy is not updated, if that needs an action: a permission is missing, or it was closed. */
+  get error(): RingfortError | undefined {
+    return this.#error;
+  }
+
+  /** Waits for the next change of the items or the error. Throws when the copy has ended. */
+  async changed({ signal }: { signal?: AbortSignal } = {}): Promise<void> {
+    if (!this.#hasEnded) {
+      let wake = () => {};
+      const woken = new Promise<void>((resolve) => {
+        wake = resolve;
+      });
+      this.#waiters.add(wake);
+      await woken.finally(onAbort(signal, wake));
+      this.#waiters.delete(wake);
+    }
+    if (signal?.aborted) throw cancelled(signal);
+    if (this.#hasEnded) throw this.#error;
+  }
+
+  /** Ends the watch. The items stay as they are. */
+  close(): void {
+    this.#watch?.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  async #follow(watch: Watch): Promise<void> {
+    try {
+      for await (const event of watch) {
+        const hadError = this.#error !== undefined;
+        this.#error = undefined;
+        if (this.#apply(event) || hadError) this.#notify();
+      }
+      this.#error = cancelled(AbortSignal.abort());
+    } catch (error) {
+      this.#error = error as RingfortError;
+    }
+    this.#hasEnded = true;
+    this.#notify();
+  }
+
+  /** Returns whether the shown items have changed. */
+  #apply(event: WatchEvent): boolean {
+    const state = this.#next ?? this.#shown;
+    switch (event.type) {
+      case "reset":
+        this.#next = { items: new Map(), confirmed: now() };
+        return false;
+      case "current":
+        [this.#shown, this.#next, this.#isComplete] = [state, undefined, true];
+        return true;
+      case "progress":
+        if (!this.#next) state.confirmed = Math.max(state.confirmed, now() - event.behindMs);
+        return false;
+      default: {
+        const { type, key, value, version, ttlMs } = event;
+        if (type === "put") state.items.set(toBinary(key), { key, value, version, ttlMs });
+        else state.items.delete(toBinary(key));
+        return !this.#next;
+      }
+    }
+  }
+
+  #notify(): void {
+    for (const wake of this.#waiters) wake();
+  }
+}

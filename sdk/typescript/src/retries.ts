@@ -1,0 +1,69 @@
+import type { Budget } from "./budget.js";
+import type { Credentials } from "./credentials.js";
+import { type Failure, isRepeatable } from "./failure.js";
+import { now, sleep } from "./time.js";
+import type { Transport } from "./transport.js";
+
+const PATIENCE_MS = 2000;
+const PAUSE_MIN_MS = 10;
+const PAUSE_MAX_MS = 500;
+/** A retry with less time would only time out, and turn a known outcome into an unknown one. */
+const ATTEMPT_MIN_MS = 50;
+
+export interface RetryContext {
+  readonly transport: Transport;
+  readonly credentials: Credentials;
+  readonly budget: Budget;
+}
+
+/** Decides for one request how long each attempt may take, and whether and when the next follows. */
+export class Retries {
+  readonly #context: RetryContext;
+  readonly #refusedCertificates = new Set<number | undefined>();
+  #patienceMs = 0;
+  /** Twice the patience of the latest attempt that has timed out. */
+  #raisedMs?: number;
+  #pauseMaxMs = 0;
+  #hasReplacedToken = false;
+
+  constructor(context: RetryContext) {
+    this.#context = context;
+  }
+
+  /** The patience of the next attempt. */
+  patience(leftMs: number, takesAll = false): number {
+    const raised = this.#raisedMs;
+    if (takesAll || (raised !== undefined && leftMs < 2 * raised)) this.#patienceMs = leftMs;
+    else this.#patienceMs = raised ?? Math.min(PATIENCE_MS, leftMs / 2);
+    return this.#patienceMs;
+  }
+
+  /** Waits for the next attempt. Returns false if none should follow. */
+  async pause(failure: Failure, deadline: number, signal: AbortSignal): Promise<boolean> {
+    if (signal.aborted || !(await this.#allows(failure))) return false;
+    if (failure.code === "timeout") this.#raisedMs = 2 * this.#patienceMs;
+    const demandedMs = failure.code === "overloaded" ? (failure.retryAfterMs ?? 0) : 0;
+    const pauseMs = Math.max(demandedMs, Math.random() * this.#pauseMaxMs);
+    this.#pauseMaxMs = Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, 2 * this.#pauseMaxMs));
+    const spareMs = deadline - now() - ATTEMPT_MIN_MS;
+    if (pauseMs > spareMs) return false;
+    const tokenMs = failure.isUnsent ? 0 : this.#context.budget.take(spareMs);
+    if (tokenMs === undefined) return false;
+    await sleep(Math.max(pauseMs, tokenMs), signal);
+    // The machine may have been suspended for longer than the servers remember a write.
+    return !signal.aborted && now() < deadline;
+  }
+
+  async #allows(failure: Failure): Promise<boolean> {
+    if (failure.code === "tls") {
+      const refused = this.#refusedCertificates;
+      const endpoints = this.#context.transport.endpoints.length;
+      return !refused.has(failure.endpoint) && refused.add(failure.endpoint).size < endpoints;
+    }
+    if (failure.code === "unauthenticated" && !this.#hasReplacedToken) {
+      this.#hasReplacedToken = true;
+      return this.#context.credentials.replace(failure);
+    }
+    return isRepeatable(failure);
+  }
+}

@@ -1,0 +1,178 @@
+// Functions that read and then write. They commit with the versions that they have read as checks.
+
+import { atomic } from "./batches.js";
+import { Bytes, type Data, fromBase64, toBytes } from "./bytes.js";
+import type { CallOptions } from "./call.js";
+import type { Core } from "./core.js";
+import { hasCode, invalid, RingfortError, unsent } from "./errors.js";
+import {
+  type Check,
+  type Expiry,
+  type Item,
+  type Operation,
+  type Prepared,
+  type PutSettings,
+  prepare,
+  prepareCheck,
+} from "./operations.js";
+import { Scope } from "./signals.js";
+import { now, sleep } from "./time.js";
+
+/** No further run of a function begins after this time. */
+const PATIENCE_MS = 30_000;
+const PAUSE_MIN_MS = 2;
+const PAUSE_MAX_MS = 200;
+
+/** Records reads, and keeps writes until the commit. Until then, its reads may be inconsistent. */
+export interface Transaction {
+  /** The value that this transaction has written or read before, or else the present one. */
+  get(key: Data): Promise<Bytes | undefined>;
+  put(key: Data, value: Data, settings?: Pick<PutSettings, "ttlMs" | "keepTtl">): void;
+  delete(key: Data): void;
+  publish(channel: Data, value: Data): void;
+  append(stream: Data, value: Data, settings?: Expiry): void;
+  /** Lets the commit fail unless the check holds. The function does not run again for that. */
+  require(check: Check): void;
+}
+
+export type Updater = (value: Bytes | undefined) => Data | undefined | Promise<Data | undefined>;
+
+export function transact<T>(
+  core: Core,
+  body: (transaction: Transaction) => T | Promise<T>,
+  options: CallOptions,
+): Promise<T> {
+  return untilCommitted(core, options, async (limits) => {
+    const run = new Run(core, limits);
+    const [settled] = await Promise.allSettled([(async () => body(run))()]);
+    // The function's error may come from inconsistent reads, so they are checked all the same.
+    const conflict = await run.end(settled.status === "fulfilled");
+    if (conflict) return conflict;
+    if (settled.status === "rejected") throw settled.reason;
+    return { value: settled.value };
+  });
+}
+
+export async function update(
+  core: Core,
+  name: Data,
+  updater: Updater,
+  options: CallOptions,
+): Promise<Bytes | undefined> {
+  const key = name instanceof Uint8Array ? new Bytes(name) : name;
+  return untilCommitted<Bytes | undefined>(core, options, async (limits) => {
+    const item = await core.operate({ op: "get", key }, limits).catch((error) => {
+      throw unsent(error);
+    });
+    const result = await updater(item?.value);
+    const ifVersion = item?.version ?? 0;
+    try {
+      const value = result === undefined ? undefined : new Bytes(toBytes(result, "value"));
+      if (value) await core.operate({ op: "put", key, value, keepTtl: true, ifVersion }, limits);
+      else if (item) await core.operate({ op: "delete", key, ifVersion }, limits);
+      return { value };
+    } catch (error) {
+      if (hasCode(error, "precondition_failed") && error.outcome !== "unknown") return error;
+      throw unsent(error);
+    }
+  });
+}
+
+/** Repeats `run` while it returns a conflict. */
+async function untilCommitted<T>(
+  core: Core,
+  { signal, timeoutMs }: CallOptions,
+  run: (limits: CallOptions) => Promise<{ value: T } | RingfortError>,
+): Promise<T> {
+  const end = now() + PATIENCE_MS;
+  for (let pauseMs = PAUSE_MIN_MS; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MAX_MS)) {
+    const result = await run({ signal, timeoutMs });
+    if (!(result instanceof RingfortError)) return result.value;
+    if (now() >= end) throw result;
+    const scope = new Scope(signal, core.closing);
+    await sleep(Math.random() * pauseMs, scope.signal);
+    scope.close();
+  }
+}
+
+/** One run of a function. The keys of its maps are in base64. */
+class Run implements Transaction {
+  readonly #core: Core;
+  readonly #options: CallOptions;
+  readonly #reads = new Map<string, Item | undefined>();
+  readonly #writes = new Map<string, { operation: Prepared; value?: Bytes }>();
+  readonly #messages: Prepared[] = [];
+  readonly #required: string[] = [];
+  #hasEnded = false;
+
+  constructor(core: Core, options: CallOptions) {
+    this.#core = core;
+    this.#options = options;
+  }
+
+  async get(name: Data): Promise<Bytes | undefined> {
+    const { key } = this.#prepare({ op: "get", key: name });
+    if (!this.#writes.has(key) && !this.#reads.has(key)) {
+      const item = await this.#core.operate({ op: "get", key: name }, this.#options);
+      if (!this.#reads.has(key)) this.#reads.set(key, item);
+    }
+    const value = (this.#writes.get(key) ?? this.#reads.get(key))?.value;
+    return value && new Bytes(value);
+  }
+
+  put(key: Data, value: Data, { ttlMs, keepTtl }: PutSettings = {}): void {
+    const operation = this.#prepare({ op: "put", key, value, ttlMs, keepTtl });
+    this.#writes.set(operation.key, { operation, value: new Bytes(toBytes(value, "value")) });
+  }
+
+  delete(key: Data): void {
+    const operation = this.#prepare({ op: "delete", key });
+    this.#writes.set(operation.key, { operation });
+  }
+
+  publish(key: Data, value: Data): void {
+    this.#messages.push(this.#prepare({ op: "publish", key, value }));
+  }
+
+  append(key: Data, value: Data, { ttlMs }: Expiry = {}): void {
+    this.#messages.push(this.#prepare({ op: "append", key, value, ttlMs }));
+  }
+
+  require(check: Check): void {
+    this.#refuseIfEnded();
+    this.#required.push(prepareCheck(check));
+  }
+
+  /** Checks the reads, and applies the rest if `commits`. Returns the error of a conflict. */
+  async end(commits: boolean): Promise<RingfortError | undefined> {
+    this.#hasEnded = true;
+    const required = commits ? this.#required : [];
+    const writes = [...this.#writes.values()].map((write) => write.operation);
+    const operations = commits ? [...writes, ...this.#messages] : [];
+    // One read is a snapshot.
+    if (this.#reads.size <= 1 && required.length + operations.length === 0) return undefined;
+    const reads = [...this.#reads].map(([key, item]) =>
+      prepareCheck({ key: fromBase64(key), ifVersion: item?.version ?? 0 }),
+    );
+    try {
+      await atomic(this.#core, [...required, ...reads], operations, this.#options);
+      return undefined;
+    } catch (error) {
+      if (!(error instanceof RingfortError) || error.outcome === "unknown") throw error;
+      const { code, failedCheck, failedOp } = error;
+      const isOutdated = code === "precondition_failed" && (failedCheck ?? -1) >= required.length;
+      const isLocked = code === "conflict" && (failedCheck ?? failedOp) !== undefined;
+      if (isOutdated || isLocked) return error;
+      throw unsent(error);
+    }
+  }
+
+  #prepare(operation: Operation): Prepared {
+    this.#refuseIfEnded();
+    return prepare(operation);
+  }
+
+  #refuseIfEnded(): void {
+    if (this.#hasEnded) throw invalid("the transaction has ended: await its calls in its function");
+  }
+}

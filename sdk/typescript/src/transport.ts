@@ -1,0 +1,111 @@
+// One attempt at the present endpoint.
+
+import { type Failure, fromException, fromRefusal, type Result } from "./failure.js";
+import { Malformed } from "./json.js";
+import { onAbort } from "./signals.js";
+import { now } from "./time.js";
+
+/** The part of `fetch` that the client uses. It must follow no redirect, and repeat no request. */
+export type Fetch = (
+  url: string,
+  init: {
+    method: string;
+    headers: Record<string, string>;
+    body?: string;
+    signal: AbortSignal;
+    redirect: "manual";
+    cache: "no-store";
+  },
+) => Promise<Response>;
+
+export interface Request<T> {
+  method: "GET" | "POST" | "DELETE";
+  path: string;
+  body?: string;
+  /** Until when the server may wait for messages. The path must have a query then. */
+  waitsUntil?: number;
+  /** Reads an answer with status 200. `abort` ends its connection, also after the return. */
+  read(response: Response, abort: () => void): Promise<T>;
+}
+
+export interface Attempt {
+  headers: Record<string, string>;
+  /** The limit for the head of the answer, besides the request's wait. */
+  patienceMs: number;
+  /** The limit for the whole answer. */
+  deadline: number;
+  signal: AbortSignal;
+}
+
+export function waitLeftMs({ waitsUntil }: Pick<Request<unknown>, "waitsUntil">): number {
+  return waitsUntil === undefined ? 0 : Math.max(0, Math.ceil(waitsUntil - now()));
+}
+
+export class Transport {
+  readonly endpoints: readonly string[];
+  readonly #fetch: Fetch;
+  #current: number;
+
+  constructor(endpoints: string[], fetch: Fetch) {
+    this.endpoints = endpoints;
+    // A browser's `fetch` refuses to be called as a method of another object.
+    this.#fetch = (url, init) => fetch(url, init);
+    this.#current = Math.floor(Math.random() * endpoints.length);
+  }
+
+  /** Moves on from the endpoint of a failure. Concurrent failures move only once. */
+  leave({ endpoint }: Failure): void {
+    if (endpoint === this.#current) this.#current = (endpoint + 1) % this.endpoints.length;
+  }
+
+  /** Never throws. The result names the endpoint that was used. */
+  async send<T>(request: Request<T>, attempt: Attempt): Promise<Result<T> & { endpoint: number }> {
+    const endpoint = this.#current;
+    const result = await this.#exchange(this.endpoints[endpoint] as string, request, attempt);
+    return { ...result, endpoint, authorization: attempt.headers.authorization };
+  }
+
+  async #exchange<T>(base: string, request: Request<T>, attempt: Attempt): Promise<Result<T>> {
+    const { method, path, body } = request;
+    const { patienceMs } = attempt;
+    const waitMs = waitLeftMs(request);
+    const serverMs = Math.max(1, Math.floor(patienceMs - Math.min(patienceMs / 10, 100)));
+    const headers = { ...attempt.headers };
+    headers["ringfort-timeout-ms"] = String(serverMs);
+    if (method === "POST") headers["content-type"] = "application/json";
+
+    const controller = new AbortController();
+    const { signal } = controller;
+    const abort = () => controller.abort();
+    const detach = onAbort(attempt.signal, abort);
+    let timer = setTimeout(abort, Math.ceil(patienceMs + waitMs));
+    let response: Response | undefined;
+    try {
+      const url = base + path + (waitMs > 0 ? `&wait=${waitMs}ms` : "");
+      const init = {
+        method,
+        headers,
+        body,
+        signal,
+        redirect: "manual",
+        cache: "no-store",
+      } as const;
+      response = await this.#fetch(url, init);
+      clearTimeout(timer);
+      timer = setTimeout(abort, Math.max(1, Math.ceil(attempt.deadline - now())));
+      if (response.status !== 200) return fromRefusal(response, await response.text(), base);
+      return { value: await request.read(response, abort) };
+    } catch (error) {
+      if (signal.aborted) {
+        return { code: "timeout", message: `${base} has not answered in time`, mayBeApplied: true };
+      }
+      abort();
+      if (!(error instanceof Malformed)) return fromException(error, base, response !== undefined);
+      const message = `the answer of ${base} is not one of Ringfort: ${error.message}`;
+      return { code: "invalid_response", message, mayBeApplied: true };
+    } finally {
+      clearTimeout(timer);
+      detach();
+    }
+  }
+}

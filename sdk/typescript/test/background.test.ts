@@ -1,0 +1,49 @@
+import assert from "node:assert/strict";
+import { getEventListeners, once } from "node:events";
+import { test } from "node:test";
+import { mock, OK, results, type Seen } from "./mock.js";
+
+/** A cluster in which the lock is free. `renew` answers the requests behind the acquiring put. */
+function lockMock(renew: (request: Seen) => Response | Promise<Response>) {
+  return mock((request, count) => {
+    if (count === 1) return Response.json({ nodes: [{ id: "a", state: "active", evicts: false }] });
+    if (count === 2) return results({ status: 404, code: "key_not_found" });
+    return count === 3 ? results(OK) : renew(request);
+  });
+}
+
+test("a lock is lost before its key expires if no renewal is confirmed", async () => {
+  const lock = await lockMock((request) => request.hang()).client.lock("k", { ttlMs: 1000 });
+  assert.ok(lock.remainingMs > 0 && lock.remainingMs <= 900);
+  await once(lock.signal, "abort");
+  assert.equal(lock.remainingMs, 0);
+  await assert.rejects(lock.release(), { code: "lock_lost" });
+});
+
+test("a suspension counts for a lock, and a clock that is set back does not", async (t) => {
+  const lock = await lockMock(() => results(OK)).client.lock("k", { ttlMs: 30_000 });
+  const wall = Date.now;
+  let leapMs = -3_600_000;
+  t.mock.method(Date, "now", () => wall() + leapMs);
+  assert.ok(lock.remainingMs > 20_000 && lock.remainingMs <= 27_000);
+  leapMs += 27_000;
+  assert.equal(lock.signal.reason.code, "lock_lost");
+});
+
+test("a watch drops repeats and a cut line, resumes, and leaves no listener", async () => {
+  const put = (version: number) =>
+    JSON.stringify({ type: "put", key_b64: btoa("k"), version, token: `t${version}` });
+  const bodies = [`${put(1)}\n${put(2)}`, `${put(1)}\n${put(3)}\n`];
+  const { client, seen } = mock(() => new Response(bodies.shift()));
+  const { signal } = new AbortController();
+  const tokens = [];
+  for await (const { token } of await client.watch({ key: "k" }, { from: "t0", signal })) {
+    if (tokens.push(token) === 2) break;
+  }
+  assert.deepEqual(tokens, ["t1", "t3"]);
+  assert.deepEqual(
+    seen.map(({ url }) => url.searchParams.get("from")),
+    ["t0", "t1"],
+  );
+  assert.equal(getEventListeners(signal, "abort").length, 0);
+});

@@ -1,0 +1,122 @@
+import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
+import { test } from "node:test";
+import { Budget } from "../src/budget.js";
+import type { RingfortError } from "../src/index.js";
+import { mock, OK, refusal, refuse, results, succeed, until } from "./mock.js";
+
+test("a cancelled call is not applied in the queue, and unknown once it is sent", async () => {
+  const { client, seen } = mock((request) => request.hang());
+  const [early, late] = [new AbortController(), new AbortController()];
+  const queued = client.put("a", "", { signal: early.signal });
+  const sent = client.put("b", "", { signal: late.signal });
+  early.abort();
+  await assert.rejects(queued, { code: "cancelled", outcome: "not_applied" });
+  await until(() => seen.length === 1);
+  late.abort();
+  await assert.rejects(sent, { code: "cancelled", outcome: "unknown" });
+  assert.deepEqual(
+    seen.flatMap(({ ops }) => ops.map((op) => op.key_b64)),
+    [btoa("b")],
+  );
+});
+
+test("calls share one listener on a signal, and remove it", async () => {
+  const { client, seen } = mock(succeed);
+  const { signal } = new AbortController();
+  const calls = Array.from({ length: 300 }, () => client.put("k", "", { signal }));
+  assert.equal(getEventListeners(signal, "abort").length, 1);
+  await Promise.all(calls);
+  assert.equal(getEventListeners(signal, "abort").length, 0);
+  assert.deepEqual(
+    seen.map(({ ops }) => ops.length),
+    [256, 44],
+  );
+});
+
+test("a call that times out leaves the others of its batch running", async () => {
+  let hasTimedOut = false;
+  const { client } = mock((request) => (hasTimedOut ? succeed(request) : request.hang()));
+  const [short, long] = [client.put("a", "", { timeoutMs: 500 }), client.put("b", "")];
+  await assert.rejects(short, { code: "timeout", outcome: "unknown" });
+  hasTimedOut = true;
+  assert.equal(await long, 1);
+});
+
+test("a refusal is held back while its batch is repeated unchanged", async () => {
+  const first = results(refusal("storage_full", 507), refusal("unavailable", 503));
+  const { client, seen } = mock((request, count) => (count === 1 ? first : succeed(request)));
+  assert.deepEqual(await Promise.all([client.put("a", ""), client.put("b", "")]), [1, 1]);
+  const [one, two] = seen.map(({ body, headers }) => [body, headers["ringfort-session"]]);
+  assert.deepEqual(one, two);
+});
+
+test("only a write that is not in doubt moves to a new session", async () => {
+  const expired = refusal("session_expired", 409);
+  const answers = [
+    results(refusal("timeout", 504, "unknown"), refusal("unavailable", 503)),
+    results(expired, expired),
+    results(OK),
+  ];
+  const { client, seen } = mock(() => answers.shift() as Response);
+  const [doubtful, moved] = [client.put("a", ""), client.put("b", "")];
+  await assert.rejects(doubtful, { code: "unavailable", outcome: "unknown" });
+  assert.equal(await moved, 1);
+  assert.equal(seen[2]?.headers["ringfort-session"], "s2, 1, 1");
+});
+
+test("a get fails if it may have seen a later write of its batch", async () => {
+  const { client } = mock(() => results(OK, { ...OK, replayed: true }));
+  const [got, version] = await client.batch([
+    { op: "get", key: "k" },
+    { op: "put", key: "k", value: "" },
+  ]);
+  assert.deepEqual([(got as RingfortError).code, version], ["unavailable", 1]);
+});
+
+test("a delete of a stream is not repeated in doubt", async () => {
+  const { client, seen } = mock(() => refuse("timeout", 504, "unknown"));
+  await assert.rejects(client.stream("s").delete(), { code: "timeout", outcome: "unknown" });
+  assert.equal(seen.length, 1);
+});
+
+test("a new session begins before a number leaves the window", async () => {
+  const { client, seen } = mock((request, count) =>
+    count === 1 ? request.hang() : succeed(request),
+  );
+  // A large body is not repeated before its deadline.
+  const open = client.put("open", new Uint8Array(64 << 10), { timeoutMs: 60_000 });
+  await until(() => seen.length === 1);
+  for (let count = 0; count < 1024; count++) await client.put("k", "");
+  const headers = seen.slice(-2).map(({ headers }) => headers["ringfort-session"]);
+  assert.deepEqual(headers, ["s1, 1024, 1", "s2, 1, 1"]);
+  client.close();
+  await assert.rejects(open, { code: "cancelled", outcome: "unknown" });
+});
+
+test("retries wait for the budget", (t) => {
+  const frozen = performance.now();
+  t.mock.method(performance, "now", () => frozen);
+  t.mock.timers.enable({ apis: ["Date"] });
+  const budget = new Budget();
+  for (let count = 0; count < 256; count++) assert.equal(budget.take(0), 0);
+  assert.deepEqual([budget.take(99), budget.take(100), budget.take(200)], [undefined, 100, 200]);
+  for (let count = 0; count < 16; count++) budget.addCall();
+  assert.equal(budget.take(0), 0);
+});
+
+test("concurrent refusals ask for one new token, and a malformed one is not shown", async () => {
+  const tokens = ["old", "new", "top\nsecret"];
+  let valid = "Bearer new";
+  const { client } = mock(
+    (it) => (it.headers.authorization === valid ? succeed(it) : refuse("unauthenticated", 401)),
+    { token: () => tokens.shift() as string },
+  );
+  await Promise.all([client.get("a"), client.put("b", "")]);
+  assert.equal(tokens.length, 1);
+  valid = "";
+  await assert.rejects(
+    client.get("a"),
+    (error: RingfortError) => error.code === "unauthenticated" && !/secret/.test(`${error.cause}`),
+  );
+});

@@ -1,0 +1,70 @@
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { inspect } from "node:util";
+import { Bytes, Client } from "../src/index.js";
+import { readSecret } from "../src/runtime.js";
+import { readSettings } from "../src/settings.js";
+import { mock, succeed } from "./mock.js";
+
+test("a URL names endpoints, a user and a timeout", () => {
+  for (const [url, endpoints] of Object.entries({
+    "a,b:1": ["http://a:7400", "http://b:1"],
+    "[::1]?ca=x": ["https://[::1]:7400"],
+    "https://a:443,https://b/kv/": ["https://a:443/kv", "https://b:7400/kv"],
+  })) {
+    assert.deepEqual(readSettings(url).endpoints, endpoints);
+  }
+  const { user, password, timeoutMs } = readSettings("http://a%40b:p%2F:w+@h?timeout=1.1s");
+  assert.deepEqual([user, password, timeoutMs], ["a@b", "p/:w+", 1100]);
+});
+
+test("a wrong URL is refused, and its password is not shown", () => {
+  const urls = `ftp://h http://a,https://b h:0 h:70000 a,,b http://h?ca=x h?cert=x h?timeout=61s
+    h?timeout=5 h?timeout=1s&timeout=1s h?password=secret ada@h ada:secret@h?token_file=x
+    ada:a?secret=1@h ada:1/secret@h ada:secret#@h ada:secret%@h ada:secret h?token_file=secret`;
+  for (const url of ["", ...urls.split(/\s+/)]) {
+    assert.throws(
+      () => new Client(url),
+      (error) => /invalid_argument/.test(inspect(error)) && !/secret/.test(inspect(error)),
+      url,
+    );
+  }
+  const shown = inspect(new Client("ada:secret@h"), { depth: null, showHidden: true });
+  assert.equal(shown, "Client {}");
+});
+
+test("a secret is one line of UTF-8 or UTF-16", (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "ringfort-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const read = (content: string | Uint8Array) => {
+    writeFileSync(join(directory, "file"), content);
+    return readSecret("password_file", join(directory, "file"));
+  };
+  const text = "\ufeff pä ss \r\n";
+  for (const content of [
+    text,
+    Buffer.from(text, "utf16le"),
+    Buffer.from(text, "utf16le").swap16(),
+  ]) {
+    assert.equal(read(content), " pä ss ");
+  }
+  for (const content of ["", "a\nb", Uint8Array.of(200), "x".repeat(65_537)]) {
+    assert.throws(() => read(content), { code: "invalid_argument" });
+  }
+});
+
+test("text is never changed silently", async () => {
+  assert.equal(new Bytes([239, 187, 191, 97]).text(), "\ufeffa");
+  assert.throws(() => new Bytes([255]).text(), TypeError);
+  const { client, seen } = mock(succeed);
+  await assert.rejects(client.put("k", "\ud800"), {
+    code: "invalid_argument",
+    outcome: "not_applied",
+  });
+  await assert.rejects(client.stream("..").read(), /cannot address/);
+  await assert.rejects(client.stream("s").deleteGroup("."), /cannot address/);
+  assert.equal(seen.length, 0);
+});

@@ -20,6 +20,7 @@ use crate::routing::{Health, Mode, Routing, Settings};
 use crate::security::{Credentials, Security};
 use crate::sessions::Sessions;
 use crate::tls::Tls;
+use crate::tokens::Tokens;
 use crate::trace::CurrentTrace;
 use crate::wire;
 
@@ -58,6 +59,7 @@ pub struct Client {
     pub(crate) routing: Option<Arc<Routing>>,
     pub(crate) sessions: Option<Sessions>,
     pub(crate) current_trace: Option<CurrentTrace>,
+    pub(crate) tokens: Option<Tokens>,
     retries: Retries,
     options: Options,
 }
@@ -134,7 +136,16 @@ impl Client {
         if let Some(routing) = &routing {
             routing.start();
         }
-        Ok(Self { pools, shared, routing, sessions: None, current_trace: None, retries, options })
+        Ok(Self {
+            pools,
+            shared,
+            routing,
+            sessions: None,
+            current_trace: None,
+            tokens: None,
+            retries,
+            options,
+        })
     }
 
     /// Creates a client for one endpoint, with default options.
@@ -367,6 +378,22 @@ impl Client {
         call: &Call,
         accepts: fn(StatusCode) -> bool,
     ) -> Result<Answer, Error> {
+        match &self.tokens {
+            None => self.execute_as_is(bounds, key, call, accepts).await,
+            Some(tokens) => {
+                let execute = || self.execute_as_is(bounds, key, call, accepts);
+                Box::pin(tokens.execute(&self.shared, (bounds, call.safety), execute)).await
+            }
+        }
+    }
+
+    async fn execute_as_is(
+        &self,
+        bounds: Bounds,
+        key: Option<&Key>,
+        call: &Call,
+        accepts: fn(StatusCode) -> bool,
+    ) -> Result<Answer, Error> {
         match &self.routing {
             Some(routing) if key.is_some() || routing.is_monitored() => {
                 routing.execute(&self.retries, bounds, call, key, accepts).await
@@ -404,7 +431,8 @@ impl Client {
 
     pub(crate) fn requester_for<'a>(&'a self, envelope: Envelope<'a>) -> Requester<'a> {
         let bounds = Bounds::new(self.options, envelope.timeout);
-        let credentials = self.sessions.as_ref().and_then(|_| self.shared.credentials());
+        let keeps_credentials = self.sessions.is_some() && self.tokens.is_none();
+        let credentials = keeps_credentials.then(|| self.shared.credentials()).flatten();
         Requester { client: self, envelope, bounds, credentials }
     }
 

@@ -152,6 +152,25 @@ impl Error {
         self.refusal().map(|refusal| refusal.code)
     }
 
+    /// The code as the SDKs of all languages name it: that of the refusal, or else `invalid_argument`, `unavailable`, `timeout`, `tls` or
+    /// `invalid_response`.
+    #[must_use]
+    pub fn code_name(&self) -> &'static str {
+        match &self.failure {
+            Failure::Refused(rejection) => {
+                let is_foreign = rejection.status < 400
+                    || rejection.refusal.code == Code::RouteNotFound
+                        && rejection.request_id.is_none();
+                if is_foreign { "invalid_response" } else { rejection.refusal.code.as_str() }
+            }
+            Failure::Invalid(_) => "invalid_argument",
+            Failure::Malformed(_) => "invalid_response",
+            Failure::TimedOut { .. } => "timeout",
+            _ if self.connect_error().is_some_and(ConnectError::is_tls_mismatch) => "tls",
+            Failure::NotSent(_) | Failure::Lost(_) => "unavailable",
+        }
+    }
+
     /// The refusal, if a server refused the request. Its `outcome` refers only to the last attempt; [`Error::outcome`] refers to the whole
     /// call.
     #[must_use]

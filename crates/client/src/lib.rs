@@ -1,6 +1,8 @@
 //! A client for the HTTP API: typed calls to one or several endpoints, over a pool of keep-alive connections.
 //!
-//! [`Client::builder`] gives the client for applications. It sends each request to the leader of the key's shard, avoids nodes that fail,
+//! Applications use a [`Store`]. It takes one URL, and strings or bytes as keys.
+//!
+//! Below it is the client of [`Client::builder`]. It sends each request to the leader of the key's shard, avoids nodes that fail,
 //! and numbers writes in sessions, so that a retried write is applied once. An outdated shard map is harmless: a node that receives a
 //! request for another node forwards it. A [`Gateway`] is the same client for programs that pass on the requests of others.
 //!
@@ -27,7 +29,7 @@
 //! - **No downgrade.** A client with `https` endpoints makes no connection without TLS, also not to the nodes of the map.
 //! - **Secrets.** No password, token or private key appears in an error or in `Debug` output.
 //!
-//! Not included: hedged requests, and the automatic renewal of tokens (see [`Client::set_credentials`]).
+//! Not included: hedged requests.
 
 mod arrivals;
 mod attempt;
@@ -41,6 +43,7 @@ mod changes;
 mod client;
 mod cluster;
 mod condition;
+mod consumer;
 mod endpoint;
 mod error;
 mod events;
@@ -67,8 +70,10 @@ mod routing;
 mod scan;
 mod security;
 mod sessions;
+mod store;
 mod stream;
 mod tls;
+mod tokens;
 mod trace;
 mod transaction;
 mod txn;
@@ -106,6 +111,7 @@ pub use ranges::FolderPage;
 pub use routing::{Health, NodeHealth};
 pub use scan::Scan;
 pub use security::{Credentials, Security};
+pub use store::{Config, Entry, Listing, LockRequest, Request, Store, StoreTransaction, kind};
 pub use stream::Stream;
 pub use tls::Tls;
 pub use trace::TraceContext;
@@ -114,3 +120,10 @@ pub use txn::{Committed, Txn, TxnFault};
 pub use watch::{Change, Event, Watch, WatchOptions};
 #[doc(hidden)]
 pub use watch_lines::WatchLines;
+
+/// All that most applications need: `use ringfort_client::prelude::*`.
+pub mod prelude {
+    pub use ringfort_types::{Code, Outcome, Version};
+
+    pub use crate::{Effect, Entry, Event, Store, WatchOptions};
+}

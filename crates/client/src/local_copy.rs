@@ -117,6 +117,12 @@ impl LocalCopy {
         self.state.borrow().items.get(key).map(|item| item.value.clone())
     }
 
+    /// As [`LocalCopy::get`], with a string or bytes as the key.
+    #[must_use]
+    pub fn value(&self, key: impl AsRef<[u8]>) -> Option<Bytes> {
+        self.get(&Key::new(key.as_ref().to_vec()).ok()?)
+    }
+
     /// The latest change of each key, in the order of the keys.
     #[must_use]
     pub fn items(&self) -> Vec<Change> {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_request::Condition;
 use ringfort_types::request::{Consistency, Found};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::time::Instant;
@@ -13,6 +14,7 @@ use crate::batches::{Effect, Op};
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::random_idempotency_key;
+use crate::lock::Lock;
 use crate::txn::{Txn, TxnFault};
 
 /// No further run of a function begins after this time.
@@ -36,7 +38,7 @@ struct State {
     /// The last write of each key, and its value.
     writes: BTreeMap<Key, (Op, Option<Bytes>)>,
     messages: Vec<Op>,
-    required: Vec<(Key, Version)>,
+    required: Vec<(Key, Condition)>,
 }
 
 impl State {
@@ -121,7 +123,13 @@ impl Transaction<'_> {
 
     /// Lets the commit fail unless a key is at this version. [`Client::transact`] does not run its function again for that.
     pub fn require_version(&self, key: &Key, version: Version) {
-        self.state().required.push((key.clone(), version));
+        self.state().required.push((key.clone(), Condition::version(version)));
+    }
+
+    /// Lets the commit fail unless a lock is still held. [`Client::transact`] does not run its function again for that.
+    pub fn require_lock(&self, lock: &Lock) {
+        let (key, value) = lock.proof();
+        self.state().required.push((key.clone(), Condition::ValueIs(value.into())));
     }
 
     /// Applies the writes at one moment, if no key that was read has changed.
@@ -147,10 +155,8 @@ impl Transaction<'_> {
         {
             return Ok(());
         }
-        txn = state
-            .required
-            .into_iter()
-            .fold(txn, |txn, (key, version)| txn.check_version(key, version));
+        txn =
+            state.required.into_iter().fold(txn, |txn, (key, condition)| txn.check(key, condition));
         txn = state
             .writes
             .into_values()
@@ -194,19 +200,39 @@ impl Client {
         &'a self,
         mut function: impl FnMut(Transaction<'a>) -> F,
     ) -> Result<T, E> {
-        let (end, mut pause_max) = (Instant::now() + PATIENCE, PAUSE_MIN);
+        let mut conflicts = Conflicts::new();
         loop {
             let transaction = self.begin();
             let result = function(transaction.clone()).await;
             match transaction.send(result.is_ok()).await {
                 Ok(()) => return result,
-                Err(failed) if failed.is_conflict && Instant::now() < end => {}
+                Err(failed) if failed.is_conflict && conflicts.pause().await => {}
                 Err(failed) => return Err(failed.error.into()),
             }
-            // Without random bits, the longest pause will do.
-            let share = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
-            tokio::time::sleep(pause_max.mul_f64(share)).await;
-            pause_max = PAUSE_MAX.min(2 * pause_max);
         }
+    }
+}
+
+/// Decides when a function runs again after a conflict.
+pub(crate) struct Conflicts {
+    end: Instant,
+    pause_max: Duration,
+}
+
+impl Conflicts {
+    pub(crate) fn new() -> Self {
+        Self { end: Instant::now() + PATIENCE, pause_max: PAUSE_MIN }
+    }
+
+    /// Waits before the next run. Returns false if there is none.
+    pub(crate) async fn pause(&mut self) -> bool {
+        if Instant::now() >= self.end {
+            return false;
+        }
+        // Without random bits, the longest pause will do.
+        let share = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
+        tokio::time::sleep(self.pause_max.mul_f64(share)).await;
+        self.pause_max = PAUSE_MAX.min(2 * self.pause_max);
+        true
     }
 }

@@ -72,7 +72,7 @@ impl Txn {
         self.check(key, Condition::ValueIs(value.as_ref().into()))
     }
 
-    fn check(mut self, key: Key, condition: Condition) -> Self {
+    pub(crate) fn check(mut self, key: Key, condition: Condition) -> Self {
         self.operations.insert(checks_of(&self.operations), Operation::Check { key, condition });
         self
     }

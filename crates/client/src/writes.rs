@@ -79,11 +79,11 @@ impl Requester<'_> {
         if !operations.iter().any(Operation::is_write) {
             return Ok(self.send_batch(operations, atomic, &Identity::None).await?.0);
         }
-        let (mut results, expired) = self.batch_in_session(operations, atomic, identity).await?;
-        if expired.is_empty() {
+        let (mut results, refused) = self.batch_in_session(operations, atomic, identity).await?;
+        if refused.is_empty() {
             return Ok(results);
         }
-        let rest: Vec<_> = expired.iter().map(|index| operations[*index].clone()).collect();
+        let rest: Vec<_> = refused.iter().map(|index| operations[*index].clone()).collect();
         let repeated = match self.batch_in_session(&rest, atomic, identity).await {
             Ok((repeated, _)) => repeated,
             Err(error) => {
@@ -95,13 +95,13 @@ impl Requester<'_> {
                 rest.iter().map(refuse).collect()
             }
         };
-        for (index, result) in expired.into_iter().zip(repeated) {
+        for (index, result) in refused.into_iter().zip(repeated) {
             results[index] = result;
         }
         Ok(results)
     }
 
-    /// Returns the results, and the positions of the operations that can be repeated because only their shards lost the session.
+    /// Returns the results, and the positions of the operations that can be repeated because only their shards lost the session or the leader.
     async fn batch_in_session(
         &self,
         operations: &[Operation],
@@ -123,9 +123,9 @@ impl Requester<'_> {
                 Err(error) => handle_error(&ticket, error, &mut replacements)?,
             }
         };
-        let mut expired = Vec::new();
+        let mut refused = Vec::new();
         if !atomic {
-            expired = expired_positions(operations, &results);
+            refused = refused_positions(operations, &results);
             refuse_late_reads(operations, &mut results);
         }
         for result in &mut results {
@@ -134,7 +134,7 @@ impl Requester<'_> {
                 Err(refusal) => handle_refusal(&ticket, refusal),
             }
         }
-        Ok((results, expired))
+        Ok((results, refused))
     }
 
     /// The number for a write. `None`: it has the caller's identity, or there are no sessions.
@@ -175,28 +175,30 @@ fn handle_refusal(ticket: &Ticket, refusal: &mut Refusal) {
     }
 }
 
-/// The positions of all operations on keys whose writes were all refused for an expired session. Repeating them keeps the order.
-fn expired_positions(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
-    let is_expired = |refusal: &Refusal| {
-        refusal.code == Code::SessionExpired && refusal.outcome == Some(Outcome::NotApplied)
+/// The positions of all operations on keys whose writes were all refused for a cause that passes. Repeating them keeps the order.
+fn refused_positions(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
+    let is_passing = |refusal: &Refusal| {
+        matches!(refusal.code, Code::SessionExpired | Code::Unavailable)
+            && refusal.outcome == Some(Outcome::NotApplied)
+            && refusal.detail != ringfort_request::RESTORING
     };
-    let keys = |expired: bool| {
+    let keys = |passing: bool| {
         let pairs = operations.iter().zip(results);
         pairs
             .filter(move |(operation, result)| {
-                operation.is_write() && result.as_ref().is_err_and(is_expired) == expired
+                operation.is_write() && result.as_ref().is_err_and(is_passing) == passing
             })
             .map(|(operation, _)| operation.key().as_bytes())
     };
-    let mut expired: HashSet<_> = keys(true).collect();
-    if expired.is_empty() {
+    let mut refused: HashSet<_> = keys(true).collect();
+    if refused.is_empty() {
         return Vec::new();
     }
     for key in keys(false) {
-        expired.remove(key);
+        refused.remove(key);
     }
     (0..operations.len())
-        .filter(|index| expired.contains(operations[*index].key().as_bytes()))
+        .filter(|index| refused.contains(operations[*index].key().as_bytes()))
         .collect()
 }
 
@@ -261,5 +263,16 @@ mod tests {
         let batch = [get("a"), delete("a", done()), get("a"), delete("b", unknown), get("b")];
         let (operations, results): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         assert_eq!(lost_reads(&operations, &results), [2]);
+    }
+
+    #[test]
+    fn a_write_that_found_no_leader_is_repeated_unless_that_could_reorder_its_key() {
+        let delete =
+            |key| Operation::Delete { key: Key::new(key).unwrap(), condition: Condition::Always };
+        let refused = || Err(Refusal::not_applied(Code::Unavailable, ""));
+        let done = Ok(OperationResult { done: Done::Deleted(None), replayed: false });
+        let results =
+            vec![refused(), refused(), done, Err(Refusal::unknown(Code::Unavailable, ""))];
+        assert_eq!(refused_positions(&["a", "b", "b", "c"].map(delete), &results), [0]);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_types::request::Consistency;
 use ringfort_types::{Key, Outcome, Version};
 
@@ -27,6 +28,7 @@ pub(super) struct Acquired {
 struct Contender<'a> {
     client: &'a Arc<Client>,
     key: &'a Key,
+    candidate: Option<Bytes>,
     ttl: Duration,
     /// The latest acquiring put that may have been applied. If an earlier one is applied late, its key expires unused.
     unsettled: Option<Unsettled>,
@@ -43,10 +45,12 @@ struct Unsettled {
 pub(super) async fn acquire(
     client: &Arc<Client>,
     key: &Key,
+    candidate: Option<Bytes>,
     LockOptions { ttl, wait }: LockOptions,
 ) -> Result<Acquired, LockError> {
     let end = clock::now().saturating_add(wait.unwrap_or(Duration::MAX));
-    let mut contender = Contender { client, key, ttl, unsettled: None, is_checked: false };
+    let mut contender =
+        Contender { client, key, candidate, ttl, unsettled: None, is_checked: false };
     let (mut pause, mut extra, mut was_held, mut watches) = (PAUSE_MIN, 0, false, true);
     loop {
         let error = match contender.attempt().await {
@@ -107,7 +111,7 @@ impl Contender<'_> {
             }
             return self.create().await;
         };
-        let own = self.unsettled.as_mut().filter(|put| found.value == put.holder.id.as_bytes());
+        let own = self.unsettled.as_mut().filter(|put| found.value == put.holder.value);
         let own = own.ok_or(LockError::Held)?;
         let fencing_number = *own.version.get_or_insert(found.version);
         // The put was applied at an unknown time. A renewal gives a known deadline.
@@ -119,7 +123,12 @@ impl Contender<'_> {
     }
 
     async fn create(&mut self) -> Result<Acquired, LockError> {
-        let holder = Holder::new(Arc::clone(self.client), self.key.clone(), self.ttl)?;
+        let holder = Holder::new(
+            Arc::clone(self.client),
+            self.key.clone(),
+            self.candidate.as_deref(),
+            self.ttl,
+        )?;
         match holder.put(Version::ABSENT).await {
             Ok(tenure) => Ok(Acquired { holder, fencing_number: tenure.version, tenure }),
             Err(error) if is_conflict(&error) => Err(LockError::Held),

@@ -30,7 +30,7 @@ pub(super) fn now() -> Duration {
     now
 }
 
-pub(super) async fn sleep(time: Duration) {
+pub(crate) async fn sleep(time: Duration) {
     sleep_until(now().saturating_add(time)).await;
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_request::{Condition, Done, Operation};
 use ringfort_types::request::{Consistency, Identity};
 use ringfort_types::{Code, Key, Outcome, Version};
@@ -56,19 +57,29 @@ pub(super) struct Holder {
     client: Arc<Client>,
     pub(super) key: Key,
     pub(super) id: String,
+    /// The value of the key.
+    pub(super) value: Bytes,
     ttl: Duration,
 }
 
 impl Holder {
-    pub(super) fn new(client: Arc<Client>, key: Key, ttl: Duration) -> Result<Self, Error> {
-        Ok(Self { client, key, id: random_id()?, ttl })
+    pub(super) fn new(
+        client: Arc<Client>,
+        key: Key,
+        candidate: Option<&[u8]>,
+        ttl: Duration,
+    ) -> Result<Self, Error> {
+        let id = random_id()?;
+        let value = candidate
+            .map_or_else(|| id.clone().into_bytes(), |value| [id.as_bytes(), b" ", value].concat());
+        Ok(Self { client, key, id, value: value.into(), ttl })
     }
 
     /// Writes the id with a full time to live, if the key is at this version.
     pub(super) async fn put(&self, version: Version) -> Result<Tenure, Error> {
         let put = Operation::Put {
             key: self.key.clone(),
-            value: self.id.clone().into(),
+            value: self.value.clone(),
             ttl: Some(self.ttl),
             condition: Condition::version(version),
         };
@@ -171,7 +182,7 @@ impl Holder {
     /// The version of the key, if it has this holder's id.
     async fn own_version(&self) -> Result<Option<Version>, Error> {
         let found = self.requester().get(&self.key, Consistency::Linearizable).await?.found;
-        Ok(found.filter(|found| found.value == self.id.as_bytes()).map(|found| found.version))
+        Ok(found.filter(|found| found.value == self.value).map(|found| found.version))
     }
 
     /// The idempotency key lets a client without sessions try its other endpoints.
@@ -195,6 +206,12 @@ impl Holder {
         let timeout = self.client.requester().bounds.timeout.min(self.ttl / 4);
         self.client.requester_for(Envelope::new(timeout))
     }
+}
+
+/// The candidate's part of the value of a lock.
+pub(crate) fn candidate_of(value: &Bytes) -> Bytes {
+    value
+        .slice(value.iter().position(|byte| *byte == b' ').map_or(value.len(), |space| space + 1)..)
 }
 
 /// Whether the key was at another version than a write required.

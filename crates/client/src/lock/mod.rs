@@ -22,11 +22,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_types::{Key, Version};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use self::error::LockError;
+pub(crate) use self::holder::candidate_of;
 use self::holder::{Holder, Tenure};
 use crate::client::Client;
 
@@ -89,10 +91,20 @@ impl Client {
         key: &Key,
         options: LockOptions,
     ) -> Result<Lock, LockError> {
+        self.lock_as(key, None, options).await
+    }
+
+    /// `candidate`: the value of an election.
+    pub(crate) async fn lock_as(
+        self: &Arc<Self>,
+        key: &Key,
+        candidate: Option<Bytes>,
+        options: LockOptions,
+    ) -> Result<Lock, LockError> {
         if !(TTL_MIN..=TTL_MAX).contains(&options.ttl) {
             return Err(LockError::invalid("the time to live of a lock must be 1s to 1d"));
         }
-        let acquired = acquire::acquire(self, key, options).await?;
+        let acquired = acquire::acquire(self, key, candidate, options).await?;
         let holder = Arc::new(acquired.holder);
         let tenure = watch::Sender::new(acquired.tenure);
         let renewal = tokio::spawn(Arc::clone(&holder).renew(tenure.clone()));
@@ -110,10 +122,15 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The random id of this holder, which is the value of the key.
+    /// The random id of this holder. It is the value of the key; in an election, a space and the candidate's value follow.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.holder.id
+    }
+
+    /// The key, and the value that it has while the lock is held.
+    pub(crate) fn proof(&self) -> (&Key, &[u8]) {
+        (&self.holder.key, &self.holder.value)
     }
 
     /// The version of the acquiring put. Each later holder of this key has a higher one.

@@ -1,0 +1,101 @@
+//! Functions that read before they write, and run again after a conflict.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_types::{Code, Outcome, Version};
+
+use super::{Store, bytes_of, key_of};
+use crate::transaction::Conflicts;
+use crate::{Error, Lock, Transaction};
+
+/// A [`Transaction`] with strings as keys; see [`Store::transact`].
+///
+/// # Errors
+/// A key is empty or too long. For reads, see also [`Error`].
+#[derive(Clone)]
+pub struct StoreTransaction<'a>(Transaction<'a>);
+
+impl Store {
+    /// Runs a function, and commits its writes if nothing that it has read has changed; see [`Client::transact`](crate::Client::transact).
+    pub async fn transact<'a, T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        &'a self,
+        mut function: impl FnMut(StoreTransaction<'a>) -> F,
+    ) -> Result<T, E> {
+        self.0.transact(|transaction| function(StoreTransaction(transaction))).await
+    }
+
+    /// Replaces the value of a key by a function's result, and returns that. `None` stands for an absent key. The time to live stays. If the
+    /// key changes meanwhile, the function runs again, for up to 30 s.
+    pub async fn update<V: AsRef<[u8]>, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        mut function: impl FnMut(Option<Bytes>) -> Result<Option<V>, E>,
+    ) -> Result<Option<V>, E> {
+        let (key, mut conflicts) = (key.as_ref(), Conflicts::new());
+        loop {
+            let not_applied = |error| Error { outcome: Some(Outcome::NotApplied), ..error };
+            let old = self.get(key).await.map_err(not_applied)?;
+            let version = old.as_ref().map_or(Version::ABSENT, |entry| entry.version);
+            let new = function(old.map(|entry| entry.value))?;
+            let written = match &new {
+                Some(value) => self.put(key, value).keep_ttl().if_version(version).await.map(drop),
+                None if version == Version::ABSENT => Ok(()),
+                None => self.delete(key).if_version(version).await.map(drop),
+            };
+            let Err(error) = written else { return Ok(new) };
+            let is_conflict = (error.code(), error.outcome)
+                == (Some(Code::PreconditionFailed), Some(Outcome::NotApplied));
+            if !(is_conflict && conflicts.pause().await) {
+                return Err(error.into());
+            }
+        }
+    }
+}
+
+impl StoreTransaction<'_> {
+    /// The value of a key: the one that this transaction has written or read before, or else the present one.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
+        self.0.get(&key_of(key, false)?).await
+    }
+
+    /// Sets a key at the commit. It does not expire.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        key_of(key, true).map(|key| self.0.put(&key, bytes_of(value), None))
+    }
+
+    /// Sets a key with a time to live at the commit.
+    pub fn put_with_ttl(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<(), Error> {
+        key_of(key, true).map(|key| self.0.put(&key, bytes_of(value), Some(ttl)))
+    }
+
+    /// Removes a key at the commit.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
+        key_of(key, true).map(|key| self.0.delete(&key))
+    }
+
+    /// Sends a message to a channel at the commit.
+    pub fn publish(&self, channel: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        key_of(channel, true).map(|channel| self.0.publish(&channel, bytes_of(value)))
+    }
+
+    /// Adds a message to a stream at the commit.
+    pub fn append(
+        &self,
+        stream: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        key_of(stream, true).map(|stream| self.0.append(&stream, bytes_of(value), ttl))
+    }
+
+    /// As [`Transaction::require_lock`].
+    pub fn require_lock(&self, lock: &Lock) {
+        self.0.require_lock(lock);
+    }
+}

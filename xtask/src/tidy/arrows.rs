@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 29] = [
+const ARROWS: [(&str, &[&str]); 30] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -36,6 +36,7 @@ const ARROWS: [(&str, &[&str]); 29] = [
     ("check", &[]),
     ("sim", ANY),
     ("testkit", &["client", "check"]),
+    ("conformance", &["client", "testkit"]),
 ];
 
 /// May depend on every crate.
@@ -43,7 +44,7 @@ const ANY: &[&str] = &["*"];
 /// Nothing but tests may depend on these; any crate's tests may.
 const FOR_TESTS: [&str; 3] = ["sim", "testkit", "check"];
 /// These may stand among the ordinary dependencies of these, too: helpers of tests built on helpers of tests.
-const HELPERS: [(&str, &str); 1] = [("testkit", "check")];
+const HELPERS: [(&str, &str); 2] = [("testkit", "check"), ("conformance", "testkit")];
 
 /// Checks one manifest: its arrows, and that it takes the workspace's lints.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {

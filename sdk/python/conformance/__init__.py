@@ -1,0 +1,1 @@
+"""The driver of the conformance suite; see sdk/conformance.md."""

@@ -1,0 +1,217 @@
+"""The driver's commands. Each method `do_NAME` handles one."""
+
+import asyncio
+import time
+from base64 import b64decode
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from contextvars import ContextVar
+from typing import Any
+
+import httpx2
+
+from conformance import messages
+from conformance.messages import Json, effect, fields, operation, select
+from conformance.on_asyncio import join, lines, spawn
+from ringfort import AsyncClient, AsyncTransaction, Check, Delivery, RingfortError
+
+_trace: ContextVar[Json] = ContextVar("trace")
+
+
+class RefusedByFunctionError(Exception):
+    """The failure of a function that the SDK calls."""
+
+
+class Driver:
+    def __init__(self) -> None:
+        self._clients: dict[str, AsyncClient] = {}
+        self._handles: dict[str, tuple[Any, AsyncExitStack]] = {}
+
+    async def run(self) -> None:
+        async for line in lines():
+            spawn(self._answer, messages.parse(line))
+        for client in self._clients.values():
+            await client.close()
+
+    async def _answer(self, command: Json) -> None:
+        _trace.set(select(command, "traceparent"))
+        try:
+            client = self._clients.get(command.get("client", ""))
+            answer = {"ok": await getattr(self, "do_" + command["do"])(client, command)}
+        except Exception as error:
+            answer = {"error": messages.error(error)}
+        messages.write({"id": command["id"], **answer})
+
+    async def _open(self, command: Json, manager: Any) -> tuple[Any, AsyncExitStack]:
+        stack = AsyncExitStack()
+        self._handles[command["handle"]] = await stack.enter_async_context(manager), stack
+        return self._handles[command["handle"]]
+
+    async def do_connect(self, _: None, command: Json) -> None:
+        client = AsyncClient(command.get("url"), trace_context=lambda: _trace.get({}))
+        self._clients[command["client"]] = client
+
+    async def do_close(self, client: AsyncClient, _: Json) -> None:
+        await client.close()
+
+    async def do_call(self, client: AsyncClient, command: Json) -> Json | None:
+        op = command["op"]
+        keywords = messages.keywords(op) | select(command, "idempotency_key", "stale")
+        if op["op"] == "append":
+            return effect(op, await client.stream(op["key"]).append(**keywords))
+        return effect(op, await getattr(client, op["op"])(op["key"], **keywords))
+
+    async def do_batch(self, client: AsyncClient, command: Json) -> list[Json | None]:
+        results = await client.batch(map(operation, command["ops"]), **select(command, "atomic"))
+        return list(map(effect, command["ops"], results))
+
+    async def do_txn(self, client: AsyncClient, command: Json) -> list[Json | None]:
+        checks = [Check(**check) for check in command.get("checks", [])]
+        results = await client.txn(map(operation, command["ops"]), checks=checks)
+        return list(map(effect, command["ops"], results))
+
+    async def do_scan(self, client: AsyncClient, command: Json) -> list[Json]:
+        keywords = select(command, "prefix", "start", "end", "reverse", "keys_only", "page_size")
+        return [fields(item, "key", "value", "version") async for item in client.scan(**keywords)]
+
+    async def do_count(self, client: AsyncClient, command: Json) -> int:
+        return await client.count(command["prefix"])
+
+    async def do_delete_prefix(self, client: AsyncClient, command: Json) -> int:
+        return await client.delete_prefix(command["prefix"])
+
+    async def do_update(self, client: AsyncClient, command: Json) -> bytes | None:
+        suffix = command.get("suffix")
+        return await client.update(
+            command["key"], lambda value: None if suffix is None else (value or b"") + suffix
+        )
+
+    async def do_transfer(self, client: AsyncClient, command: Json) -> bool:
+        keys, amount = [b64decode(command[name]) for name in ("from", "to")], int(command["amount"])
+
+        async def transfer(txn: AsyncTransaction) -> None:
+            source, target = [int(await txn.get(key) or 0) for key in keys]
+            if source < amount:
+                raise RefusedByFunctionError
+            txn.put(keys[0], str(source - amount))
+            txn.put(keys[1], str(target + amount))
+
+        try:
+            await client.transact(transfer)
+        except RefusedByFunctionError:
+            return False
+        return True
+
+    async def do_watch(self, client: AsyncClient, command: Json) -> None:
+        after = command.get("from")
+        if "channel" in command or "channel_prefix" in command:
+            prefix = command.get("channel_prefix")
+            manager = client.subscribe(command.get("channel"), prefix=prefix, after=after)
+        else:
+            start: Json = {"with_state": True} if after == "state" else {"after": after}
+            manager = client.watch(**select(command, "key", "prefix", "keys_only"), **start)
+        watch, stack = await self._open(command, manager)
+
+        async def follow() -> None:
+            async for event in watch:
+                change = ("key", "value", "version") if event.key else ()
+                _emit(command, fields(event, "type", "token", *change))
+
+        _follow(command, stack, follow, watch.close)
+
+    async def do_copy(self, client: AsyncClient, command: Json) -> None:
+        await self._open(command, client.local_copy(command["prefix"]))
+
+    async def do_copied(self, _: object, command: Json) -> list[Json]:
+        copy = self._handles[command["handle"]][0]
+        return [fields(item, "key", "value") for item in copy.items()]
+
+    async def do_read(self, client: AsyncClient, command: Json) -> list[Json]:
+        stream = client.stream(command["stream"])
+        page = await stream.read(**select(command, "after", "limit", "wait"))
+        return [fields(message, "id", "value") for message in page.items]
+
+    async def do_consume(self, client: AsyncClient, command: Json) -> None:
+        stream, stack = client.stream(command["stream"]), AsyncExitStack()
+        self._handles[command["handle"]] = stream, stack
+
+        async def handle(delivery: Delivery) -> None:
+            _emit(command, {"type": "delivery", **fields(delivery, "id", "value", "deliveries")})
+            if command.get("fail_first") and delivery.deliveries == 1:
+                raise RefusedByFunctionError
+
+        def go_on(_: Delivery, error: Exception) -> None:
+            if not isinstance(error, RefusedByFunctionError):
+                raise error
+
+        async def consume() -> None:
+            await stream.consume(command["group"], handle, lease=command["lease"], on_error=go_on)
+
+        _follow(command, stack, consume, stream.stop_consuming)
+
+    async def do_lock(self, client: AsyncClient, command: Json) -> Json:
+        keywords = select(command, "key", "value", "ttl", "wait")
+        manager = client.elect(**keywords) if "value" in command else client.lock(**keywords)
+        lock, stack = await self._open(command, manager)
+
+        async def report_loss() -> None:
+            if await lock.wait_lost():
+                _emit(command, {"type": "lost"})
+
+        _follow(command, stack, report_loss, lock.release)
+        return fields(lock, "fencing_number")
+
+    async def do_fenced_put(self, client: AsyncClient, command: Json) -> None:
+        put = operation({"op": "put", **select(command, "key", "value")})
+        await client.txn([put], checks=[self._handles[command["handle"]][0].check])
+
+    async def do_leader(self, client: AsyncClient, command: Json) -> bytes | None:
+        return await client.leader(command["key"])
+
+    async def do_stop(self, _: object, command: Json) -> None:
+        await self._handles.pop(command["handle"])[1].aclose()
+
+    async def do_puts(self, client: AsyncClient, command: Json) -> int:
+        limits = httpx2.Limits(max_connections=None, max_keepalive_connections=None)
+        async with httpx2.AsyncClient(limits=limits, timeout=30, trust_env=False) as plain:
+            end, value = time.monotonic() + command["seconds"], b"x" * 100
+
+            async def put(caller: int) -> int:
+                count = 0
+                while time.monotonic() < end:
+                    key = f"bench/{caller}/{count % 1000}"
+                    if url := command.get("plain"):
+                        (await plain.put(f"{url}/v1/kv/{key}", content=value)).raise_for_status()
+                    else:
+                        await client.put(key, value)
+                    count += 1
+                return count
+
+            callers = [spawn(put, caller) for caller in range(command["callers"])]
+            return sum([await join(caller) for caller in callers])
+
+
+def _emit(command: Json, event: Json) -> None:
+    messages.write({"handle": command["handle"], "event": event})
+
+
+def _follow(
+    command: Json,
+    stack: AsyncExitStack,
+    work: Callable[[], Awaitable[None]],
+    end: Callable[[], Awaitable[None]],
+) -> None:
+    """Runs the work of a handle in the background. `stop` ends it, and waits for it."""
+
+    async def run() -> None:
+        try:
+            await work()
+        except RingfortError as error:
+            _emit(command, {"type": "error", "error": messages.error(error)})
+
+    stack.push_async_callback(join, spawn(run))
+    stack.push_async_callback(end)
+
+
+if __name__ == "__main__":
+    asyncio.run(Driver().run())

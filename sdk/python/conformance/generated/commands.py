@@ -1,0 +1,217 @@
+# Generated from conformance/commands.py by `task generate`.
+"""The driver's commands. Each method `do_NAME` handles one."""
+
+import time
+from base64 import b64decode
+from collections.abc import Callable
+from contextlib import ExitStack
+from contextvars import ContextVar
+from typing import Any
+
+import httpx2
+
+from conformance import messages
+from conformance.messages import Json, effect, fields, operation, select
+from conformance.on_threads import join, lines, spawn
+from ringfort import Check, Client, Delivery, RingfortError, Transaction
+
+_trace: ContextVar[Json] = ContextVar("trace")
+
+
+class RefusedByFunctionError(Exception):
+    """The failure of a function that the SDK calls."""
+
+
+class Driver:
+    def __init__(self) -> None:
+        self._clients: dict[str, Client] = {}
+        self._handles: dict[str, tuple[Any, ExitStack]] = {}
+
+    def run(self) -> None:
+        for line in lines():
+            spawn(self._answer, messages.parse(line))
+        for client in self._clients.values():
+            client.close()
+
+    def _answer(self, command: Json) -> None:
+        _trace.set(select(command, "traceparent"))
+        try:
+            client = self._clients.get(command.get("client", ""))
+            answer = {"ok": getattr(self, "do_" + command["do"])(client, command)}
+        except Exception as error:
+            answer = {"error": messages.error(error)}
+        messages.write({"id": command["id"], **answer})
+
+    def _open(self, command: Json, manager: Any) -> tuple[Any, ExitStack]:
+        stack = ExitStack()
+        self._handles[command["handle"]] = stack.enter_context(manager), stack
+        return self._handles[command["handle"]]
+
+    def do_connect(self, _: None, command: Json) -> None:
+        client = Client(command.get("url"), trace_context=lambda: _trace.get({}))
+        self._clients[command["client"]] = client
+
+    def do_close(self, client: Client, _: Json) -> None:
+        client.close()
+
+    def do_call(self, client: Client, command: Json) -> Json | None:
+        op = command["op"]
+        keywords = messages.keywords(op) | select(command, "idempotency_key", "stale")
+        if op["op"] == "append":
+            return effect(op, client.stream(op["key"]).append(**keywords))
+        return effect(op, getattr(client, op["op"])(op["key"], **keywords))
+
+    def do_batch(self, client: Client, command: Json) -> list[Json | None]:
+        results = client.batch(map(operation, command["ops"]), **select(command, "atomic"))
+        return list(map(effect, command["ops"], results))
+
+    def do_txn(self, client: Client, command: Json) -> list[Json | None]:
+        checks = [Check(**check) for check in command.get("checks", [])]
+        results = client.txn(map(operation, command["ops"]), checks=checks)
+        return list(map(effect, command["ops"], results))
+
+    def do_scan(self, client: Client, command: Json) -> list[Json]:
+        keywords = select(command, "prefix", "start", "end", "reverse", "keys_only", "page_size")
+        return [fields(item, "key", "value", "version") for item in client.scan(**keywords)]
+
+    def do_count(self, client: Client, command: Json) -> int:
+        return client.count(command["prefix"])
+
+    def do_delete_prefix(self, client: Client, command: Json) -> int:
+        return client.delete_prefix(command["prefix"])
+
+    def do_update(self, client: Client, command: Json) -> bytes | None:
+        suffix = command.get("suffix")
+        return client.update(
+            command["key"], lambda value: None if suffix is None else (value or b"") + suffix
+        )
+
+    def do_transfer(self, client: Client, command: Json) -> bool:
+        keys, amount = [b64decode(command[name]) for name in ("from", "to")], int(command["amount"])
+
+        def transfer(txn: Transaction) -> None:
+            source, target = [int(txn.get(key) or 0) for key in keys]
+            if source < amount:
+                raise RefusedByFunctionError
+            txn.put(keys[0], str(source - amount))
+            txn.put(keys[1], str(target + amount))
+
+        try:
+            client.transact(transfer)
+        except RefusedByFunctionError:
+            return False
+        return True
+
+    def do_watch(self, client: Client, command: Json) -> None:
+        after = command.get("from")
+        if "channel" in command or "channel_prefix" in command:
+            prefix = command.get("channel_prefix")
+            manager = client.subscribe(command.get("channel"), prefix=prefix, after=after)
+        else:
+            start: Json = {"with_state": True} if after == "state" else {"after": after}
+            manager = client.watch(**select(command, "key", "prefix", "keys_only"), **start)
+        watch, stack = self._open(command, manager)
+
+        def follow() -> None:
+            for event in watch:
+                change = ("key", "value", "version") if event.key else ()
+                _emit(command, fields(event, "type", "token", *change))
+
+        _follow(command, stack, follow, watch.close)
+
+    def do_copy(self, client: Client, command: Json) -> None:
+        self._open(command, client.local_copy(command["prefix"]))
+
+    def do_copied(self, _: object, command: Json) -> list[Json]:
+        copy = self._handles[command["handle"]][0]
+        return [fields(item, "key", "value") for item in copy.items()]
+
+    def do_read(self, client: Client, command: Json) -> list[Json]:
+        stream = client.stream(command["stream"])
+        page = stream.read(**select(command, "after", "limit", "wait"))
+        return [fields(message, "id", "value") for message in page.items]
+
+    def do_consume(self, client: Client, command: Json) -> None:
+        stream, stack = client.stream(command["stream"]), ExitStack()
+        self._handles[command["handle"]] = stream, stack
+
+        def handle(delivery: Delivery) -> None:
+            _emit(command, {"type": "delivery", **fields(delivery, "id", "value", "deliveries")})
+            if command.get("fail_first") and delivery.deliveries == 1:
+                raise RefusedByFunctionError
+
+        def go_on(_: Delivery, error: Exception) -> None:
+            if not isinstance(error, RefusedByFunctionError):
+                raise error
+
+        def consume() -> None:
+            stream.consume(command["group"], handle, lease=command["lease"], on_error=go_on)
+
+        _follow(command, stack, consume, stream.stop_consuming)
+
+    def do_lock(self, client: Client, command: Json) -> Json:
+        keywords = select(command, "key", "value", "ttl", "wait")
+        manager = client.elect(**keywords) if "value" in command else client.lock(**keywords)
+        lock, stack = self._open(command, manager)
+
+        def report_loss() -> None:
+            if lock.wait_lost():
+                _emit(command, {"type": "lost"})
+
+        _follow(command, stack, report_loss, lock.release)
+        return fields(lock, "fencing_number")
+
+    def do_fenced_put(self, client: Client, command: Json) -> None:
+        put = operation({"op": "put", **select(command, "key", "value")})
+        client.txn([put], checks=[self._handles[command["handle"]][0].check])
+
+    def do_leader(self, client: Client, command: Json) -> bytes | None:
+        return client.leader(command["key"])
+
+    def do_stop(self, _: object, command: Json) -> None:
+        self._handles.pop(command["handle"])[1].close()
+
+    def do_puts(self, client: Client, command: Json) -> int:
+        limits = httpx2.Limits(max_connections=None, max_keepalive_connections=None)
+        with httpx2.Client(limits=limits, timeout=30, trust_env=False) as plain:
+            end, value = time.monotonic() + command["seconds"], b"x" * 100
+
+            def put(caller: int) -> int:
+                count = 0
+                while time.monotonic() < end:
+                    key = f"bench/{caller}/{count % 1000}"
+                    if url := command.get("plain"):
+                        (plain.put(f"{url}/v1/kv/{key}", content=value)).raise_for_status()
+                    else:
+                        client.put(key, value)
+                    count += 1
+                return count
+
+            callers = [spawn(put, caller) for caller in range(command["callers"])]
+            return sum([join(caller) for caller in callers])
+
+
+def _emit(command: Json, event: Json) -> None:
+    messages.write({"handle": command["handle"], "event": event})
+
+
+def _follow(
+    command: Json,
+    stack: ExitStack,
+    work: Callable[[], None],
+    end: Callable[[], None],
+) -> None:
+    """Runs the work of a handle in the background. `stop` ends it, and waits for it."""
+
+    def run() -> None:
+        try:
+            work()
+        except RingfortError as error:
+            _emit(command, {"type": "error", "error": messages.error(error)})
+
+    stack.callback(join, spawn(run))
+    stack.callback(end)
+
+
+if __name__ == "__main__":
+    Driver().run()

@@ -1,0 +1,91 @@
+"""Translates between the suite's JSON and the SDK's types."""
+
+import json
+import sys
+import threading
+from base64 import b64decode, b64encode
+from datetime import timedelta
+from typing import Any
+
+import ringfort
+
+Json = dict[str, Any]
+
+_BINARY = {"key", "value", "prefix", "start", "end", "suffix", "stream", "channel", "if_value"}
+_BINARY |= {"channel_prefix"}
+_NUMBERS = {"by", "min", "max"}
+_RESULTS = {"delete": "deleted", "append": "id"}
+OPERATIONS: Json = {
+    "get": ringfort.Get,
+    "put": ringfort.Put,
+    "delete": ringfort.Delete,
+    "increment": ringfort.Increment,
+    "expire": ringfort.Expire,
+    "publish": ringfort.Publish,
+    "append": ringfort.Append,
+}
+
+_output = threading.Lock()
+
+
+def parse(line: str) -> Json:
+    command: Json = json.loads(line, object_hook=_decode)
+    return command
+
+
+def write(message: Json) -> None:
+    line = json.dumps(message, default=lambda data: b64encode(data).decode())
+    with _output:
+        sys.stdout.write(line + "\n")
+        sys.stdout.flush()
+
+
+def select(command: Json, *names: str) -> Json:
+    return {name: command[name] for name in names if name in command}
+
+
+def keywords(op: Json) -> Json:
+    """Returns the arguments of an operation that follow its key."""
+    given = {name: value for name, value in op.items() if name not in ("op", "key")}
+    return {"ttl": None} | given if op["op"] == "expire" else given
+
+
+def operation(op: Json) -> ringfort.Operation[Any]:
+    built: ringfort.Operation[Any] = OPERATIONS[op["op"]](op["key"], **keywords(op))
+    return built
+
+
+def effect(op: Json, result: object) -> Json | None:
+    if isinstance(result, ringfort.RingfortError):
+        return {"error": error(result)}
+    if isinstance(result, ringfort.Item):
+        ttl_ms = None if result.ttl is None else result.ttl // timedelta(milliseconds=1)
+        return {"value": result.value, "version": result.version, "ttl_ms": ttl_ms}
+    if op["op"] == "increment":
+        return {"number": str(result)}
+    return None if result is None else {_RESULTS.get(op["op"], "version"): result}
+
+
+def fields(source: object, *names: str) -> Json:
+    return {name: getattr(source, name) for name in names}
+
+
+def error(failure: Exception) -> Json:
+    if not isinstance(failure, ringfort.RingfortError):
+        return {"code": "driver", "message": repr(failure)}
+    names = ("code", "outcome", "current_version", "failed_op", "failed_check")
+    return {"message": str(failure), **fields(failure, *names)}
+
+
+def _decode(members: Json) -> Json:
+    decoded: Json = {}
+    for name, value in members.items():
+        if value is None:
+            continue
+        if name.endswith("_ms"):
+            decoded[name.removesuffix("_ms")] = timedelta(milliseconds=value)
+        elif name in _BINARY:
+            decoded[name] = b64decode(value)
+        else:
+            decoded[name] = int(value) if name in _NUMBERS else value
+    return decoded

@@ -1,0 +1,79 @@
+"""Checks the arguments of calls, and converts them."""
+
+import math
+from datetime import timedelta
+
+from ringfort.errors import InvalidArgumentError, TooLargeError
+
+Data = bytes | bytearray | memoryview | str
+"""Bytes. A string stands for its UTF-8."""
+Duration = timedelta | float
+"""A number is in seconds."""
+
+KEY_BYTES_MAX = 4096
+VALUE_BYTES_MAX = 8 << 20
+TIMEOUT_MAX = 60
+
+
+def invalid(message: str) -> InvalidArgumentError:
+    return InvalidArgumentError(message, "not_applied")
+
+
+def as_bytes(data: Data) -> bytes:
+    if isinstance(data, str):
+        try:
+            return data.encode()
+        except UnicodeEncodeError:
+            raise invalid("a string has a lone surrogate, and so no UTF-8") from None
+    if isinstance(data, bytes | bytearray | memoryview):
+        return bytes(data)
+    raise TypeError(f"expected bytes or str, not {type(data).__name__}")
+
+
+def as_key(data: Data) -> bytes:
+    key = as_bytes(data)
+    if not key:
+        raise invalid("a key or name must not be empty")
+    if len(key) > KEY_BYTES_MAX:
+        raise TooLargeError("a key or name has at most 4,096 bytes", "not_applied")
+    return key
+
+
+def as_value(data: Data) -> bytes:
+    value = as_bytes(data)
+    if len(value) > VALUE_BYTES_MAX:
+        raise TooLargeError("a value has at most 8 MiB", "not_applied")
+    return value
+
+
+def as_integer(name: str, number: int, low: int = -(2**63), high: int = 2**63 - 1) -> int:
+    if not isinstance(number, int) or not low <= number <= high:
+        raise invalid(f"{name} must be an integer from {low} to {high}")
+    return int(number)
+
+
+def as_seconds(name: str, duration: Duration) -> float:
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not 0 <= seconds < math.inf:
+        raise invalid(f"{name} must be finite, and not negative")
+    return seconds
+
+
+def as_wait(duration: Duration | None) -> float | None:
+    return None if duration is None else as_seconds("a wait", duration)
+
+
+def as_timeout(duration: Duration) -> float:
+    seconds = as_seconds("timeout", duration)
+    if not 0 < seconds <= TIMEOUT_MAX:
+        raise invalid("timeout must be above 0, and at most 60 s")
+    return seconds
+
+
+def as_milliseconds(name: str, duration: Duration) -> str:
+    """Formats a positive duration for the server, rounded up."""
+    seconds = as_seconds(name, duration)
+    if seconds == 0:
+        raise invalid(f"{name} must be above 0")
+    # The inner rounding removes the error of binary fractions.
+    return f"{max(1, math.ceil(round(seconds * 1000, 6)))}ms"

@@ -1,0 +1,74 @@
+"""Takes the calls of one event loop."""
+
+from typing import TypeVar
+
+from ringfort._engine import clock
+from ringfort._engine.attempts import Link
+from ringfort._engine.batches import BatchJob, OperationCall, OrderedJob, has_order
+from ringfort._engine.calls import Call
+from ringfort._engine.credentials import TokenFunction
+from ringfort._engine.gathering import Queue, is_sent_alone
+from ringfort._engine.jobs import Context, RequestJob
+from ringfort._engine.scope import Scope, closed
+from ringfort._engine.sessions import Sessions
+from ringfort._engine.transport import Lines
+from ringfort._options import Options
+from ringfort._settings import Settings
+from ringfort._wire import Request
+from ringfort.errors import RingfortError
+from ringfort.operations import Operation
+
+T = TypeVar("T")
+
+
+class Engine:
+    def __init__(self, settings: Settings, token: TokenFunction | None) -> None:
+        self.scope = Scope()
+        self._link = Link(settings, token)
+        self._context = Context(self._link, Sessions(self._open_session), self.scope)
+        self._gets, self._writes = Queue(self._context), Queue(self._context)
+
+    async def call(self, operation: Operation[T], options: Options, *, alone: bool = False) -> T:
+        self._link.budget.add_call()
+        call = OperationCall(operation, options)
+        if alone or is_sent_alone(call):
+            BatchJob(self._context, [call], options).start()
+        else:
+            (self._writes if call.writes else self._gets).add(call)
+        return await call.result()
+
+    async def batch(
+        self, operations: list[Operation[T]], options: Options
+    ) -> list[T | RingfortError]:
+        self._link.budget.add_call()
+        now = clock.now()
+        calls = [OperationCall(operation, options, now) for operation in operations]
+        (OrderedJob if has_order(operations) else BatchJob)(self._context, calls, options).start()
+        results: list[T | RingfortError] = []
+        try:
+            for call in calls:
+                try:
+                    results.append(await call.result())
+                except RingfortError as error:
+                    results.append(error)
+        finally:
+            for call in calls[len(results) :]:
+                call.cancel()
+        return results
+
+    async def send(self, request: Request[T], options: Options, lines: Lines | None = None) -> T:
+        self._link.budget.add_call()
+        call = Call[T](clock.now() + options.timeout + request.wait, writes=request.writes)
+        RequestJob(self._context, call, request, options, lines).start()
+        return await call.result()
+
+    async def close(self) -> None:
+        for owner in (self._gets, self._writes):
+            owner.abort(closed())
+        for job in list(self._context.jobs):
+            job.abort(closed())
+        await self.scope.close()
+        await self._link.transport.close()
+
+    async def _open_session(self, request: Request[str], deadline: float) -> str:
+        return await self.send(request, Options(deadline - clock.now()))

@@ -1,0 +1,67 @@
+"""Ends waits and background tasks when their owner is closed."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+
+from ringfort.errors import ClosedError
+
+
+def closed(message: str = "the client is closed") -> ClosedError:
+    return ClosedError(message, "not_applied")
+
+
+class Scope:
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._waits: set[asyncio.Timeout] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    @asynccontextmanager
+    async def guard(self) -> AsyncIterator[None]:
+        """Interrupts a block with `ClosedError` when the scope is closed."""
+        if self.is_closed:
+            raise closed()
+        wait = asyncio.timeout(None)
+        try:
+            async with wait:
+                self._waits.add(wait)
+                yield
+        except TimeoutError:
+            if not wait.expired():
+                raise
+            raise closed() from None
+        finally:
+            self._waits.discard(wait)
+
+    def spawn(self, work: Callable[[], Coroutine[None, None, None]]) -> asyncio.Task[None]:
+        if self.is_closed:
+            raise closed()
+        task = asyncio.create_task(work())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def close(self) -> None:
+        self.is_closed = True
+        while self._waits:
+            self._waits.pop().reschedule(0)
+        await stop(*self._tasks)
+
+
+async def stop(*tasks: asyncio.Task[None] | None) -> None:
+    """Cancels tasks, and waits until they have ended."""
+    running = [task for task in tasks if task and not task.done()]
+    for task in running:
+        if not task.cancelling():
+            task.cancel()
+    if running:
+        await asyncio.wait(running)
+
+
+async def is_set_within(event: asyncio.Event, seconds: float | None) -> bool:
+    try:
+        async with asyncio.timeout(seconds):
+            return await event.wait()
+    except TimeoutError:
+        return False

@@ -1,0 +1,148 @@
+"""One HTTP exchange. Only this module knows the HTTP library."""
+
+import asyncio
+import re
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import httpx2
+
+from ringfort._settings import Settings
+from ringfort._wire import Answer
+from ringfort.errors import (
+    DeadlineError,
+    InvalidResponseError,
+    Outcome,
+    RingfortError,
+    TlsError,
+    UnavailableError,
+)
+
+_SILENCE_MAX = 15
+_LINE_BYTES_MAX = 16 << 20
+_CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
+# Watches keep their connections, so a limit on all would let them block calls.
+_LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=60)
+
+
+class Lines:
+    """The body of a watch. Its owner closes it, whatever becomes of the call that opens it."""
+
+    def __init__(self) -> None:
+        self.on_failure: Callable[[], None] = lambda: None
+        """Leaves the endpoint of the connection."""
+        self._response: httpx2.Response | None = None
+        self._buffer = bytearray()
+
+    def attach(self, response: httpx2.Response) -> None:
+        self._response, self._chunks = response, response.aiter_raw()
+        self._buffer.clear()
+
+    async def next(self) -> bytes:
+        """Raises `UnavailableError` when the connection has ended."""
+        searched = 0
+        while (end := self._buffer.find(b"\n", searched)) < 0:
+            searched = len(self._buffer)
+            if searched > _LINE_BYTES_MAX:
+                raise InvalidResponseError("a line of the watch is too long")
+            try:
+                self._buffer += await anext(self._chunks)
+            except (httpx2.TransportError, OSError, StopAsyncIteration) as error:
+                raise UnavailableError("the connection of the watch has ended") from error
+        line = bytes(self._buffer[:end])
+        del self._buffer[: end + 1]
+        return line
+
+    async def close(self) -> None:
+        response, self._response = self._response, None
+        if response is not None:
+            await response.aclose()
+
+
+@dataclass(slots=True)
+class Exchange:
+    endpoint: int
+    method: str
+    target: str
+    headers: dict[str, str]
+    body: bytes
+    patience: float
+    """The longest wait for the head of the answer, and for each part of its body."""
+    lines: Lines | None
+    """Takes the body of a success. The answer then has only the first line."""
+    is_sent: bool = False
+    """A server may have received the request."""
+    is_withdrawn: bool = False
+    """The request must not be sent anymore."""
+
+    async def trace(self, event: str, _: object) -> None:
+        if event.endswith("send_request_headers.started"):
+            if self.is_withdrawn:
+                raise asyncio.CancelledError
+            self.is_sent = True
+
+
+class Transport:
+    """Uses the library's pool without its client, so no redirects, cookies or proxies apply."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._urls = [httpx2.URL(endpoint) for endpoint in settings.endpoints]
+        self._path = settings.path
+        # An empty context saves loading the system's CAs for plain HTTP.
+        tls = settings.tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._pool = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
+
+    async def send(self, exchange: Exchange) -> Answer:
+        url = self._urls[exchange.endpoint]
+        extensions = {
+            "target": (self._path + exchange.target).encode(),
+            "timeout": {"read": max(exchange.patience, _SILENCE_MAX if exchange.lines else 0)},
+            "trace": exchange.trace,
+        }
+        request = httpx2.Request(
+            exchange.method,
+            url,
+            headers=exchange.headers,
+            content=exchange.body,
+            extensions=extensions,
+        )
+        try:
+            async with asyncio.timeout(exchange.patience):
+                response = await self._pool.handle_async_request(request)
+            return Answer(response.status_code, response.headers, await _body(response, exchange))
+        except (httpx2.TransportError, OSError) as error:
+            raise _failure(url, error, is_sent=exchange.is_sent) from error
+
+    async def close(self) -> None:
+        await self._pool.aclose()
+
+
+async def _body(response: httpx2.Response, exchange: Exchange) -> bytes:
+    if exchange.lines and response.status_code == 200:
+        await exchange.lines.close()
+        exchange.lines.attach(response)
+        if "json" not in response.headers.get("content-type", ""):
+            raise InvalidResponseError("the answer is not a watch")
+        return await exchange.lines.next()
+    try:
+        return b"".join([chunk async for chunk in response.aiter_raw()])
+    finally:
+        await response.aclose()
+
+
+def _failure(url: httpx2.URL, error: Exception, *, is_sent: bool) -> RingfortError:
+    outcome: Outcome = "unknown" if is_sent else "not_applied"
+    if isinstance(error, TimeoutError | httpx2.TimeoutException):
+        return DeadlineError(f"{url} has not answered in time", outcome)
+    cause: BaseException | None = error
+    while cause is not None:
+        # In TLS 1.3, the refusal of a client's certificate arrives after the request was sent.
+        if isinstance(cause, ssl.SSLError) and (
+            _CERTIFICATE_ALERT.search(str(cause))
+            or (not is_sent and cause.errno == ssl.SSL_ERROR_SSL)
+        ):
+            return TlsError(f"the handshake with {url} has failed: {cause}", "not_applied")
+        cause = cause.__cause__ or cause.__context__
+    what = f"the connection to {url} was lost" if is_sent else f"{url} cannot be reached"
+    return UnavailableError(f"{what}: {str(error) or type(error).__name__}", outcome)

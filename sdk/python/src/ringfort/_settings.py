@@ -1,0 +1,166 @@
+"""Reads a client's URL, the variables and the files that they name.
+
+No error repeats a part of the URL, because a password that lacks its encoding could be in any.
+"""
+
+import codecs
+import ipaddress
+import os
+import re
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from urllib.parse import unquote
+
+from ringfort._arguments import as_bytes, as_timeout, invalid
+from ringfort._wire import base64
+
+_PARAMETERS = ("timeout", "ca", "cert", "key", "password_file", "token_file")
+_SECRET_BYTES_MAX = 64 << 10
+_SECONDS = {"ms": 0.001, "s": 1, "m": 60}
+_SCHEME = re.compile(r"(?:^|(?<=[,@]))(https?)://", re.IGNORECASE)
+_HOST = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(?::(\d{1,5}))?", re.ASCII)
+_PATH = re.compile(r"[\w.~%!$&'()*+;=:/-]*", re.ASCII)
+
+
+@dataclass(frozen=True)
+class Settings:
+    endpoints: list[str]
+    """Each is a scheme, a host and a port."""
+    path: str
+    timeout: float
+    tls: ssl.SSLContext | None
+    token_file: str | None
+    basic: str | None = field(repr=False)
+    """The `Authorization` of a user with a password."""
+
+
+def read_settings(
+    url: str | None, variables: Mapping[str, str], *, has_token_function: bool = False
+) -> Settings:
+    if url is not None:
+        variables = {}
+    else:
+        url = variables.get("RINGFORT_URL") or variables.get("RINGFORT_ENDPOINT") or "127.0.0.1"
+    address, _, query = url.strip().partition("?")
+    address = ",".join(part.strip() for part in address.split(","))
+    schemes = {scheme.lower() for scheme in _SCHEME.findall(address)}
+    address = _SCHEME.sub("", address).replace("/,", ",")
+    authority, _, path = address.partition("/")
+    if len(schemes) > 1 or "://" in address:
+        raise invalid("the hosts of the URL need the same scheme: http or https")
+    if "#" in url or not _PATH.fullmatch(path):
+        raise invalid("the URL is malformed; a user or password must be percent-encoded")
+    login, _, hosts = authority.rpartition("@")
+    given = _parameters(query) | _login(login)
+    given = _defaults(given, variables, has_token_function) | given
+    has_files = not given.keys().isdisjoint(("ca", "cert", "key"))
+    scheme = schemes.pop() if schemes else "https" if has_files else "http"
+    if has_files and scheme == "http":
+        raise invalid("ca, cert and key need https")
+    if sum(("user" in given, "token_file" in given, has_token_function)) > 1:
+        raise invalid("only one of a user, a token file and a token function is allowed")
+    return Settings(
+        endpoints=[f"{scheme}://{_host(host)}" for host in hosts.split(",")],
+        path=f"/{path}".rstrip("/"),
+        timeout=_timeout(given.get("timeout", "5s")),
+        tls=_tls(given) if scheme == "https" else None,
+        token_file=os.path.abspath(given["token_file"]) if "token_file" in given else None,
+        basic=_basic(given),
+    )
+
+
+def read_secret(name: str, path: str) -> str:
+    """Reads a file with one line of UTF-8 or UTF-16."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read(_SECRET_BYTES_MAX + 1)
+    except OSError as error:
+        raise invalid(f"{name} cannot be read: {error.strerror}") from None
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    # A UnicodeDecodeError would hold the secret.
+    text = content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").rstrip("\r\n")
+    if len(content) > _SECRET_BYTES_MAX or not re.fullmatch("[^\r\n\0\ufffd]+", text):
+        raise invalid(f"{name} must have one line of UTF-8 or UTF-16, of at most 64 KiB")
+    return text
+
+
+def _decoded(text: str) -> str:
+    decoded = unquote(text)
+    if re.search("[\0\ufffd]", decoded) or re.search("%(?![0-9a-fA-F]{2})", text):
+        raise invalid("the percent-encoding of the URL is malformed")
+    return decoded
+
+
+def _parameters(query: str) -> dict[str, str]:
+    given: dict[str, str] = {}
+    for pair in filter(None, query.split("&")):
+        name, _, value = pair.partition("=")
+        if name not in _PARAMETERS:
+            raise invalid(f"the URL has an unknown parameter; known are {', '.join(_PARAMETERS)}")
+        if name in given or not value:
+            raise invalid(f"the parameter {name} of the URL is repeated or empty")
+        given[name] = _decoded(value)
+    return given
+
+
+def _login(login: str) -> dict[str, str]:
+    user, _, password = login.partition(":")
+    parts = {"user": user, "password": password}
+    return {name: _decoded(part) for name, part in parts.items() if part}
+
+
+def _defaults(
+    given: dict[str, str], variables: Mapping[str, str], has_token_function: bool
+) -> dict[str, str]:
+    names = ["ca", "cert", "key"]
+    if not has_token_function and "token_file" not in given:
+        names += [] if "user" in given else ["user", "token_file"]
+        names += [] if "password" in given else ["password_file"]
+    return {name: value for name in names if (value := variables.get(f"RINGFORT_{name.upper()}"))}
+
+
+def _host(text: str) -> str:
+    match = _HOST.fullmatch(text)
+    if not match or not 0 < int(match[2] or 7400) < 65536:
+        raise invalid("a host or port of the URL is malformed")
+    if re.fullmatch(r"\[.*|[\d.]+", match[1]):
+        try:
+            ipaddress.ip_address(match[1].strip("[]"))
+        except ValueError:
+            raise invalid("an IP address of the URL is malformed") from None
+    return f"{match[1]}:{match[2] or 7400}"
+
+
+def _timeout(text: str) -> float:
+    match = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m)", text)
+    if not match:
+        raise invalid("timeout must be a duration such as 250ms or 1.5s")
+    return as_timeout(float(match[1]) * _SECONDS[match[2]])
+
+
+def _basic(given: dict[str, str]) -> str | None:
+    passwords = len(given.keys() & {"password", "password_file"})
+    if passwords != ("user" in given):
+        raise invalid("a password needs a user, and a user needs one password or password_file")
+    if not passwords:
+        return None
+    if ":" in given["user"]:
+        raise invalid("the name of a user has no colon")
+    password = given.get("password") or read_secret("password_file", given["password_file"])
+    return "Basic " + base64(as_bytes(f"{given['user']}:{password}"))
+
+
+def _tls(given: dict[str, str]) -> ssl.SSLContext:
+    if ("cert" in given) != ("key" in given):
+        raise invalid("cert and key need each other")
+    names = "ca"
+    try:
+        context = ssl.create_default_context(cafile=given.get("ca"))
+        if "cert" in given:
+            names = "cert or key"
+            # The empty password keeps OpenSSL from asking at the terminal.
+            context.load_cert_chain(given["cert"], given["key"], password="")
+    except OSError as error:
+        raise invalid(f"{names} cannot be read as PEM: {error.strerror}") from None
+    return context

@@ -1,0 +1,145 @@
+"""The errors of the SDK. Programs can tell them apart by their class or by their `code`."""
+
+from typing import Literal
+
+Outcome = Literal["not_applied", "unknown"]
+
+
+class RingfortError(Exception):
+    """The base of all errors, and the class of those whose code has no class of its own."""
+
+    code: str = ""
+    outcome: Outcome | None = None
+    """Whether a write may have happened, in any of its attempts. A read has none."""
+    current_version: int | None = None
+    """The version at which a condition has failed. It is 0 for an absent key."""
+    failed_op: int | None = None
+    """The position of the operation that has failed a transaction or an atomic batch."""
+    failed_check: int | None = None
+    """The position of the check that has failed a transaction."""
+    status: int | None = None
+    """The HTTP status, if a server has refused the whole request."""
+    request_id: str | None = None
+    """Identifies that request in the server's log."""
+    retry_after: float = 0
+    """The seconds that the server has asked to wait."""
+    replayed: bool = False
+    """Whether this is the remembered answer to an earlier request."""
+
+    def __init__(self, message: str, outcome: Outcome | None = None) -> None:
+        super().__init__(message)
+        self.outcome = outcome
+
+    def __str__(self) -> str:
+        doubt = " (the write may have happened)" if self.outcome == "unknown" else ""
+        return f"{self.code}: {self.args[0]}{doubt}"
+
+
+class InvalidArgumentError(RingfortError, ValueError):
+    """An argument or a setting is refused."""
+
+    code = "invalid_argument"
+
+
+class TooLargeError(RingfortError):
+    """A key, a value or a request exceeds its limit."""
+
+    code = "too_large"
+
+
+class UnauthenticatedError(RingfortError):
+    """Credentials are missing, wrong or expired."""
+
+    code = "unauthenticated"
+
+
+class PermissionDeniedError(RingfortError):
+    """The user lacks a permission."""
+
+    code = "permission_denied"
+
+
+class KeyNotFoundError(RingfortError):
+    """An `expire` has found no key."""
+
+    code = "key_not_found"
+
+
+class PreconditionFailedError(RingfortError):
+    """A condition does not hold, or an increment would leave its bounds."""
+
+    code = "precondition_failed"
+
+
+class ConflictError(RingfortError):
+    """The state of a key or of the cluster forbids the change."""
+
+    code = "conflict"
+
+
+class TransientError(RingfortError):
+    """A failure that may pass by itself. The client has retried for as long as it could."""
+
+
+class UnavailableError(TransientError):
+    """No server could be reached, or too few replicas."""
+
+    code = "unavailable"
+
+
+class DeadlineError(TransientError):
+    """No server has answered in time."""
+
+    code = "timeout"
+
+
+class OverloadedError(TransientError):
+    """The server cannot take the request now."""
+
+    code = "overloaded"
+
+
+class InternalError(TransientError):
+    """A fault of the server. Report it with the `request_id`."""
+
+    code = "internal"
+
+
+class TlsError(RingfortError):
+    """A certificate was refused."""
+
+    code = "tls"
+
+
+class InvalidResponseError(RingfortError):
+    """The answer is not one of Ringfort."""
+
+    code = "invalid_response"
+
+
+class ClosedError(RingfortError):
+    """The client is closed."""
+
+    code = "cancelled"
+
+
+class LockError(RingfortError):
+    """A lock was not acquired, or is lost."""
+
+
+class LockHeldError(LockError):
+    """Another holder has the lock, and the wait is over."""
+
+    code = "lock_held"
+
+
+class LockLostError(LockError):
+    """The lock was not renewed in time, or its key was changed."""
+
+    code = "lock_lost"
+
+
+class LockRefusedError(LockError):
+    """A node evicts keys, and could remove the lock before it expires."""
+
+    code = "lock_refused"

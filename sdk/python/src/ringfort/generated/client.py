@@ -1,0 +1,196 @@
+# Generated from src/ringfort/_asyncio/client.py by `task generate`.
+"""The client. It adds the calls that consist of several requests to those for keys."""
+
+import random
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from typing import Self, TypeVar
+
+from ringfort._arguments import Data, Duration, as_bytes, as_key, as_value, invalid
+from ringfort._engine import clock
+from ringfort._engine.copier import Copier
+from ringfort._engine.feed import STATE, Feed, Selector
+from ringfort._engine.watcher import Watcher
+from ringfort.errors import RingfortError
+from ringfort.generated.core import Core
+from ringfort.generated.keys import Keys
+from ringfort.generated.lock import Lock, hold
+from ringfort.generated.stream import Stream
+from ringfort.generated.transaction import Transaction, run_once, update_once
+from ringfort.generated.watch import LocalCopy, Watch
+from ringfort.operations import Publish
+
+T = TypeVar("T")
+
+_CONFLICTS_TIME_MAX = 30
+_CONFLICT_PAUSE_MIN = 0.002
+_CONFLICT_PAUSE_MAX = 0.2
+
+
+class Client(Keys):
+    """A client of one cluster. Create one, and share it. It connects with its first call.
+
+    Keys and values are bytes, and a string stands for its UTF-8. A duration is a timedelta, or a
+    number of seconds. Failures are raised as `RingfortError`.
+    """
+
+    def __init__(
+        self,
+        url: str | None = None,
+        *,
+        timeout: Duration | None = None,
+        token: Callable[[], str] | None = None,
+        trace_context: Callable[[], Mapping[str, str]] | None = None,
+    ) -> None:
+        """Reads the settings.
+
+        Args:
+            url: Has all settings. Without it, `RINGFORT_URL` and the related variables apply.
+            timeout: The deadline of a call with all its attempts. It replaces that of the URL.
+            token: Returns a token: at first, when that is a minute old, and after a 401.
+            trace_context: Returns the caller's `traceparent` and `tracestate`, for each call.
+        """
+        super().__init__(Core(url, timeout, token, trace_context))
+
+    def __repr__(self) -> str:
+        return f"<Client {','.join(self._core.settings.endpoints)}>"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections. Calls fail with `ClosedError`, and locks are left to expire."""
+        self._core.close()
+
+    def transact(
+        self,
+        function: Callable[[Transaction], T],
+        *,
+        timeout: Duration | None = None,
+    ) -> T:
+        """Runs a function, and commits its writes if nothing that it has read has changed.
+
+        Otherwise it runs the function again, for up to 30 s, so the function should have no other
+        effects. Its result or error counts only if its reads were consistent. It does not run again
+        after an unknown outcome. The timeout applies to each request.
+        """
+        return self._despite_conflicts(lambda: run_once(self, function, timeout))
+
+    def update(
+        self,
+        key: Data,
+        function: Callable[[bytes | None], Data | None],
+        *,
+        timeout: Duration | None = None,
+    ) -> bytes | None:
+        """Replaces a value by the function's result, and returns that. None is an absent key.
+
+        The time to live stays. After a conflict the function runs again, as in `transact`.
+        """
+        name = as_key(key)
+        return self._despite_conflicts(lambda: update_once(self, name, function, timeout))
+
+    def watch(
+        self,
+        key: Data | None = None,
+        *,
+        prefix: Data | None = None,
+        with_state: bool = False,
+        after: str | None = None,
+        keys_only: bool = False,
+    ) -> AbstractContextManager[Watch]:
+        """Watches a key or a prefix. No change after the start of the block is missed.
+
+        `with_state` begins with the existing items, and `after` behind the token of an event.
+        """
+        if with_state and after is not None:
+            raise invalid("a watch takes with_state or after, not both")
+        selector = Selector(_name(key, prefix), key is not None, keys_only=keys_only)
+        return self._watch(selector, STATE if with_state else after)
+
+    @contextmanager
+    def local_copy(self, prefix: Data) -> Iterator[LocalCopy]:
+        """Copies all keys with a prefix, and keeps the copy current until the end of the block."""
+        runtime, selector = self._core.runtime(), Selector(as_bytes(prefix), is_exact=False)
+        feed = Feed(runtime.engine, selector, STATE, self._core.options(None))
+        copier = Copier(feed, runtime.engine.scope)
+        try:
+            runtime.run(copier.open)
+            yield LocalCopy(runtime, copier)
+        finally:
+            runtime.end(copier.close)
+
+    def publish(
+        self,
+        channel: Data,
+        value: Data,
+        *,
+        idempotency_key: str | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
+        """Sends a message to the subscribers of a channel, and returns its version."""
+        return self._core.call(Publish(channel, value), timeout, idempotency_key)
+
+    def subscribe(
+        self, channel: Data | None = None, *, prefix: Data | None = None, after: str | None = None
+    ) -> AbstractContextManager[Watch]:
+        """Watches a channel, or all with a prefix. After a `reset`, messages are lost."""
+        selector = Selector(_name(channel, prefix), channel is not None, is_channel=True)
+        return self._watch(selector, after)
+
+    def stream(self, name: Data) -> Stream:
+        """Returns the stream with this name. This sends no request."""
+        return Stream(self._core, name)
+
+    def lock(
+        self, key: Data, *, ttl: Duration = 30, wait: Duration | None = None
+    ) -> AbstractContextManager[Lock]:
+        """Waits for a lock, and holds it until the end of the block.
+
+        It outlives a holder that dies by `ttl`: 1 s to 1 day. `LockHeldError` is raised when `wait`
+        is over. A loss does not interrupt the block; its end then raises `LockLostError`.
+        """
+        return hold(self._core, key, None, ttl, wait)
+
+    def elect(
+        self, key: Data, value: Data, *, ttl: Duration = 30, wait: Duration | None = None
+    ) -> AbstractContextManager[Lock]:
+        """Like `lock`, with a value that `leader` returns, such as an address."""
+        return hold(self._core, key, as_value(value), ttl, wait)
+
+    def leader(self, key: Data, *, timeout: Duration | None = None) -> bytes | None:
+        """Returns the value of the present leader of an election, or None."""
+        item = self.get(key, timeout=timeout)
+        return None if item is None else item.value.partition(b" ")[2]
+
+    @contextmanager
+    def _watch(self, selector: Selector, token: str | None) -> Iterator[Watch]:
+        runtime = self._core.runtime()
+        feed = Feed(runtime.engine, selector, token or "now", self._core.options(None))
+        watcher = Watcher(feed, runtime.engine.scope)
+        try:
+            runtime.run(watcher.open)
+            yield Watch(runtime, watcher)
+        finally:
+            runtime.end(watcher.close)
+
+    def _despite_conflicts(self, run: Callable[[], tuple[T] | RingfortError]) -> T:
+        end, pause_max = clock.since_boot() + _CONFLICTS_TIME_MAX, _CONFLICT_PAUSE_MIN
+        while isinstance(result := run(), RingfortError):
+            if clock.since_boot() >= end:
+                raise result
+            retry_at = clock.since_boot() + random.uniform(0, pause_max)
+            self._core.runtime().run(clock.sleep_until, retry_at)
+            pause_max = min(2 * pause_max, _CONFLICT_PAUSE_MAX)
+        return result[0]
+
+
+def _name(exact: Data | None, prefix: Data | None) -> bytes:
+    if exact is not None and prefix is None:
+        return as_key(exact)
+    if exact is None and prefix is not None:
+        return as_bytes(prefix)
+    raise invalid("a watch needs either a name or a prefix")

@@ -1,0 +1,72 @@
+# Generated from src/ringfort/_asyncio/lock.py by `task generate`.
+"""Locks that are renewed in the background."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+
+from ringfort._arguments import Data, Duration, as_key, as_seconds, as_wait, invalid
+from ringfort._engine.locks.holder import Holder, Terms
+from ringfort._engine.locks.keeper import Keeper
+from ringfort._on_threads import Runtime
+from ringfort.errors import LockLostError, RingfortError
+from ringfort.generated.core import Core
+from ringfort.operations import Check
+
+
+class Lock:
+    """An acquired lock. One that cannot be renewed counts as lost shortly before it expires."""
+
+    def __init__(self, runtime: Runtime, keeper: Keeper, holder: Holder, key: bytes) -> None:
+        self.id = holder.id
+        """The random id of this holder."""
+        self.fencing_number = holder.fencing_number
+        """Each later holder of this key has a higher one."""
+        self.check = Check(key, if_value=holder.value)
+        """Lets a transaction fail unless this holder still has the lock."""
+        self._runtime = runtime
+        self._keeper = keeper
+        self._holder = holder
+
+    @property
+    def remaining(self) -> timedelta:
+        """For how long it is held, even if no further renewal succeeds."""
+        return timedelta(seconds=0 if self._keeper.is_released else self._holder.remaining())
+
+    @property
+    def lost(self) -> bool:
+        """Whether it was lost before its release."""
+        return not self._keeper.is_released and self._holder.loss() is not None
+
+    def wait_lost(self, wait: Duration | None = None) -> LockLostError | None:
+        """Waits for its loss, and returns the cause. None: the wait is over, or it was released."""
+        return self._runtime.run(self._keeper.wait_lost, as_wait(wait))
+
+    def release(self) -> None:
+        """Frees it before the end of its block. Raises `LockLostError` if it was lost."""
+        self._runtime.end(self._keeper.release)
+        if not self._keeper.is_released and (loss := self._holder.loss()):
+            raise loss
+
+
+@contextmanager
+def hold(
+    core: Core, key: Data, candidate: bytes | None, ttl: Duration, wait: Duration | None
+) -> Iterator[Lock]:
+    terms = Terms(as_key(key), as_seconds("ttl", ttl), candidate, core.options(None))
+    if not 1 <= terms.ttl <= 24 * 60 * 60:
+        raise invalid("the time to live of a lock must be 1 s to 1 day")
+    runtime = core.runtime()
+    keeper = Keeper(runtime.engine, terms)
+    try:
+        holder = runtime.run(keeper.acquire, as_wait(wait))
+        lock = Lock(runtime, keeper, holder, terms.key)
+        yield lock
+    except BaseException as error:
+        try:
+            runtime.end(keeper.release)
+        except RingfortError as failure:
+            if failure is not error:
+                error.add_note(f"The release of the lock has failed too: {failure}")
+        raise
+    lock.release()

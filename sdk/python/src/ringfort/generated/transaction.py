@@ -1,0 +1,133 @@
+# Generated from src/ringfort/_asyncio/transaction.py by `task generate`.
+"""Transactions that read before they write. They commit with the versions read as checks."""
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+from ringfort._arguments import Data, Duration, as_key, as_value
+from ringfort.errors import ConflictError, PreconditionFailedError, RingfortError
+from ringfort.generated.keys import Keys
+from ringfort.operations import Append, Check, Delete, Get, Operation, Publish, Put
+from ringfort.results import Item
+
+T = TypeVar("T")
+
+
+class Transaction:
+    """Records reads, and keeps writes until the commit. Its reads may be from different moments."""
+
+    def __init__(self, keys: Keys, timeout: Duration | None) -> None:
+        self._keys = keys
+        self._timeout = timeout
+        self._reads: dict[bytes, Item | None] = {}
+        self._values: dict[bytes, bytes | None] = {}
+        """The latest value that was read or written."""
+        self._writes: dict[bytes, Operation[object]] = {}
+        self._messages: list[Operation[object]] = []
+        self._required: list[Check] = []
+
+    def get(self, key: Data) -> bytes | None:
+        """Returns the value that this transaction has written or read, or else the present one."""
+        name = as_key(key)
+        if name not in self._values:
+            self._record(name, self._keys.get(name, timeout=self._timeout))
+        return self._values[name]
+
+    def get_many(self, keys: Iterable[Data]) -> list[bytes | None]:
+        """Like `get`, in one request."""
+        names = [as_key(key) for key in keys]
+        if missing := sorted(set(names) - self._values.keys()):
+            items = self._keys.txn(map(Get, missing), timeout=self._timeout)
+            for name, item in zip(missing, items, strict=True):
+                self._record(name, item)
+        return [self._values[name] for name in names]
+
+    def put(self, key: Data, value: Data, *, ttl: Duration | None = None) -> None:
+        """Sets a key at the commit."""
+        self._write(Put(key, value, ttl=ttl), as_value(value))
+
+    def delete(self, key: Data) -> None:
+        """Removes a key at the commit."""
+        self._write(Delete(key), None)
+
+    def publish(self, channel: Data, value: Data) -> None:
+        """Sends a message to a channel at the commit."""
+        self._messages.append(Publish(channel, value))
+
+    def append(self, stream: Data, value: Data, *, ttl: Duration | None = None) -> None:
+        """Adds a message to a stream at the commit."""
+        self._messages.append(Append(stream, value, ttl=ttl))
+
+    def require(self, check: Check) -> None:
+        """Lets the commit fail unless a check holds. The function does not run again for that."""
+        self._required.append(check)
+
+    def _record(self, key: bytes, item: Item | None) -> None:
+        first = self._reads.setdefault(key, item)
+        self._values.setdefault(key, first.value if first else None)
+
+    def _write(self, operation: Operation[object], value: bytes | None) -> None:
+        self._writes[operation.key], self._values[operation.key] = operation, value
+
+    def _send(self, operations: list[Operation[object]], required: list[Check]) -> None:
+        checks = [Check(key, if_version=i.version if i else 0) for key, i in self._reads.items()]
+        # One read is a snapshot.
+        if len(checks) > 1 or operations or required:
+            self._keys.txn(operations, checks=checks + required, timeout=self._timeout)
+
+
+def run_once(
+    keys: Keys, function: Callable[[Transaction], T], timeout: Duration | None
+) -> tuple[T] | RingfortError:
+    """Returns the function's result, or the conflict after which it may run again."""
+    transaction = Transaction(keys, timeout)
+    result: tuple[T] | Exception
+    try:
+        result = (function(transaction),)
+    except Exception as error:
+        result = error
+    try:
+        if isinstance(result, Exception):
+            # The function may have failed only because its reads were inconsistent.
+            transaction._send([], [])
+        else:
+            operations = [*transaction._writes.values(), *transaction._messages]
+            transaction._send(operations, transaction._required)
+    except (PreconditionFailedError, ConflictError) as error:
+        if _is_conflict(error, len(transaction._reads)):
+            return error
+        raise
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def update_once(
+    keys: Keys,
+    key: bytes,
+    function: Callable[[bytes | None], Data | None],
+    timeout: Duration | None,
+) -> tuple[bytes | None] | RingfortError:
+    """Like `run_once`, for one key."""
+    item = keys.get(key, timeout=timeout)
+    result, version = function(item.value if item else None), item.version if item else 0
+    value = None if result is None else as_value(result)
+    try:
+        if value is not None:
+            keys.put(key, value, keep_ttl=True, if_version=version, timeout=timeout)
+        elif item is not None:
+            keys.delete(key, if_version=version, timeout=timeout)
+    except PreconditionFailedError as error:
+        if error.outcome == "unknown":
+            raise
+        return error
+    return (value,)
+
+
+def _is_conflict(error: RingfortError, reads: int) -> bool:
+    """Whether nothing was applied, because a read is outdated or a key has stayed locked."""
+    if error.outcome == "unknown":
+        return False
+    if isinstance(error, ConflictError):
+        return error.failed_check is not None or error.failed_op is not None
+    return error.failed_check is not None and error.failed_check < reads

@@ -1,0 +1,179 @@
+"""The parts of batches and transactions. Each is checked and encoded when it is created."""
+
+from abc import ABC, abstractmethod
+from typing import Generic, TypedDict, TypeVar, Unpack
+
+from ringfort import _wire
+from ringfort._arguments import (
+    Data,
+    Duration,
+    as_integer,
+    as_key,
+    as_milliseconds,
+    as_value,
+    invalid,
+)
+from ringfort._wire import Document, base64, member
+from ringfort.results import Item
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+class Condition(TypedDict, total=False):
+    """The keyword arguments that make a write conditional. It takes at most one."""
+
+    if_version: int | None
+    """The key is at this version. 0: it is absent."""
+    if_exists: bool | None
+    if_value: Data | None
+
+
+class Operation(ABC, Generic[T_co]):
+    """An operation, with the type of its result."""
+
+    def __init__(self, kind: str, key: Data, members: str = "") -> None:
+        self.kind = kind
+        self.key = as_key(key)
+        # Base64 and numbers need no escapes.
+        self.encoded = f'{{"op":"{kind}","key_b64":"{base64(self.key)}"{members}}}'
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key!r}>"
+
+    @property
+    def writes(self) -> bool:
+        return self.kind != "get"
+
+    @abstractmethod
+    def decode(self, result: Document) -> T_co:
+        """Converts the server's result."""
+
+
+class Get(Operation[Item | None]):
+    """Reads a key. Its result is the item, or None."""
+
+    def __init__(self, key: Data) -> None:
+        super().__init__("get", key)
+
+    def decode(self, result: Document) -> Item | None:
+        if result["status"] != 200:
+            return None
+        return _wire.item(self.key, _wire.binary(result, "value"), result)
+
+
+class _Versioned(Operation[int]):
+    def decode(self, result: Document) -> int:
+        return member(result, "version", int)
+
+
+class Put(_Versioned):
+    """Sets a key. Its result is the new version."""
+
+    def __init__(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        **condition: Unpack[Condition],
+    ) -> None:
+        if keep_ttl and ttl is not None:
+            raise invalid("a put takes ttl or keep_ttl, not both")
+        life = ',"ttl":"keep"' if keep_ttl else _ttl(ttl)
+        super().__init__("put", key, _value(value) + life + _condition(**condition))
+
+
+class Delete(Operation[bool]):
+    """Removes a key. Its result says whether the key existed."""
+
+    def __init__(self, key: Data, **condition: Unpack[Condition]) -> None:
+        super().__init__("delete", key, _condition(**condition))
+
+    def decode(self, result: Document) -> bool:
+        return member(result, "deleted", bool)
+
+
+class Increment(Operation[int]):
+    """Adds to a 64-bit number. Its result is the new number."""
+
+    def __init__(
+        self,
+        key: Data,
+        by: int = 1,
+        *,
+        min: int | None = None,
+        max: int | None = None,
+        ttl: Duration | None = None,
+        **condition: Unpack[Condition],
+    ) -> None:
+        numbers = "".join(
+            f',"{name}":"{as_integer(name, number)}"'
+            for name, number in (("by", by), ("min", min), ("max", max))
+            if number is not None
+        )
+        super().__init__("increment", key, numbers + _ttl(ttl) + _condition(**condition))
+
+    def decode(self, result: Document) -> int:
+        return int(_wire.binary(result, "value"))
+
+
+class Expire(_Versioned):
+    """Sets the time to live of a key, or removes it with None. Its result is the new version."""
+
+    def __init__(self, key: Data, ttl: Duration | None, **condition: Unpack[Condition]) -> None:
+        super().__init__("expire", key, (_ttl(ttl) or ',"ttl":"none"') + _condition(**condition))
+
+
+class Publish(_Versioned):
+    """Sends a message to a channel. Its result is the message's version."""
+
+    def __init__(self, channel: Data, value: Data) -> None:
+        super().__init__("publish", channel, _value(value))
+
+
+class Append(Operation[int]):
+    """Adds a message to a stream. Its result is the message's id."""
+
+    def __init__(self, stream: Data, value: Data, *, ttl: Duration | None = None) -> None:
+        super().__init__("append", stream, _value(value) + _ttl(ttl))
+
+    def decode(self, result: Document) -> int:
+        return member(result, "id", int)
+
+
+class Check:
+    """A condition on a key that has to hold for a transaction."""
+
+    def __init__(self, key: Data, **condition: Unpack[Condition]) -> None:
+        self.key = as_key(key)
+        members = _condition(**condition)
+        if not members:
+            raise invalid("a check needs if_version, if_exists or if_value")
+        self.encoded = f'{{"key_b64":"{base64(self.key)}"{members}}}'
+
+    def __repr__(self) -> str:
+        return f"<Check {self.key!r}>"
+
+
+def _value(value: Data) -> str:
+    return f',"value_b64":"{base64(as_value(value))}"'
+
+
+def _ttl(ttl: Duration | None) -> str:
+    return "" if ttl is None else f',"ttl":"{as_milliseconds("ttl", ttl)}"'
+
+
+def _condition(
+    if_version: int | None = None, if_exists: bool | None = None, if_value: Data | None = None
+) -> str:
+    match if_version, if_exists, if_value:
+        case None, None, None:
+            return ""
+        case version, None, None if version is not None:
+            return f',"if_version":{as_integer("if_version", version, 0, 2**64 - 1)}'
+        case None, exists, None:
+            return ',"if_exists":' + ("true" if exists else "false")
+        case None, None, value if value is not None:
+            return f',"if_value_b64":"{base64(as_value(value))}"'
+    raise invalid("only one of if_version, if_exists and if_value is allowed")

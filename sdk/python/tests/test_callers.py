@@ -1,0 +1,105 @@
+"""Callers that are cancelled, time out, fork or exit."""
+
+import asyncio
+import subprocess
+import sys
+import textwrap
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from ringfort import AsyncClient, Client, ClosedError, DeadlineError
+from tests.server import PATIENCE, Server
+
+
+def run_program(server: Server, program: str) -> str:
+    start = f"import os, signal, threading, ringfort\nurl = {server.url!r}\n"
+    command = [sys.executable, "-c", start + textwrap.dedent(program)]
+    return subprocess.check_output(command, text=True, timeout=3 * PATIENCE)
+
+
+def test_a_cancelled_task_leaves_its_batch_alone(server: Server) -> None:
+    async def main() -> None:
+        async with AsyncClient(server.url, timeout=20) as client:
+            queued, sent, other = [asyncio.create_task(client.put(key, "")) for key in "abc"]
+            asyncio.get_running_loop().call_soon(queued.cancel)
+            batch = await asyncio.to_thread(server.arrivals.get, timeout=PATIENCE)
+            sent.cancel()
+            await asyncio.wait([sent])
+            server.gate.set()
+            assert (batch.keys, await other, sent.cancelled()) == (["b", "c"], 1, True)
+
+    server.reply = server.store_after_gate
+    asyncio.run(main())
+
+
+def test_each_call_of_a_batch_has_its_own_deadline(server: Server) -> None:
+    async def main() -> None:
+        async with AsyncClient(server.url, timeout=20) as client:
+            patient = asyncio.create_task(client.put("a", ""))
+            with pytest.raises(DeadlineError) as raised:
+                await asyncio.create_task(client.put("b", "", timeout=1))
+            server.gate.set()
+            assert (raised.value.outcome, await patient) == ("unknown", 1)
+            assert {(*batch.keys, batch.session) for batch in server.batches} == {
+                ("a", "b", "s1, 1, 1")
+            }
+
+    server.reply = server.store_after_gate
+    asyncio.run(main())
+
+
+def test_an_async_client_outlives_its_event_loop(server: Server) -> None:
+    client = AsyncClient(server.url)
+    assert [asyncio.run(client.put("a", "")) for _ in range(2)] == [1, 1]
+
+
+def test_close_ends_a_call_with_its_outcome(server: Server, client: Client) -> None:
+    server.reply = server.store_after_gate
+    with ThreadPoolExecutor() as threads:
+        under_way = threads.submit(client.put, "a", "")
+        server.arrivals.get(timeout=PATIENCE)
+        client.close()
+        for call, outcome in (
+            (under_way, "unknown"),
+            (threads.submit(client.put, "b", ""), "not_applied"),
+        ):
+            error = call.exception(PATIENCE)
+            assert isinstance(error, ClosedError)
+            assert error.outcome == outcome
+
+
+def test_an_interrupt_ends_only_the_call_of_the_main_thread(server: Server) -> None:
+    program = """
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        asked, interrupted = threading.Event(), threading.Event()
+        def token():
+            asked.set()
+            interrupted.wait()
+            return "t"
+        def other():
+            asked.wait()
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            print(client.put("other", ""))
+        client = ringfort.Client(url, token=token)
+        try:
+            threading.Thread(target=other).start()
+            client.put("main", "")
+        except KeyboardInterrupt:
+            interrupted.set()
+    """
+    assert run_program(server, program) == "1\n"
+    assert [batch.keys for batch in server.batches] == [["other"]]
+
+
+def test_a_forked_process_has_its_own_session_and_exits_without_close(server: Server) -> None:
+    program = """
+        client = ringfort.Client(url)
+        client.put("parent", "")
+        if child := os.fork():
+            print(os.waitpid(child, 0)[1], client.put("parent", ""))
+        else:
+            client.put("child", "")
+    """
+    assert run_program(server, program) == "0 1\n"
+    assert [batch.session for batch in server.batches] == ["s1, 1, 1", "s2, 1, 1", "s1, 2, 2"]

@@ -1,0 +1,44 @@
+"""The clock of a lock."""
+
+from collections.abc import Callable
+from contextlib import ExitStack
+
+import pytest
+
+from ringfort import Client, LockLostError
+from tests.server import PATIENCE, STORED, Batch, Reply, Server, results
+
+ABSENT = {"status": 404, "code": "key_not_found"}
+
+
+def test_the_time_counts_from_before_the_put(
+    server: Server, client: Client, suspend: Callable[[float], None]
+) -> None:
+    def reply(batch: Batch) -> Reply:
+        if batch.ops[0]["op"] == "put":
+            suspend(250)
+        return results(ABSENT if batch.ops[0]["op"] == "get" else STORED | {"deleted": True})
+
+    server.reply = reply
+    with client.lock("a", ttl=1000) as lock:
+        assert 600 < lock.remaining.total_seconds() <= 650
+    assert (lock.lost, lock.remaining.total_seconds()) == (False, 0)
+
+
+def test_a_late_renewal_does_not_revive_a_lock(
+    server: Server, client: Client, suspend: Callable[[float], None]
+) -> None:
+    def renew_late(_: Batch) -> Reply:
+        suspend(40)
+        return results(STORED)
+
+    server.script(results(ABSENT), results(STORED))
+    block = ExitStack()
+    lock = block.enter_context(client.lock("a", ttl=100))
+    server.reply = renew_late
+    suspend(60)
+    assert "not renewed" in str(lock.wait_lost(PATIENCE))
+    assert lock.lost
+    with pytest.raises(LockLostError):
+        block.close()
+    assert [batch.ops[0]["op"] for batch in server.batches] == ["get", "put", "put"]

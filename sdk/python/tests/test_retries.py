@@ -1,0 +1,98 @@
+import pickle
+from collections.abc import Callable, Sequence
+
+import pytest
+
+from ringfort import Client, Get, Put, RingfortError, UnauthenticatedError
+from ringfort._engine.budget import Budget
+from ringfort._engine.sessions import WINDOW, Session
+from tests.server import STORED, Batch, Reply, Server, refusal, results, store
+
+
+def verdicts(outcomes: Sequence[object]) -> list[object]:
+    return [(it.code, it.outcome) if isinstance(it, RingfortError) else it for it in outcomes]
+
+
+def test_a_refusal_is_held_back_while_its_batch_is_repeated(server: Server, client: Client) -> None:
+    first = results(refusal("storage_full"), refusal("unavailable"))
+    server.script(first, results(STORED, STORED))
+    assert client.batch([Put("a", ""), Put("b", "")]) == [1, 1]
+    assert server.batches[0] == server.batches[1]
+
+
+@pytest.mark.parametrize(
+    ("second", "expected"),
+    [
+        (refusal("storage_full"), ("storage_full", "unknown")),
+        (refusal("session_expired"), ("unavailable", "unknown")),
+        (refusal("conflict") | {"current_version": 3}, ("conflict", "not_applied")),
+    ],
+)
+def test_only_a_remembered_answer_ends_the_doubt(
+    server: Server, client: Client, second: dict[str, object], expected: object
+) -> None:
+    server.script(None, results(second))
+    with pytest.raises(RingfortError) as raised:
+        client.put("a", "")
+    assert verdicts([pickle.loads(pickle.dumps(raised.value))]) == [expected]
+
+
+def test_a_write_moves_to_a_new_session_twice(server: Server, client: Client) -> None:
+    server.script(results(refusal("session_expired")))
+    assert verdicts(client.batch([Put("a", "")])) == [("session_expired", "not_applied")]
+    assert [batch.session for batch in server.batches] == ["s1, 1, 1", "s2, 1, 1", "s3, 1, 1"]
+
+
+def test_a_batch_with_an_order_is_not_repeated_for_a_part(server: Server, client: Client) -> None:
+    found = STORED | {"value_b64": ""}
+    server.script(None, results(found, STORED | {"replayed": True}, refusal("overloaded")))
+    outcomes = client.batch([Get("a"), Put("a", ""), Put("b", "")])
+    assert verdicts(outcomes) == [("unavailable", None), 1, ("overloaded", "unknown")]
+    assert len(server.batches) == 2
+
+
+def test_no_write_is_repeated_after_a_long_suspension(
+    server: Server, client: Client, suspend: Callable[[float], None]
+) -> None:
+    server.reply = lambda _: suspend(7200)
+    assert verdicts(client.batch([Put("a", "")])) == [("unavailable", "unknown")]
+    assert len(server.batches) == 1
+
+
+def test_a_session_ends_at_its_window_and_when_idle(suspend: Callable[[float], None]) -> None:
+    session = Session("s")
+    lowest = session.take()
+    while session.is_usable:
+        latest = session.take()
+        session.finish(latest)
+    assert (latest, session.header(latest)) == (WINDOW, f"s, {WINDOW}, 1")
+    session.finish(lowest)
+    usable = [session.is_usable]
+    suspend(300)
+    assert [*usable, session.is_usable] == [True, False]
+
+
+def test_retries_beyond_the_reserve_wait_for_tokens() -> None:
+    budget = Budget()
+    assert {budget.reserve(1, 0) for _ in range(256)} == {0}
+    assert [budget.reserve(1, 0.25) for _ in range(3)] == [0.1, 0.2, None]
+    for _ in range(16):
+        budget.add_call()
+    assert [budget.reserve(1, 0), budget.reserve(1, 0), budget.reserve(1.1, 0)] == [0, None, 0]
+
+
+def test_a_token_is_renewed(server: Server, suspend: Callable[[float], None]) -> None:
+    tokens, valid = ["old", "new"], ["Bearer new"]
+
+    def reply(batch: Batch) -> Reply:
+        return store(batch) if batch.authorization in valid else (401, refusal("unauthenticated"))
+
+    server.reply = reply
+    with Client(server.url, token=lambda: tokens.pop(0)) as client:
+        assert client.put("a", "") == 1
+        # The function fails from now on.
+        suspend(61)
+        assert client.put("a", "") == 1
+        valid.clear()
+        with pytest.raises(UnauthenticatedError, match="IndexError"):
+            client.put("a", "")

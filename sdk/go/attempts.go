@@ -1,0 +1,180 @@
+package ringfort
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	patienceFirst = 2 * time.Second
+	// patienceShared is the least patience of a batch, so that a call at its deadline cannot spoil an attempt for the others.
+	patienceShared = 250 * time.Millisecond
+	largeBytes     = 64 << 10
+	pauseFirst     = 10 * time.Millisecond
+	pauseMax       = 500 * time.Millisecond
+	// attemptTimeMin must be left for a retry. With less, it could only put a write in doubt.
+	attemptTimeMin = 10 * time.Millisecond
+	// callAgeMax ends a call that a suspension of the machine has interrupted. The servers may have forgotten its first attempt.
+	callAgeMax = 5 * time.Minute
+)
+
+// attempts sends the requests of one call or batch, and decides whether and when they are repeated.
+type attempts struct {
+	client *Client
+	ctx    context.Context
+	// The calls that wait for the answer end between these two.
+	earliest, deadline time.Time
+	begun              stamp
+
+	// These describe the latest attempt.
+	turn     uint64
+	auth     *authorization
+	patience time.Duration
+
+	expired     time.Duration // the patience of the latest attempt that has timed out
+	pauseBound  time.Duration
+	tlsRefusals int
+	hasRenewed  bool
+}
+
+func (c *Client) newAttempts(ctx context.Context, deadline time.Time) *attempts {
+	return &attempts{client: c, ctx: ctx, earliest: deadline, deadline: deadline, begun: stampNow()}
+}
+
+// run repeats a request that has one result.
+func (a *attempts) run(r *request) (f *failure, inDoubt bool) {
+	for {
+		if f = a.send(r); f == nil {
+			return nil, false
+		}
+		inDoubt = (inDoubt || f.mayApply) && !f.isRemembered
+		a.note(f)
+		if inDoubt && r.effect == unrepeatable {
+			return f, true
+		}
+		if end := a.prepareRetry(f); end != nil {
+			return end, inDoubt
+		}
+	}
+}
+
+// runInSession is run for a write that needs a number.
+func (a *attempts) runInSession(r *request) (*failure, bool) {
+	for moves := 0; ; moves++ {
+		number, f := a.client.sessions.take(a)
+		if f != nil {
+			return f, false
+		}
+		r.session = number.header
+		f, inDoubt := a.run(r)
+		hasExpired := f != nil && f.err.Code == ErrSessionExpired
+		a.client.sessions.close(number, hasExpired)
+		if hasExpired && inDoubt {
+			return expiredInDoubt, true
+		}
+		if !hasExpired || moves == sessionMovesMax {
+			return f, inDoubt
+		}
+	}
+}
+
+// send makes one attempt.
+func (a *attempts) send(r *request) *failure {
+	c := a.client
+	a.turn = c.turn.Load()
+	auth, f := c.credentials.get(a.ctx, a.deadline)
+	switch {
+	case f != nil:
+		// The token function has just failed, so it is not asked again.
+		a.hasRenewed = true
+		return f
+	case a.ctx.Err() != nil:
+		return interruption(nil, reasonOf(a.ctx))
+	case !c.enter():
+		return interruption(nil, errClosed)
+	}
+	defer c.tasks.Done()
+	a.auth, a.patience = auth, a.nextPatience(r)
+	endpoint := c.endpoints[a.turn%uint64(len(c.endpoints))]
+	answer, f := endpoint.exchange(a.ctx, r, r.header(auth, a.patience), a.patience+r.wait(), a.deadline)
+	if f != nil {
+		return f
+	}
+	if err := r.decode(answer); err != nil {
+		return malformed(err)
+	}
+	return nil
+}
+
+func (a *attempts) nextPatience(r *request) time.Duration {
+	wait := r.wait()
+	left, all := time.Until(a.earliest)-wait, time.Until(a.deadline)-wait
+	patience := min(patienceFirst, left/2)
+	switch {
+	case len(r.body) >= largeBytes, r.effect == unrepeatable, a.expired > 0 && left < 4*a.expired:
+		patience = left
+	case a.expired > 0:
+		patience = 2 * a.expired
+	}
+	if a.earliest.Before(a.deadline) {
+		patience = max(patience, patienceShared)
+	}
+	return min(patience, all)
+}
+
+// note learns from a failed attempt. Concurrent failures at one endpoint move the client only once.
+func (a *attempts) note(f *failure) {
+	if f.timedOut {
+		a.expired = a.patience
+	}
+	if f.repeats() || f.err.Code == ErrTLS || f.err.Code == ErrInvalidResponse {
+		a.client.turn.CompareAndSwap(a.turn, a.turn+1)
+	}
+}
+
+// prepareRetry returns nil when the next attempt may be sent, or else the failure with which the call ends.
+func (a *attempts) prepareRetry(f *failure) *failure {
+	switch {
+	case f.err.Code == ErrUnauthenticated:
+		return a.renewToken(f)
+	case f.err.Code == ErrTLS:
+		if a.tlsRefusals++; a.tlsRefusals >= len(a.client.endpoints) {
+			return f
+		}
+	case !f.repeats():
+		return f
+	}
+	reason := a.pause(max(rand.N(a.pauseBound+1), f.retryAfter))
+	a.pauseBound = min(max(2*a.pauseBound, pauseFirst), pauseMax)
+	for reason == nil && f.wasSent && !a.client.budget.take() {
+		reason = a.pause(jittered(time.Second / budgetPerSecond))
+	}
+	if reason != nil {
+		return interruption(f, reason)
+	}
+	return nil
+}
+
+func (a *attempts) renewToken(f *failure) *failure {
+	if a.hasRenewed || a.client.credentials.token == nil {
+		return f
+	}
+	a.hasRenewed = true
+	renewed, end := a.client.credentials.renew(a.ctx, a.deadline, a.auth)
+	if end == nil && renewed.header == a.auth.header {
+		return f
+	}
+	return end
+}
+
+// pause returns the reason why no attempt can follow, or nil.
+func (a *attempts) pause(duration time.Duration) error {
+	if time.Until(a.deadline)-attemptTimeMin < duration && a.ctx.Err() == nil {
+		return context.DeadlineExceeded
+	}
+	if sleep(a.ctx, duration) && a.begun.age() > callAgeMax {
+		return context.DeadlineExceeded
+	}
+	return reasonOf(a.ctx)
+}

@@ -1,0 +1,3 @@
+module ringfort.example/ringfort
+
+go 1.23

@@ -1,0 +1,130 @@
+// Command driver translates the commands of the conformance suite into calls of the SDK. See sdk/conformance.md.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"sync"
+
+	"ringfort.example/ringfort"
+)
+
+type object = map[string]any
+
+// command has the members of all commands.
+type command struct {
+	ID                      uint64
+	Do, Client, Handle, URL string
+	Op                      operation
+	Ops, Checks             []operation
+	IdempotencyKey          string `json:"idempotency_key"`
+	Traceparent             string
+	Stale, Atomic, Reverse  bool
+	Key, Value, Suffix      []byte
+	Prefix, Start, End      []byte
+	Channel, Stream, To     []byte
+	ChannelPrefix           []byte `json:"channel_prefix"`
+	From, Group, Plain      string
+	KeysOnly                bool `json:"keys_only"`
+	FailFirst               bool `json:"fail_first"`
+	PageSize                int  `json:"page_size"`
+	Limit, Callers          int
+	Amount                  json.Number
+	After                   uint64
+	Seconds                 float64
+	WaitMs                  *int64 `json:"wait_ms"`
+	LeaseMs                 *int64 `json:"lease_ms"`
+	TTLMs                   *int64 `json:"ttl_ms"`
+}
+
+type traceKey struct{}
+
+var (
+	clients, handles sync.Map
+	outputMutex      sync.Mutex
+	output           = json.NewEncoder(os.Stdout)
+
+	handlers = map[string]func(context.Context, *ringfort.Client, *command) (any, error){
+		"call": call, "batch": batch, "txn": txn, "scan": scan, "count": count, "delete_prefix": deletePrefix, "update": update,
+		"transfer": transfer, "watch": watch, "copy": localCopy, "copied": copied, "read": read, "consume": consume, "lock": lock,
+		"fenced_put": fencedPut, "leader": leader, "stop": stop, "puts": puts,
+		"close": func(_ context.Context, client *ringfort.Client, _ *command) (any, error) { return nil, client.Close() },
+	}
+)
+
+func main() {
+	input := json.NewDecoder(os.Stdin)
+	for {
+		var c command
+		if err := input.Decode(&c); err == io.EOF {
+			return
+		} else if err != nil {
+			log.Fatal(err)
+		}
+		go func() {
+			if result, err := run(&c); err != nil {
+				write(object{"id": c.ID, "error": describe(err)})
+			} else {
+				write(object{"id": c.ID, "ok": result})
+			}
+		}()
+	}
+}
+
+func run(c *command) (any, error) {
+	if c.Do == "connect" {
+		client, err := ringfort.New(c.URL, ringfort.WithTrace(func(ctx context.Context) (string, string) {
+			traceparent, _ := ctx.Value(traceKey{}).(string)
+			return traceparent, ""
+		}))
+		if err == nil {
+			clients.Store(c.Client, client)
+		}
+		return nil, err
+	}
+	client, err := find[*ringfort.Client](&clients, c.Client)
+	if err != nil {
+		return nil, err
+	}
+	handler, isKnown := handlers[c.Do]
+	if !isKnown {
+		return nil, fmt.Errorf("the command %q is unknown", c.Do)
+	}
+	return handler(context.WithValue(context.Background(), traceKey{}, c.Traceparent), client, c)
+}
+
+func find[T any](in *sync.Map, name string) (T, error) {
+	stored, _ := in.Load(name)
+	found, ok := stored.(T)
+	if !ok {
+		return found, fmt.Errorf("there is no %T named %q", found, name)
+	}
+	return found, nil
+}
+
+func write(line object) {
+	outputMutex.Lock()
+	defer outputMutex.Unlock()
+	if err := output.Encode(line); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func describe(err error) object {
+	var own *ringfort.Error
+	if !errors.As(err, &own) {
+		return object{"code": "driver", "message": err.Error()}
+	}
+	described := object{
+		"code": own.Code, "message": own.Error(), "current_version": own.CurrentVersion, "failed_op": own.FailedOp, "failed_check": own.FailedCheck,
+	}
+	if own.Outcome != "" {
+		described["outcome"] = own.Outcome
+	}
+	return described
+}

@@ -1,0 +1,114 @@
+package ringfort
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// effect says how a request may be repeated.
+type effect int
+
+const (
+	reads        effect = iota
+	numbered            // a write with an idempotency key, or else a number in a session
+	repeatable          // a write that needs neither
+	unrepeatable        // a write that is not repeated while it is in doubt
+)
+
+// sessionMovesMax limits how often a write moves to a new session.
+const sessionMovesMax = 2
+
+type request struct {
+	method, target string
+	body           []byte
+	effect         effect
+	isWatch        bool
+	// waitEnd ends the wait for a message of a stream. It is zero without one.
+	waitEnd        time.Time
+	idempotencyKey string
+	session        string
+	trace          trace
+	// decode takes an answer with the status 200. Its error means that the answer is not one of Ringfort.
+	decode func(answer) error
+}
+
+func (r *request) wait() time.Duration {
+	return max(time.Until(r.waitEnd), 0)
+}
+
+// targetNow adds what is left of the wait. Such a target already has a query.
+func (r *request) targetNow() string {
+	if wait := r.wait(); wait > 0 {
+		return r.target + "&wait=" + milliseconds(wait)
+	}
+	return r.target
+}
+
+func (r *request) header(auth *authorization, patience time.Duration) http.Header {
+	limit := patience - min(patience/10, 100*time.Millisecond)
+	header := http.Header{
+		"User-Agent":          {"ringfort-go"},
+		"Ringfort-Timeout-Ms": {strconv.FormatInt(max(min(limit, timeoutMax).Milliseconds(), 1), 10)},
+	}
+	set := func(name, value string) {
+		if value != "" {
+			header[name] = []string{value}
+		}
+	}
+	if r.method == http.MethodPost {
+		set("Content-Type", "application/json")
+	}
+	if auth != nil {
+		set("Authorization", auth.header)
+	}
+	if r.idempotencyKey != "" {
+		// For visible ASCII, this is the string of RFC 8941.
+		set("Idempotency-Key", strconv.Quote(r.idempotencyKey))
+	}
+	set("Ringfort-Session", r.session)
+	set("Traceparent", r.trace.parent)
+	set("Tracestate", r.trace.state)
+	return header
+}
+
+// execute makes a call that has one result.
+func (c *Client) execute(ctx context.Context, r *request) error {
+	ctx, release := c.bind(ctx)
+	defer release()
+	deadline := c.deadline(ctx)
+	if r.wait() > 0 {
+		deadline = r.waitEnd.Add(c.timeout)
+	}
+	r.trace = c.traceOf(ctx)
+	c.budget.earn(1)
+	a := c.newAttempts(ctx, deadline)
+	run := a.run
+	if r.effect == numbered && r.idempotencyKey == "" {
+		run = a.runInSession
+	}
+	if f, inDoubt := run(r); f != nil {
+		return f.err.withOutcome(r.effect != reads, inDoubt)
+	}
+	return nil
+}
+
+// decodeInto returns a decoder of JSON. isComplete tells Ringfort's answer from other JSON.
+func decodeInto[T any](into *T, isComplete func() bool) func(answer) error {
+	return func(a answer) error {
+		if err := json.Unmarshal(a.body, into); err != nil {
+			return err
+		}
+		if !isComplete() {
+			return errIncomplete
+		}
+		return nil
+	}
+}
+
+// milliseconds formats a positive duration, rounded up.
+func milliseconds(duration time.Duration) string {
+	return strconv.FormatInt(int64((duration-1)/time.Millisecond)+1, 10) + "ms"
+}

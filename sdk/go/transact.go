@@ -1,0 +1,202 @@
+package ringfort
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// No further run of a function begins after rerunTime.
+	rerunTime       = 30 * time.Second
+	rerunPauseFirst = 2 * time.Millisecond
+	rerunPauseMax   = 200 * time.Millisecond
+)
+
+// Tx records the reads of one run of [Client.Transact], and keeps its writes until the commit. It is safe for concurrent use during that run.
+type Tx struct {
+	client   *Client
+	mu       sync.Mutex
+	reads    map[string]Result
+	writes   map[string]txWrite
+	messages []Op
+	required []Check
+}
+
+type txWrite struct {
+	op    Op
+	value []byte // nil for a delete
+}
+
+// Transact runs a function, and commits its writes if no key that it has read has changed. Otherwise it runs the function again, for up
+// to 30 s. So the function should have no other effects.
+//
+// The function may see reads from different moments. Its error is returned only if they were consistent. After an unknown outcome it
+// does not run again.
+func (c *Client) Transact(ctx context.Context, function func(tx *Tx) error) error {
+	return c.rerun(ctx, func() (bool, error) {
+		tx := &Tx{client: c, reads: map[string]Result{}, writes: map[string]txWrite{}}
+		own := function(tx)
+		if isConflict, err := tx.finish(ctx, own == nil); err != nil {
+			return isConflict, err
+		}
+		return false, own
+	})
+}
+
+// Update replaces the value of a key by the result of a function, and returns it. With keep false, the key is deleted and the result is
+// nil. The time to live stays. If the key has changed meanwhile, the function runs again, as in [Client.Transact].
+func (c *Client) Update(ctx context.Context, key string, function func(value []byte, found bool) (next []byte, keep bool, err error)) ([]byte, error) {
+	var written []byte
+	err := c.rerun(ctx, func() (bool, error) {
+		item, found, err := c.Get(ctx, key)
+		if own := new(Error); errors.As(err, &own) {
+			return false, own.withOutcome(true, false)
+		}
+		next, keep, err := function(item.Value, found)
+		if err != nil {
+			return false, err
+		}
+		if keep {
+			if _, err = c.Put(ctx, key, next, KeepTTL(), IfVersion(item.Version)); err == nil {
+				written = append([]byte{}, next...)
+			}
+		} else if found {
+			_, err = c.Delete(ctx, key, IfVersion(item.Version))
+		}
+		return codeOf(err) == ErrPreconditionFailed && !errors.Is(err, ErrUnknownOutcome), err
+	})
+	return written, err
+}
+
+func (c *Client) rerun(ctx context.Context, run func() (isConflict bool, err error)) error {
+	end := time.Now().Add(rerunTime)
+	for bound := rerunPauseFirst; ; bound = min(2*bound, rerunPauseMax) {
+		if isConflict, err := run(); !isConflict || time.Now().After(end) {
+			return err
+		}
+		if !sleep(ctx, rand.N(bound)) {
+			return ended(ctx).withOutcome(true, false)
+		}
+	}
+}
+
+// Get returns the value that this run has written or read before, or else the present one.
+func (tx *Tx) Get(ctx context.Context, key string) (value []byte, found bool, err error) {
+	values, err := tx.GetMany(ctx, key)
+	value, found = values[key]
+	return value, found, err
+}
+
+// GetMany is [Tx.Get] for several keys in one request. Absent keys are not in the map.
+func (tx *Tx) GetMany(ctx context.Context, keys ...string) (map[string][]byte, error) {
+	results, err := tx.fetch(ctx, keys)
+	if err != nil {
+		return nil, err
+	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	for _, result := range results {
+		if _, wasRead := tx.reads[result.Key]; !wasRead {
+			tx.reads[result.Key] = result
+		}
+	}
+	values := map[string][]byte{}
+	for _, key := range keys {
+		value := tx.reads[key].Value
+		if write, wasWritten := tx.writes[key]; wasWritten {
+			value = write.value
+		}
+		if value != nil {
+			values[key] = bytes.Clone(value)
+		}
+	}
+	return values, nil
+}
+
+// fetch reads the keys that this run does not know yet.
+func (tx *Tx) fetch(ctx context.Context, keys []string) ([]Result, error) {
+	var ops []Op
+	tx.mu.Lock()
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+		_, wasRead := tx.reads[key]
+		if _, wasWritten := tx.writes[key]; !wasRead && !wasWritten {
+			ops = append(ops, OpGet(key))
+		}
+	}
+	tx.mu.Unlock()
+	if len(ops) == 1 {
+		result := tx.client.do(ctx, ops[0])
+		return []Result{result}, result.Err
+	}
+	return tx.client.Txn(ctx, nil, ops)
+}
+
+// Put sets a key at the commit. It takes [TTL] or [KeepTTL].
+func (tx *Tx) Put(key string, value []byte, options ...Option) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.writes[key] = txWrite{OpPut(key, value, options...), append([]byte{}, value...)}
+}
+
+// Delete removes a key at the commit.
+func (tx *Tx) Delete(key string) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.writes[key] = txWrite{op: OpDelete(key)}
+}
+
+// Publish sends a message to a channel at the commit.
+func (tx *Tx) Publish(channel string, value []byte) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.messages = append(tx.messages, OpPublish(channel, value))
+}
+
+// Append adds a message to a stream at the commit. It takes [TTL].
+func (tx *Tx) Append(stream string, value []byte, options ...Option) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.messages = append(tx.messages, OpAppend(stream, value, options...))
+}
+
+// Require lets the commit fail unless a check holds, such as [Lock.Check]. The function does not run again for that.
+func (tx *Tx) Require(check Check) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.required = append(tx.required, check)
+}
+
+// finish checks the reads, and applies the rest if commits is set. After a conflict, nothing was applied.
+func (tx *Tx) finish(ctx context.Context, commits bool) (isConflict bool, err error) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	var checks []Check
+	var ops []Op
+	for _, key := range slices.Sorted(maps.Keys(tx.reads)) {
+		checks = append(checks, Check{key, IfVersion(tx.reads[key].Version)})
+	}
+	if commits {
+		for _, key := range slices.Sorted(maps.Keys(tx.writes)) {
+			ops = append(ops, tx.writes[key].op)
+		}
+		checks, ops = append(checks, tx.required...), append(ops, tx.messages...)
+	}
+	if len(ops) == 0 && len(checks) == len(tx.reads) && len(checks) <= 1 {
+		// One read is a snapshot.
+		return false, nil
+	}
+	_, err = tx.client.Txn(ctx, checks, ops)
+	var own *Error
+	if !errors.As(err, &own) || own.Outcome == Unknown {
+		return false, err
+	}
+	isOutdated := own.Code == ErrPreconditionFailed && own.FailedCheck != nil && *own.FailedCheck < len(tx.reads)
+	isLocked := own.Code == ErrConflict && own.Key != ""
+	return isOutdated || isLocked, err
+}

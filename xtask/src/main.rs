@@ -19,13 +19,13 @@ cargo xtask COMMAND
   dist                     build the release executable target/dist/ringfort with a profile of
                            three nodes under load
   release [--repository NAME] [--tag vVERSION] [--rocksdb] [--no-profile]
-                           build executables, packages, images named NAME, the chart and checksums
+                           build executables, packages, images named NAME, the chart, SDKs and checksums
                            into target/artifacts; --rocksdb: also the image with that engine
   chart [--check]          lint the Helm chart, check what it renders, and write the plain manifests;
                            --check: only compare them with the committed ones
-  slow-tests [--parts campaign,upgrade,containers,chart,package,rocksdb] [--seeds N]
+  slow-tests [--parts campaign,upgrade,sdks,containers,chart,package,rocksdb] [--seeds N]
                            run what CI cannot afford: N new seeds of the simulator, upgrade-test,
-                           deploy-test, chart-test, package-test, and the tests with RocksDB
+                           sdk/check all, deploy-test, chart-test, package-test, and the tests with RocksDB
   deploy-test [--build-image NAME] [--no-build] [--rocksdb]
                            build the images, run Compose, and replace its containers under load
                            (needs a Docker daemon); --no-build: take the images that are there

@@ -97,7 +97,7 @@ async fn cache(store: &Store) -> Result<String> {
         while round == 2 && !cache.is_empty() {
             match changes.next().await? {
                 Event::Put(change) | Event::Delete(change) | Event::Expire(change) => {
-                    drop(cache.remove(change.key.as_bytes()))
+                    cache.remove(change.key.as_bytes());
                 }
                 Event::Reset => cache.clear(),
                 _ => {}

@@ -61,7 +61,7 @@ pub(crate) fn check(languages: &[Language], only: &str, is_full: bool) -> Result
         thread::scope(|scope| {
             for _ in 0..THREADS {
                 scope.spawn(|| {
-                    std::iter::from_fn(|| together.get(next.fetch_add(1, SeqCst))).for_each(run)
+                    std::iter::from_fn(|| together.get(next.fetch_add(1, SeqCst))).for_each(run);
                 });
             }
         });

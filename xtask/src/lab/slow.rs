@@ -14,9 +14,10 @@ use super::{chart_test, deploy_test, package_test, upgrade_test};
 /// A part gets the root of the workspace and the number of seeds.
 type Part = (&'static str, fn(&Path, u64) -> anyhow::Result<()>);
 
-const PARTS: [Part; 6] = [
+const PARTS: [Part; 7] = [
     ("campaign", campaign),
     ("upgrade", |root, _| succeeded(upgrade_test(root, &[])?)),
+    ("sdks", |root, _| run(Command::new(root.join("sdk/check")).arg("all"))),
     ("containers", |root, _| succeeded(deploy_test(root, &[])?)),
     ("chart", |root, _| succeeded(chart_test(root, &[])?)),
     ("package", |root, _| succeeded(package_test(root, &[])?)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ringfort_client::prelude::*;
-use ringfort_client::{LocalCopy, Lock, Watch};
+use ringfort_client::{LocalCopy, Lock, LockRequest, Watch};
 use ringfort_types::Key;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -143,8 +143,7 @@ async fn lock(store: &Store, command: &Value) -> Result<(Handle, Value), Failed>
     let key = bytes(&command["key"]);
     let request = optional_bytes(&command["value"])
         .map_or_else(|| store.lock(&key), |value| store.elect(&key, value));
-    let request =
-        duration(&command["wait_ms"]).into_iter().fold(request, |request, wait| request.wait(wait));
+    let request = duration(&command["wait_ms"]).into_iter().fold(request, LockRequest::wait);
     let lock = Arc::new(request.ttl(duration(&command["ttl_ms"]).unwrap_or_default()).await?);
     let (watched, id, result) = (
         Arc::clone(&lock),

@@ -43,6 +43,7 @@ for target in $TARGETS; do
 done
 docker save "${images[@]}" | gzip > "$OUTPUT/ringfort-$VERSION$VARIANT-images-$ARCHITECTURE.tar.gz"
 "#;
+const SDKS: &str = r#"for task in sdk/*/task; do "$task" package "$OUTPUT"; done"#;
 const CHART: &str = r#"
 cp -a deploy/chart "$CHART"
 sed -i "s|^  repository: .*|  repository: $REPOSITORY|" "$CHART/values.yaml"
@@ -73,9 +74,11 @@ pub(crate) fn release(root: &Path, arguments: &[String]) -> anyhow::Result<ExitC
         .with("VERSION", &version)
         .with("REPOSITORY", repository)
         .with("OUTPUT", &output);
-    shell.require("docker helm dpkg-deb git")?;
+    shell.require("docker helm dpkg-deb git python3 npm")?;
     shell.run(r#"docker version; rm -rf "$OUTPUT"; mkdir -p "$OUTPUT""#)?;
 
+    step("SDKs");
+    shell.run(SDKS)?;
     let executables = executables(root, &shell, has_profile)?;
     // Not earlier: the training of the profile removes this process's directory.
     let scratch = LabDirectory::new(&target_directory(root))?;

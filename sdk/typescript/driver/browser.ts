@@ -11,7 +11,10 @@ const PAGE = `<!doctype html>
 <script type="importmap">{"imports":{"ringfort":"/dist/index.js"}}</script>
 <script type="module">
   import { interpret } from "/driver/interpreter.js";
-  globalThis.run = (line) => void interpret(line, globalThis.write);
+  const output = [];
+  const flush = () => globalThis.write(output.splice(0).join("\\n"));
+  const write = (line) => output.push(line) === 1 && queueMicrotask(flush);
+  globalThis.run = (lines) => lines.forEach((line) => interpret(line, write));
 </script>`;
 
 const origin = new URL(process.env.CONFORMANCE_ORIGIN ?? "");
@@ -35,11 +38,15 @@ try {
   });
   await page.exposeFunction("write", (line: string) => process.stdout.write(`${line}\n`));
   await page.goto(origin.href);
-  const sent = [];
+  // A call into the page is slow, so it takes all lines that have arrived meanwhile.
+  const input: string[] = [];
+  let sent = Promise.resolve();
+  const send = () =>
+    page.evaluate((lines) => Reflect.get(globalThis, "run")(lines), input.splice(0));
   for await (const line of createInterface({ input: process.stdin })) {
-    sent.push(page.evaluate((text) => Reflect.get(globalThis, "run")(text), line));
+    if (input.push(line) === 1) sent = sent.then(send);
   }
-  await Promise.all(sent);
+  await sent;
 } finally {
   await browser.close();
   server.close();

@@ -6,11 +6,11 @@ import { Credentials, type TokenFunction } from "./credentials.js";
 import { invalid, unsent } from "./errors.js";
 import { Flight, type FlightContext, LARGE_BYTES, type Plan, type Safety } from "./flight.js";
 import { Queue } from "./gathering.js";
+import { nodeFetch } from "./node-fetch.js";
 import { type Effect, type Operation, type Prepared, prepare, readResults } from "./operations.js";
 import { Sessions } from "./sessions.js";
 import { readSettings, TIMEOUT_MAX_MS } from "./settings.js";
 import { duration } from "./time.js";
-import { tlsFetch } from "./tls.js";
 import { type Fetch, type Request, Transport, waitLeftMs } from "./transport.js";
 
 export interface ClientOptions {
@@ -58,7 +58,7 @@ export class Core implements CallContext, FlightContext {
         "the option `fetch` excludes ca, cert and key: configure them in that function",
       );
     }
-    const chosen = fetch ?? tlsFetch(settings, this.closing);
+    const chosen = fetch ?? nodeFetch(settings, this.closing);
     this.transport = new Transport(
       settings.endpoints,
       chosen ?? ((...all) => globalThis.fetch(...all)),

@@ -77,7 +77,7 @@ export function fromRefusal({ status, headers }: Response, body: string, url: st
 // Runtimes have no common errors. Node and Bun have codes, Deno has texts, and browsers hide the
 // cause. An error that matches neither pattern counts as a request that may have arrived.
 const REFUSED_CERTIFICATE =
-  /CERT|SELF_SIGNED|UNKNOWN_CA|INVALID_CA|UNABLE_TO_(GET|VERIFY)_|WRONG_VERSION_NUMBER|ALERT_(HANDSHAKE_FAILURE|DECRYPT_ERROR)|invalid peer certificate|fatal alert: (\w*Certificate|UnknownCA)|\(Connect\): received corrupt|TLS handshake failed/;
+  /CERT|SELF_SIGNED|UNKNOWN_CA|INVALID_CA|UNABLE_TO_(GET|VERIFY)_|WRONG_VERSION_NUMBER|wrong version number|ALERT_(HANDSHAKE_FAILURE|DECRYPT_ERROR)|invalid peer certificate|fatal alert: (\w*Certificate|UnknownCA)|\(Connect\): received corrupt|TLS handshake failed/;
 const NO_CONNECTION =
   /ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|syscall:(connect|getaddrinfo)|client error \(Connect\)|before secure TLS connection|bad port/;
 
@@ -91,6 +91,10 @@ export function fromException(error: unknown, url: string, hasHead: boolean): Fa
     // A key in a URL must not match a pattern.
     .replace(/https?:\/\/\S*/g, "");
   const details = { cause: error };
+  // Deno lacks a permission.
+  if (causes.some((cause) => cause.name === "NotCapable")) {
+    return { code: "invalid_argument", message: reason, details, isUnsent: true };
+  }
   if (!hasHead && REFUSED_CERTIFICATE.test(traits)) {
     return {
       code: "tls",
@@ -105,7 +109,7 @@ export function fromException(error: unknown, url: string, hasHead: boolean): Fa
   return { code: "unavailable", message, details, isUnsent, mayBeApplied: !isUnsent };
 }
 
-type Cause = { code?: unknown; syscall?: unknown; message?: string; cause?: unknown; errors?: [] };
+type Cause = Partial<Error> & { code?: unknown; syscall?: unknown; errors?: unknown[] };
 
 function causesOf(error: unknown, depth = 4): Cause[] {
   if (typeof error !== "object" || error === null || depth === 0) return [];

@@ -14,7 +14,7 @@ export type Fetch = (
     body?: string;
     signal: AbortSignal;
     redirect: "manual";
-    cache: "no-store";
+    cache?: "no-store";
   },
 ) => Promise<Response>;
 
@@ -88,7 +88,8 @@ export class Transport {
         body,
         signal,
         redirect: "manual",
-        cache: "no-store",
+        // Only a GET can be cached. A browser sends a preflight for each request with this mode.
+        cache: method === "GET" ? "no-store" : undefined,
       } as const;
       response = await this.#fetch(url, init);
       clearTimeout(timer);

@@ -1,4 +1,5 @@
-// The standard `fetch` takes no certificates. With `ca`, `cert` or `key`, node:https stands in.
+// A `fetch` on node:http and node:https. The global one takes no certificates. In Deno and Bun it
+// also sends a request again when a kept connection breaks, which would hide that a write is in doubt.
 
 import type { IncomingMessage } from "node:http";
 import { invalid } from "./errors.js";
@@ -7,25 +8,31 @@ import type { Settings } from "./settings.js";
 import { onAbort } from "./signals.js";
 import type { Fetch } from "./transport.js";
 
-/** Returns nothing without TLS files. The connections end when `closing` aborts. */
-export function tlsFetch(settings: Settings, closing: AbortSignal): Fetch | undefined {
+/** Returns nothing if the global `fetch` will do. The connections end when `closing` aborts. */
+export function nodeFetch(settings: Settings, closing: AbortSignal): Fetch | undefined {
   const [ca, cert, key] = (["ca", "cert", "key"] as const).map((name) => {
     const path = settings[name];
     return path === undefined ? undefined : readPem(name, path);
   });
-  if (ca === undefined && cert === undefined) return undefined;
-  const https = globalThis.process.getBuiltinModule("node:https");
+  const repeats = "Deno" in globalThis || "Bun" in globalThis;
+  if (!globalThis.process?.getBuiltinModule || !(repeats || ca || cert)) return undefined;
+  const { getBuiltinModule } = globalThis.process;
   try {
-    globalThis.process.getBuiltinModule("node:tls").createSecureContext({ ca, cert, key });
+    if (ca || cert) getBuiltinModule("node:tls").createSecureContext({ ca, cert, key });
   } catch (error) {
     throw invalid("the files of ca, cert and key are malformed, or do not match", error);
   }
-  const agent = new https.Agent({ keepAlive: true, ca, cert, key });
+  const isTls = settings.endpoints.some((endpoint) => endpoint.startsWith("https:"));
+  const http = isTls ? getBuiltinModule("node:https") : getBuiltinModule("node:http");
+  const options = { keepAlive: true, ca, cert, key };
+  const agent = new http.Agent(options);
   onAbort(closing, () => agent.destroy());
   return async (url, { method, headers, body, signal }) => {
     const answer = await new Promise<IncomingMessage>((resolve, reject) => {
-      const request = https.request(url, { agent, method, headers }, resolve);
+      const request = http.request(url, { agent, method, headers }, resolve);
       const detach = onAbort(signal, () => request.destroy(new Error("the request was aborted")));
+      // Deno would repeat a request whose socket was used before.
+      request.on("socket", () => Object.assign(request, { reusedSocket: false }));
       request.on("error", reject).on("close", detach).end(body);
     });
     return toResponse(answer);

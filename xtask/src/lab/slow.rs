@@ -111,6 +111,9 @@ mod tests {
         assert_eq!(names(Some("rocksdb,upgrade")).unwrap(), ["rocksdb", "upgrade"]);
         assert_eq!(names(None).unwrap().len(), PARTS.len());
         let error = names(Some("upgrade,docker")).unwrap_err().to_string();
-        assert_eq!(error, "--parts takes campaign, upgrade, containers, chart, package, rocksdb");
+        assert_eq!(
+            error,
+            "--parts takes campaign, upgrade, sdks, containers, chart, package, rocksdb"
+        );
     }
 }

@@ -5,8 +5,8 @@ import { type Item, readItem } from "./operations.js";
 
 /** A server sends a line at least every 5 s. */
 const SILENCE_MAX_MS = 15_000;
-/** The largest value in base64, with room for the rest of its line. */
-const LINE_LENGTH_MAX = 12 << 20;
+/** Servers can be set to take values of 28 MiB. This holds one in base64, and the rest of its line. */
+const LINE_LENGTH_MAX = 40 << 20;
 
 /** A change of a key, or a message. `value` is empty if the key is gone. */
 export interface Change extends Item {

@@ -62,7 +62,10 @@ export class LocalCopy implements Disposable {
     return this.#error;
   }
 
-  /** Waits for the next change of the items or the error. Throws when the copy has ended. */
+  /**
+   * Waits for the next change of the items or the error, so call it before you read them.
+   * Throws when the copy has ended.
+   */
   async changed({ signal }: { signal?: AbortSignal } = {}): Promise<void> {
     if (!this.#hasEnded) {
       let wake = () => {};

@@ -3,7 +3,8 @@
 import { type Data, isDotSegment, percentEncode, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
-import { hasCode, invalid, isTransient } from "./errors.js";
+import { hasCode, invalid, isTransient, RingfortError } from "./errors.js";
+import { Malformed } from "./json.js";
 import { type Change, type Line, Lines } from "./lines.js";
 import { keyBytes } from "./operations.js";
 import { Repeats } from "./repeats.js";
@@ -176,7 +177,14 @@ export class Watch implements AsyncIterableIterator<WatchEvent>, Disposable {
       return { type: "reset", token: this.#from };
     }
     // Whatever breaks a connection is its end. A lasting cause fails the next opening.
-    const end = () => ({ type: "end", token: this.#from }) as const;
+    const end = (error: unknown) => {
+      // The next connection would get this line again.
+      if (error instanceof Malformed) {
+        const message = `a line of the watch is not one of Ringfort: ${error.message}`;
+        this.#refuse(new RingfortError("invalid_response", message));
+      }
+      return { type: "end", token: this.#from } as const;
+    };
     const line = this.#first ?? (await lines.next().catch(end));
     this.#first = undefined;
     const event = this.#filter(line);
@@ -210,11 +218,14 @@ export class Watch implements AsyncIterableIterator<WatchEvent>, Disposable {
       this.#repeats.noteResume();
     } catch (error) {
       this.#disconnect();
-      if (signal.aborted || isTransient(error)) return;
-      if (!this.#onRefusal) throw error;
-      this.#onRefusal(error);
-      this.#pauseMs = PAUSE_MAX_MS;
+      if (!signal.aborted && !isTransient(error)) this.#refuse(error);
     }
+  }
+
+  #refuse(error: unknown): void {
+    if (!this.#onRefusal) throw error;
+    this.#onRefusal(error);
+    this.#pauseMs = PAUSE_MAX_MS;
   }
 
   async #connect(): Promise<void> {

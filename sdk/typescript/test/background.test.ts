@@ -47,3 +47,27 @@ test("a watch drops repeats and a cut line, resumes, and leaves no listener", as
   );
   assert.equal(getEventListeners(signal, "abort").length, 0);
 });
+
+test("a watch reports a line that it cannot read", async () => {
+  const progress = JSON.stringify({ type: "progress", behind_ms: 0, token: "t" });
+  const { client } = mock(() => new Response(`${progress}\n<html>\n`));
+  const watch = await client.watch({ key: "k" });
+  await watch.next();
+  await assert.rejects(watch.next(), { code: "invalid_response" });
+});
+
+test("a watch takes the largest value that a server can be set to", async () => {
+  const value_b64 = Buffer.alloc(28 << 20).toString("base64");
+  const line = JSON.stringify({
+    type: "put",
+    key_b64: btoa("k"),
+    value_b64,
+    version: 1,
+    token: "t",
+  });
+  const body = () => new Blob([Buffer.from(line), "\n"]).stream();
+  const { client } = mock(() => new Response(body()));
+  using watch = await client.watch({ key: "k" });
+  const { value: event } = await watch.next();
+  assert.equal(event?.type === "put" && event.value.length, 28 << 20);
+});

@@ -7,6 +7,8 @@ import { Malformed } from "./json.js";
 import { type Effect, type Prepared, readResults } from "./operations.js";
 
 const OPERATIONS_MAX = 1000;
+/** Far above the largest request that a server can take, and below the longest string. */
+const BODY_BYTES_MAX = 64 << 20;
 
 /** Returns a result or an error for each operation. Throws if no operation has got its own. */
 export async function batch(
@@ -18,6 +20,7 @@ export async function batch(
   if (operations.length > OPERATIONS_MAX) {
     throw new RingfortError("too_large", `a batch has at most ${OPERATIONS_MAX} operations`);
   }
+  checkSize(operations);
   const call = core.call(options, operations.some(isWrite));
   const parts = operations.map((operation) => call.add(operation, isWrite(operation)));
   await call.run(() => void core.fly({ ...BATCH, isOrdered: isOrdered(operations) }, parts));
@@ -37,6 +40,7 @@ export async function atomic(
   options: WriteOptions,
 ): Promise<Effect[]> {
   if (operations.length === 0 && !checks?.length) return [];
+  checkSize(operations, checks);
   const ops = `"ops":[${operations.map((operation) => operation.json)}]`;
   const read = async (response: Response) =>
     (await readResults(operations, response)).map((result) => {
@@ -48,6 +52,14 @@ export async function atomic(
     : { path: BATCH_PATH, body: `{"atomic":true,${ops}}` };
   const safety = operations.some(isWrite) ? "numbered" : undefined;
   return core.request({ method: "POST", ...target, read }, options, safety);
+}
+
+function checkSize(operations: Prepared[], checks: string[] = []): void {
+  const texts = [...checks, ...operations.map((operation) => operation.json)];
+  const bytes = texts.reduce((sum, text) => sum + text.length, 0);
+  if (bytes > BODY_BYTES_MAX) {
+    throw new RingfortError("too_large", `no server takes a request of ${bytes} bytes`);
+  }
 }
 
 function isWrite({ op }: Prepared): boolean {

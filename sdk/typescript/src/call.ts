@@ -33,7 +33,7 @@ export interface CallContext {
 /** A queue or a flight. */
 export interface Carrier {
   /** Notes that a part no longer waits. Returns whether it may be applied all the same. */
-  leave(part: Part): boolean;
+  leave(part: Part, isOverdue: boolean): boolean;
 }
 
 const TRACEPARENT = /^[\da-f]{2}-[\da-f]{32}-[\da-f]{16}-([\da-f]{2})(-[!-~]*)?$/;
@@ -76,7 +76,8 @@ export class Call {
       const aborted = this.#signals.find((signal) => signal?.aborted);
       if (aborted) return resolve(this.#cancel(aborted));
       const timer = setTimeout(() => {
-        this.#giveUp({ code: "timeout", message: `there is no result after ${this.#limitMs} ms` });
+        const message = `there is no result after ${this.#limitMs} ms`;
+        this.#giveUp({ code: "timeout", message }, true);
       }, this.#limitMs);
       const detachers = this.#signals.map((signal) => onAbort(signal, () => this.#cancel(signal)));
       this.#end = () => {
@@ -90,15 +91,20 @@ export class Call {
 
   #cancel(signal?: AbortSignal): void {
     const message = "the call was cancelled, or its client was closed";
-    this.#giveUp({ code: "cancelled", message, details: { cause: signal?.reason } });
+    const cause = signal?.reason;
+    // That is the reason of `AbortSignal.timeout`.
+    this.#giveUp(
+      { code: "cancelled", message, details: { cause } },
+      cause?.name === "TimeoutError",
+    );
   }
 
-  #giveUp(failure: Failure): void {
+  #giveUp(failure: Failure, isOverdue: boolean): void {
     const waiting = this.#parts.filter((part) => part.isWaiting);
     // All leave first, so that their flight knows whether it will be sent again.
     for (const part of waiting) part.isWaiting = false;
     for (const part of waiting) {
-      if (part.carrier?.leave(part)) part.inDoubt = true;
+      if (part.carrier?.leave(part, isOverdue)) part.inDoubt = part.writes;
       const latest = part.failure ? `; the latest failure: ${part.failure.message}` : "";
       part.fail({ ...failure, message: failure.message + latest });
     }

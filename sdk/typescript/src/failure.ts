@@ -15,6 +15,8 @@ export interface Failure {
   /** The request has reached no server. */
   isUnsent?: boolean;
   mayBeApplied?: boolean;
+  /** The server itself says that the outcome is unknown. */
+  isOpen?: boolean;
   isReplayed?: boolean;
   retryAfterMs?: number;
   /** The position of the endpoint, and the header `Authorization` that it got. */
@@ -30,8 +32,8 @@ export interface Success<T = unknown> {
 export type Result<T = unknown> = Success<T> | Failure;
 
 /** Whether the servers give this answer to every repetition. It ends the doubt about a write. */
-export function isRemembered(failure: Failure): boolean {
-  return failure.isReplayed === true || failure.details?.currentVersion !== undefined;
+export function isRemembered({ isOpen, isReplayed, details }: Failure): boolean {
+  return !isOpen && (isReplayed === true || details?.currentVersion !== undefined);
 }
 
 export function isRepeatable(failure: Failure): boolean {
@@ -53,7 +55,8 @@ export function fromProblem(problem: json.Json, headers: Headers): Failure {
       failedCheck: json.optional(json.number, problem.failed_check),
       requestId: headers.get("ringfort-request-id") ?? undefined,
     },
-    mayBeApplied: problem.outcome !== "not_applied" || mayHideCopy,
+    mayBeApplied: (problem.outcome !== "not_applied" && code !== "unauthenticated") || mayHideCopy,
+    isOpen: problem.outcome === "unknown",
     isReplayed: problem.replayed === true,
     retryAfterMs: retryAfterMs(headers),
   };

@@ -46,6 +46,8 @@ export class Flight<S> implements Carrier {
   /** The request, from the moment at which a server may have seen it. */
   #sent?: Request<Result[]>;
   #isAwaitingAnswer = false;
+  /** The endpoint at which the latest attempt has begun. */
+  #endpoint?: number;
 
   constructor(context: FlightContext, plan: Plan<S>, parts: Part<S>[], moves = 0) {
     this.#context = context;
@@ -56,9 +58,11 @@ export class Flight<S> implements Carrier {
     for (const part of parts) part.carrier = this;
   }
 
-  leave(): boolean {
+  leave(_: Part, isOverdue: boolean): boolean {
     const goesOn = this.#parts.some((part) => part.isWaiting);
     if (!goesOn) this.#abandoned.abort();
+    // No failure of this attempt follows, and later calls must not wait at a silent endpoint too.
+    if (!goesOn && isOverdue) this.#context.transport.leave(this.#endpoint);
     return this.#isAwaitingAnswer || (goesOn && this.#sent !== undefined);
   }
 
@@ -75,6 +79,7 @@ export class Flight<S> implements Carrier {
   async #attempt(): Promise<Failure | undefined> {
     const { transport } = this.#context;
     const { signal } = this.#abandoned;
+    this.#endpoint = transport.current;
     const headers = await this.#prepare();
     if (signal.aborted) return undefined;
     if ("code" in headers) return this.#noteForAll(headers);
@@ -158,7 +163,7 @@ export class Flight<S> implements Carrier {
   #learn(failure: Failure): void {
     if (failure.code === "session_expired") this.#ticket?.expire();
     if (isRepeatable(failure) || failure.code === "tls" || failure.code === "invalid_response") {
-      this.#context.transport.leave(failure);
+      this.#context.transport.leave(failure.endpoint);
     }
   }
 

@@ -20,7 +20,8 @@ export interface RetryContext {
 export class Retries {
   readonly #context: RetryContext;
   readonly #refusedCertificates = new Set<number | undefined>();
-  #patienceMs = 0;
+  /** Of the latest attempt. There is none while the request has only joined others for a session. */
+  #patienceMs?: number;
   /** Twice the patience of the latest attempt that has timed out. */
   #raisedMs?: number;
   #pauseMaxMs = 0;
@@ -41,7 +42,7 @@ export class Retries {
   /** Waits for the next attempt. Returns false if none should follow. */
   async pause(failure: Failure, deadline: number, signal: AbortSignal): Promise<boolean> {
     if (signal.aborted || !(await this.#allows(failure))) return false;
-    if (failure.code === "timeout") this.#raisedMs = 2 * this.#patienceMs;
+    if (failure.code === "timeout" && this.#patienceMs) this.#raisedMs = 2 * this.#patienceMs;
     const demandedMs = failure.code === "overloaded" ? (failure.retryAfterMs ?? 0) : 0;
     const pauseMs = Math.max(demandedMs, Math.random() * this.#pauseMaxMs);
     this.#pauseMaxMs = Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, 2 * this.#pauseMaxMs));

@@ -1,6 +1,6 @@
 // One attempt at the present endpoint.
 
-import { type Failure, fromException, fromRefusal, type Result } from "./failure.js";
+import { fromException, fromRefusal, type Result } from "./failure.js";
 import { Malformed } from "./json.js";
 import { onAbort } from "./signals.js";
 import { now } from "./time.js";
@@ -53,8 +53,13 @@ export class Transport {
     this.#current = Math.floor(Math.random() * endpoints.length);
   }
 
+  /** The position of the endpoint that gets the next attempt. */
+  get current(): number {
+    return this.#current;
+  }
+
   /** Moves on from the endpoint of a failure. Concurrent failures move only once. */
-  leave({ endpoint }: Failure): void {
+  leave(endpoint: number | undefined): void {
     if (endpoint === this.#current) this.#current = (endpoint + 1) % this.endpoints.length;
   }
 

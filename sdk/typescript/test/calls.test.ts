@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { test } from "node:test";
 import { Budget } from "../src/budget.js";
-import type { RingfortError } from "../src/index.js";
-import { mock, OK, refusal, refuse, results, succeed, until } from "./mock.js";
+import { Client, type RingfortError } from "../src/index.js";
+import { mock, OK, refusal, refuse, results, type Seen, succeed, until } from "./mock.js";
 
 test("a cancelled call is not applied in the queue, and unknown once it is sent", async () => {
   const { client, seen } = mock((request) => request.hang());
@@ -119,4 +119,58 @@ test("concurrent refusals ask for one new token, and a malformed one is not show
     client.get("a"),
     (error: RingfortError) => error.code === "unauthenticated" && !/secret/.test(`${error.cause}`),
   );
+});
+
+test("a batch that is given up is unknown, also if it begins with a get", async () => {
+  const { client, seen } = mock((request) => request.hang());
+  const batch = client.batch([
+    { op: "get", key: "a" },
+    { op: "put", key: "b", value: "" },
+  ]);
+  await until(() => seen.length === 1);
+  client.close();
+  await assert.rejects(batch, { code: "cancelled", outcome: "unknown" });
+});
+
+test("a write keeps its patience if another one has failed to open the session", async () => {
+  const limits: number[] = [];
+  let openings = 0;
+  const client = new Client("http://a", {
+    async fetch(url, { headers }) {
+      limits.push(Number(headers["ringfort-timeout-ms"]));
+      if (!url.endsWith("/v1/sessions")) return results(OK);
+      return ++openings === 1 ? refuse("timeout", 504) : Response.json({ session: "s" });
+    },
+  });
+  const large = new Uint8Array(64 << 10);
+  await Promise.all([client.put("a", large), client.put("b", "")]);
+  assert.ok(Math.min(...limits) > 1000, `the limits are ${limits}`);
+});
+
+test("a call that runs out of time moves the client away from a silent endpoint", async () => {
+  for (const options of [() => ({ timeoutMs: 50 }), () => ({ signal: AbortSignal.timeout(50) })]) {
+    const answer = (it: Seen) => (it.url.host === seen[0]?.url.host ? it.hang() : succeed(it));
+    const { client, seen }: ReturnType<typeof mock> = mock(answer, {}, "http://a,b");
+    // The only attempt of a large value takes all the time.
+    await assert.rejects(client.put("k", new Uint8Array(64 << 10), options()));
+    const sent = seen.length;
+    await client.get("k");
+    assert.equal(seen.length, sent + 1);
+  }
+});
+
+test("a batch that no server can take is refused before its body is built", async () => {
+  const { client } = mock(succeed);
+  const put = { op: "put", key: "k", value: new Uint8Array(8 << 20) } as const;
+  const ops = Array.from({ length: 7 }, () => put);
+  const refused = { code: "too_large", outcome: "not_applied" };
+  await assert.rejects(client.batch(ops), refused);
+  await assert.rejects(client.txn({ ops }), refused);
+});
+
+test("a 401 leaves no doubt, and an unknown outcome is never remembered", async () => {
+  const anonymous = mock(() => Response.json({ code: "unauthenticated" }, { status: 401 }));
+  await assert.rejects(anonymous.client.put("k", ""), { outcome: "not_applied" });
+  const open = { ...refusal("precondition_failed", 412, "unknown"), current_version: 3 };
+  await assert.rejects(mock(() => results(open)).client.put("k", ""), { outcome: "unknown" });
 });

@@ -91,6 +91,8 @@ func (a *attempts) send(r *request) *failure {
 		return f
 	case a.ctx.Err() != nil:
 		return interruption(nil, reasonOf(a.ctx))
+	case a.begun.age() > callAgeMax:
+		return interruption(nil, context.DeadlineExceeded)
 	case !c.enter():
 		return interruption(nil, errClosed)
 	}

@@ -3,10 +3,13 @@ package ringfort
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -146,4 +149,116 @@ func TestCloseEndsEverything(t *testing.T) {
 		all := string(stacks[:runtime.Stack(stacks, true)])
 		return !strings.Contains(all, "persistConn") && !strings.Contains(all, "ringfort.(*")
 	})
+}
+
+func TestALockThatHasRunOutGivesAContextThatHasEnded(t *testing.T) {
+	client, next := scripted(t)
+	lock := acquire(t, client, next)
+	lock.mu.Lock()
+	lock.tenure.sent.wall = lock.tenure.sent.wall.Add(-time.Hour)
+	lock.mu.Unlock()
+	expect(t, context.Cause(lock.Context()), "lock_lost")
+}
+
+func TestALockIsLostWhenANodeBeginsToEvict(t *testing.T) {
+	defer func(interval time.Duration) { evictionInterval = interval }(evictionInterval)
+	evictionInterval = 0
+	var checks atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch body, _ := io.ReadAll(r.Body); {
+		case r.URL.Path == "/v1/cluster/nodes":
+			fmt.Fprintf(w, `{"nodes":[{"id":"a","state":"active","evicts":%t}]}`, checks.Add(1) > 1)
+		case strings.Contains(string(body), `"get"`):
+			io.WriteString(w, `{"results":[{"status":404,"code":"key_not_found"}]}`)
+		default:
+			io.WriteString(w, `{"session":"1","results":[`+applied+`]}`)
+		}
+	}))
+	defer server.Close()
+	client, _ := New(server.URL)
+	defer client.Close()
+	lock, err := client.Lock(ctx, "lock", LockOptions{TTL: 3 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	within(t, lock.Context().Done())
+	if cause := context.Cause(lock.Context()); !errors.Is(cause, ErrLockLost) || !strings.Contains(cause.Error(), "evicts") {
+		t.Errorf("the cause is %v", cause)
+	}
+}
+
+func TestNoRetryFollowsASuspensionInTheTokenFunction(t *testing.T) {
+	var a *attempts
+	calls := 0
+	client, next := scripted(t, WithToken(func(context.Context) (string, error) {
+		if calls++; calls == 2 {
+			a.begun.wall = a.begun.wall.Add(-2 * time.Hour)
+		}
+		return strings.Repeat("t", calls), nil
+	}))
+	a = client.newAttempts(ctx, time.Now().Add(time.Minute))
+	done := start(func() error {
+		f, inDoubt := a.run(&request{method: http.MethodPost, target: batchTarget, effect: numbered})
+		if f.wasSent {
+			t.Error("the write was sent again")
+		}
+		return f.err.withOutcome(true, inDoubt)
+	})
+	next().drop()
+	next().reply(401, `{"code":"unauthenticated"}`)
+	expect(t, within(t, done), "timeout unknown")
+}
+
+func TestATokenIsRenewedAfterAMinute(t *testing.T) {
+	calls := 0
+	c, _ := (&settings{}).credentials(func(context.Context) (string, error) {
+		calls++
+		return strings.Repeat("t", calls), nil
+	})
+	for _, want := range []string{"Bearer t", "Bearer t", "Bearer tt"} {
+		auth, _ := c.get(ctx, time.Now().Add(time.Minute))
+		if auth.header != want {
+			t.Errorf("got %s, want %s", auth.header, want)
+		}
+		auth.fetched.wall = auth.fetched.wall.Add(-40 * time.Second)
+	}
+}
+
+func TestAFailedRequirementDoesNotRunTheFunctionAgain(t *testing.T) {
+	client, next := scripted(t)
+	done := start(func() error {
+		return client.Transact(ctx, func(tx *Tx) error {
+			tx.Require(Check{"l", IfExists(true)})
+			tx.Publish("c", nil)
+			tx.Append("s", nil, TTL(time.Second))
+			_, _, err := tx.Get(ctx, "a")
+			return err
+		})
+	})
+	const want = `{"checks":[{"key_b64":"YQ==","if_version":0},{"key_b64":"bA==","if_exists":true}],"ops":[` +
+		`{"op":"publish","key_b64":"Yw==","value_b64":""},{"op":"append","key_b64":"cw==","value_b64":"","ttl":"1000ms"}]}`
+	for _, failed := range []string{"0", "1"} {
+		next().results(`{"status":404,"code":"key_not_found"}`)
+		commit := next()
+		if commit.body != want {
+			t.Errorf("the commit is %s", commit.body)
+		}
+		commit.reply(412, `{"code":"precondition_failed","outcome":"not_applied","current_version":1,"failed_check":`+failed+`}`)
+	}
+	expect(t, within(t, done), "precondition_failed not_applied")
+}
+
+func TestADeleteOfAGroupIsNotRepeatedInDoubt(t *testing.T) {
+	client, next := scripted(t)
+	done := start(func() error {
+		_, err := client.Stream("a/b").DeleteGroup(ctx, "g")
+		return err
+	})
+	next().reply(503, unavailable)
+	second := next()
+	if target := second.Method + " " + second.RequestURI; target != "DELETE /v1/streams/a%2Fb/groups/g" {
+		t.Errorf("the request is %s", target)
+	}
+	second.drop()
+	expect(t, within(t, done), "unavailable unknown")
 }

@@ -13,15 +13,16 @@ import (
 const (
 	// silenceMax is three times the interval of a server's progress lines.
 	silenceMax = 15 * time.Second
-	// lineBytesMax holds the largest value in base64.
-	lineBytesMax = 4 * valueBytesMax
+	// lineBytesMax holds a value of 28 MiB in base64. Servers can be set to take those.
+	lineBytesMax = 40 << 20
 )
 
 // lines is one connection of a watch. It has no goroutine, and reads only while a line is awaited.
 type lines struct {
-	body    io.Reader
-	cancel  context.CancelCauseFunc // closes the connection
-	scanner *bufio.Scanner
+	body       io.Reader
+	cancel     context.CancelCauseFunc // closes the connection
+	scanner    *bufio.Scanner
+	silenceMax time.Duration
 }
 
 // line is a line of a watch in JSON.
@@ -36,7 +37,7 @@ type line struct {
 }
 
 func newLines(body io.Reader, cancel context.CancelCauseFunc) *lines {
-	l := &lines{body: body, cancel: cancel}
+	l := &lines{body: body, cancel: cancel, silenceMax: silenceMax}
 	l.scanner = bufio.NewScanner(l)
 	l.scanner.Buffer(nil, lineBytesMax)
 	// Unlike bufio.ScanLines, this drops a last line that lacks its newline.
@@ -51,7 +52,7 @@ func newLines(body io.Reader, cancel context.CancelCauseFunc) *lines {
 
 // Read gives the connection up if it stays silent.
 func (l *lines) Read(buffer []byte) (int, error) {
-	timer := time.AfterFunc(silenceMax, func() { l.cancel(context.DeadlineExceeded) })
+	timer := time.AfterFunc(l.silenceMax, func() { l.cancel(context.DeadlineExceeded) })
 	defer timer.Stop()
 	return l.body.Read(buffer)
 }

@@ -15,9 +15,11 @@ const (
 	// NoWait as the Wait of [LockOptions] makes one attempt.
 	NoWait time.Duration = -1
 
-	evictionInterval = 10 * time.Second
-	releaseAttempts  = 3
+	releaseAttempts = 3
 )
+
+// evictionInterval is a variable for the tests.
+var evictionInterval = 10 * time.Second
 
 // LockOptions are the options of [Client.Lock] and [Client.Elect].
 type LockOptions struct {
@@ -112,7 +114,11 @@ func (l *Lock) FencingNumber() uint64 { return l.fencingNumber }
 
 // Context returns a context that ends when the lock is lost or released. After a loss, [context.Cause] is an error with [ErrLockLost].
 // It has the values of the context that acquired the lock.
-func (l *Lock) Context() context.Context { return l.ctx }
+func (l *Lock) Context() context.Context {
+	// Timers are late after a pause of the process or a suspension.
+	l.Remaining()
+	return l.ctx
+}
 
 // Check returns the check that keeps a transaction out unless the key still belongs to this holder.
 func (l *Lock) Check() Check { return Check{l.holder.key, IfValue(l.holder.value)} }

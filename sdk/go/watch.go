@@ -71,9 +71,10 @@ type Watch struct {
 	only   string // if set, other keys are dropped
 
 	isClosed atomic.Bool
-	token    atomic.Pointer[string]
+	token    atomic.Pointer[string] // of the latest event, so that it passes no reset that was not returned
 
 	mu        sync.Mutex // guards the rest, and is held while an event is awaited
+	from      string     // where the next connection begins
 	lines     *lines     // nil without a connection
 	turn      uint64     // of the endpoint of lines
 	connected time.Time  // before lines was requested
@@ -110,16 +111,20 @@ func (c *Client) open(ctx context.Context, w *Watch, name string, options WatchO
 	}
 	w.client, w.target, w.pause, w.repeats = c, w.target+"encoding=base64&from=", reconnectPauseFirst, newRepeats()
 	w.ctx, w.cancel = c.bind(ctx)
-	w.advance(cmp.Or(options.From, fromNow))
+	// A watch that ends with its context may never be closed.
+	context.AfterFunc(w.ctx, w.cancel)
+	token := cmp.Or(options.From, fromNow)
+	w.from = token
 	c.budget.earn(1)
 	if err := w.connect(c.traceOf(ctx)); err != nil {
 		w.cancel()
 		return nil, err
 	}
-	if w.Token() == fromNow {
+	if w.from == fromNow {
 		// Without a token, a new connection could miss changes.
-		w.advance(w.first.Token)
+		w.from, token = w.first.Token, w.first.Token
 	}
+	w.token.Store(&token)
 	return w, nil
 }
 
@@ -160,14 +165,14 @@ func (w *Watch) next() (Event, error) {
 		}
 		if w.isReset {
 			w.isReset, w.repeats = false, newRepeats()
-			return Event{Type: EventReset, Token: FromState}, nil
+			return w.deliver(Event{Type: EventReset, Token: FromState}), nil
 		}
 		next, err := w.receive()
 		if err != nil {
 			return Event{}, err
 		}
 		if event, isNew := w.handle(next); isNew {
-			return event, nil
+			return w.deliver(event), nil
 		}
 	}
 	return Event{}, ended(w.ctx)
@@ -184,7 +189,7 @@ func (w *Watch) receive() (*line, error) {
 		if errors.Is(err, context.DeadlineExceeded) && w.ctx.Err() == nil {
 			w.client.turn.CompareAndSwap(w.turn, w.turn+1)
 		}
-		return &line{Type: "end", Token: w.Token()}, nil
+		return &line{Type: "end", Token: w.from}, nil
 	}
 	parsed, err := parseLine(text)
 	if err != nil {
@@ -212,14 +217,18 @@ func (w *Watch) handle(l *line) (Event, bool) {
 			l.Token = FromState
 		}
 	}
-	if l.Token != w.Token() {
-		w.advance(l.Token)
+	if l.Token != w.from {
+		w.from = l.Token
 		w.repeats.handleNewToken()
 	}
 	return event, isNew
 }
 
-func (w *Watch) advance(token string) { w.token.Store(&token) }
+func (w *Watch) deliver(event Event) Event {
+	token := event.Token
+	w.token.Store(&token)
+	return event
+}
 
 func (w *Watch) disconnect() {
 	w.lines.cancel(nil)
@@ -232,7 +241,7 @@ func (w *Watch) reconnect() error {
 		return ended(w.ctx)
 	}
 	w.pause = min(2*w.pause, reconnectPauseMax)
-	w.isReset = w.Token() == FromState
+	w.isReset = w.from == FromState
 	if err := w.connect(trace{}); err != nil && !err.Code.isTransient() {
 		return err
 	}
@@ -251,15 +260,14 @@ func (w *Watch) connect(trace trace) *Error {
 		return err
 	}}
 	for {
-		r.target, w.connected = w.target+url.QueryEscape(w.Token()), time.Now()
+		r.target, w.connected = w.target+url.QueryEscape(w.from), time.Now()
 		f, _ := a.run(r)
 		if f == nil {
 			return nil
 		}
-		if f.err.Code != ErrHistoryGone || w.Token() == FromState {
+		if f.err.Code != ErrHistoryGone || w.from == FromState {
 			return &f.err
 		}
-		w.advance(FromState)
-		w.isReset = true
+		w.from, w.isReset = FromState, true
 	}
 }

@@ -8,13 +8,16 @@ from ringfort._engine import clock
 from tests.server import Server
 
 
-@pytest.fixture
-def server() -> Iterator[Server]:
+def _serve() -> Iterator[Server]:
     with Server() as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
         server.gate.set()
         server.shutdown()
+
+
+server = pytest.fixture(_serve, name="server")
+other_server = pytest.fixture(_serve, name="other_server")
 
 
 @pytest.fixture

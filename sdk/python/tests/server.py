@@ -9,11 +9,14 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from queue import Queue
 from typing import Any
+from urllib.parse import parse_qsl
 
-Reply = tuple[int, dict[str, Any]] | None
-"""A status and a body. None closes the connection."""
+Line = dict[str, Any]
+Reply = tuple[int, dict[str, Any] | list[Line]] | None
+"""A status and a body. None closes the connection. Behind lines, it is silent until the gate."""
 
 STORED = {"status": 200, "version": 1}
+ABSENT = {"status": 404, "code": "key_not_found"}
 PATIENCE = 10
 
 
@@ -28,6 +31,14 @@ class Batch:
         return [b64decode(op["key_b64"]).decode() for op in self.ops]
 
 
+@dataclass
+class Request:
+    method: str
+    path: str
+    query: dict[str, str]
+    body: Any
+
+
 def results(*each: dict[str, Any]) -> Reply:
     return 200, {"results": each}
 
@@ -40,7 +51,13 @@ def store(batch: Batch) -> Reply:
     return results(*[STORED] * len(batch.ops))
 
 
+def nodes(*, evicts: bool) -> Reply:
+    return 200, {"nodes": [{"id": "a", "state": "active", "evicts": evicts}]}
+
+
 class Server(ThreadingHTTPServer):
+    request_queue_size = 128
+
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
@@ -49,6 +66,10 @@ class Server(ThreadingHTTPServer):
         self.arrivals: Queue[Batch] = Queue()
         self.gate = threading.Event()
         self.reply: Callable[[Batch], Reply] = store
+        self.requests: list[Request] = []
+        """Those that are neither a batch nor for a session. `others` has their replies."""
+        self.others: list[Reply] = [nodes(evicts=False)]
+        """The last one is repeated."""
 
     def script(self, *replies: Reply) -> None:
         """Gives these replies, and then repeats the last one."""
@@ -62,29 +83,37 @@ class Server(ThreadingHTTPServer):
 class _Handler(BaseHTTPRequestHandler):
     server: Server
 
-    def do_GET(self) -> None:
-        self._send((200, {"nodes": [{"id": "a", "state": "active", "evicts": False}]}))
-
     def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        if self.path == "/v1/sessions":
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"] or 0)) or "null")
+        path, _, query = self.path.partition("?")
+        if path == "/v1/sessions":
             self.server.sessions += 1
             return self._send((200, {"session": f"s{self.server.sessions}"}))
+        if path != "/v1/batch":
+            self.server.requests.append(Request(self.command, path, dict(parse_qsl(query)), body))
+            others = self.server.others
+            return self._send(others.pop(0) if len(others) > 1 else others[0])
         headers = self.headers
-        batch = Batch(
-            json.loads(body)["ops"], headers["Ringfort-Session"], headers["Authorization"]
-        )
+        batch = Batch(body["ops"], headers["Ringfort-Session"], headers["Authorization"])
         self.server.batches.append(batch)
         self.server.arrivals.put(batch)
         self._send(self.server.reply(batch))
+
+    do_GET = do_DELETE = do_POST
 
     def log_message(self, format: str, *args: Any) -> None:
         """Keeps the output of the tests free of requests."""
 
     def _send(self, reply: Reply) -> None:
-        if reply is not None:
-            # A client that has timed out is gone.
-            with suppress(ConnectionError):
-                self.send_response(reply[0])
-                self.end_headers()
-                self.wfile.write(json.dumps(reply[1]).encode())
+        if reply is None:
+            return
+        status, body = reply
+        # A client that has timed out is gone.
+        with suppress(ConnectionError):
+            self.send_response(status)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            for line in body if isinstance(body, list) else [body]:
+                self.wfile.write(json.dumps(line).encode() + b"\n")
+        if isinstance(body, list):
+            self.server.gate.wait(PATIENCE)

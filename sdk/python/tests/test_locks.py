@@ -5,10 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from ringfort import Client, LockLostError
-from tests.server import PATIENCE, STORED, Batch, Reply, Server, results
-
-ABSENT = {"status": 404, "code": "key_not_found"}
+from ringfort import Client, LockLostError, LockRefusedError
+from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, nodes, results
 
 
 def test_the_time_counts_from_before_the_put(
@@ -42,3 +40,15 @@ def test_a_late_renewal_does_not_revive_a_lock(
     with pytest.raises(LockLostError):
         block.close()
     assert [batch.ops[0]["op"] for batch in server.batches] == ["get", "put", "put"]
+
+
+def test_a_lock_is_given_up_when_a_node_begins_to_evict(
+    server: Server, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ringfort._engine.locks.keeper._EVICTION_INTERVAL", 0)
+    server.others = [nodes(evicts=False), nodes(evicts=True)]
+    server.script(results(ABSENT), results(STORED))
+    with pytest.raises(LockLostError, match="evicts"), client.lock("a", ttl=1.5) as lock:
+        assert lock.wait_lost(PATIENCE)
+    with pytest.raises(LockRefusedError), client.lock("a"):
+        pass

@@ -2,14 +2,17 @@
 
 import json
 
-from ringfort._arguments import as_bytes
+from ringfort._arguments import as_key
 from ringfort._wire import Answer, Request, binary, member, segment, target
 from ringfort.results import Claim, Delivery, GroupInfo, Message, Messages, StreamInfo
 
 
-def path(stream: bytes, group: str | None = None) -> str:
-    rest = "" if group is None else f"/groups/{segment(as_bytes(group))}"
-    return f"/v1/streams/{segment(stream)}{rest}"
+def path(stream: bytes) -> str:
+    return f"/v1/streams/{segment(stream)}"
+
+
+def group_path(stream: bytes, group: str) -> str:
+    return f"{path(stream)}/groups/{segment(as_key(group))}"
 
 
 def read(stream: bytes, after: int, limit: int, wait: float) -> Request[Messages]:
@@ -36,7 +39,7 @@ def claim(stream: bytes, group: str, limit: int, lease: str, wait: float) -> Req
         ]
         return Claim(items, page.get("expired", []))
 
-    route = path(stream, group) + "/claim"
+    route = group_path(stream, group) + "/claim"
     query = target(route, {"limit": limit, "lease": lease, "encoding": "base64"})
     return Request("POST", query, decode, writes=True, wait=wait)
 
@@ -47,7 +50,7 @@ def ack(stream: bytes, group: str, receipts: list[str]) -> Request[list[bool]]:
         return [result["status"] == 200 for _, result in pairs]
 
     body = json.dumps({"receipts": receipts}).encode()
-    return Request("POST", path(stream, group) + "/ack", decode, body, writes=True)
+    return Request("POST", group_path(stream, group) + "/ack", decode, body, writes=True)
 
 
 def info(stream: bytes) -> Request[StreamInfo]:
@@ -59,11 +62,11 @@ def info(stream: bytes) -> Request[StreamInfo]:
     return Request("GET", path(stream) + "/info", decode)
 
 
-def delete(stream: bytes, group: str | None = None) -> Request[bool]:
+def delete(route: str) -> Request[bool]:
     """A repetition could hit a new stream or group of the same name."""
     return Request(
         "DELETE",
-        path(stream, group),
+        route,
         lambda answer: member(answer.json(), "deleted", bool),
         writes=True,
         repeats_in_doubt=False,

@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar
 from urllib.parse import quote, urlencode
 
 from ringfort import errors
+from ringfort._arguments import invalid
 from ringfort.errors import RingfortError
 from ringfort.results import Item
 
@@ -70,7 +71,9 @@ def target(path: str, parameters: Mapping[str, str | bytes | int | None]) -> str
 
 
 def segment(name: bytes) -> str:
-    return "%2E" * len(name) if name in DOT_SEGMENTS else quote(name, safe="")
+    if name in DOT_SEGMENTS:
+        raise invalid("the names . and .. cannot be a part of a path")
+    return quote(name, safe="")
 
 
 def base64(data: bytes) -> str:

@@ -79,11 +79,13 @@ class AsyncStream:
 
     async def delete(self, *, timeout: Duration | None = None) -> bool:
         """Deletes its messages and groups. Returns whether it existed."""
-        return await self._core.send(_stream_requests.delete(self.name), timeout)
+        route = _stream_requests.path(self.name)
+        return await self._core.send(_stream_requests.delete(route), timeout)
 
     async def delete_group(self, group: str, *, timeout: Duration | None = None) -> bool:
         """Deletes a group. Returns whether it existed."""
-        return await self._core.send(_stream_requests.delete(self.name, group), timeout)
+        route = _stream_requests.group_path(self.name, group)
+        return await self._core.send(_stream_requests.delete(route), timeout)
 
     async def consume(
         self,

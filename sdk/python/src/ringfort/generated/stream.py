@@ -80,11 +80,13 @@ class Stream:
 
     def delete(self, *, timeout: Duration | None = None) -> bool:
         """Deletes its messages and groups. Returns whether it existed."""
-        return self._core.send(_stream_requests.delete(self.name), timeout)
+        route = _stream_requests.path(self.name)
+        return self._core.send(_stream_requests.delete(route), timeout)
 
     def delete_group(self, group: str, *, timeout: Duration | None = None) -> bool:
         """Deletes a group. Returns whether it existed."""
-        return self._core.send(_stream_requests.delete(self.name, group), timeout)
+        route = _stream_requests.group_path(self.name, group)
+        return self._core.send(_stream_requests.delete(route), timeout)
 
     def consume(
         self,

@@ -1,0 +1,78 @@
+"""The calls that manage streams, and the messages of a transaction."""
+
+import pytest
+
+from ringfort import (
+    Check,
+    Client,
+    GroupInfo,
+    InvalidArgumentError,
+    PreconditionFailedError,
+    StreamInfo,
+    Transaction,
+    UnavailableError,
+)
+from tests.server import ABSENT, STORED, Server, refusal, results
+
+
+def test_info_and_deletes_have_their_routes(server: Server, client: Client) -> None:
+    groups = [{"name": "g", "pending": 5, "backlog": 6}]
+    server.others = [
+        (200, {"first_id": 1, "last_id": 2, "messages": 3, "bytes": 4, "groups": groups}),
+        (200, {"deleted": False}),
+        (200, {"deleted": True}),
+        (404, ABSENT),
+    ]
+    stream = client.stream("a/b")
+    assert stream.info() == StreamInfo(1, 2, 3, 4, [GroupInfo("g", 5, 6)])
+    assert (stream.delete_group("g/h"), stream.delete(), stream.info()) == (False, True, None)
+    assert [(request.method, request.path) for request in server.requests[:3]] == [
+        ("GET", "/v1/streams/a%2Fb/info"),
+        ("DELETE", "/v1/streams/a%2Fb/groups/g%2Fh"),
+        ("DELETE", "/v1/streams/a%2Fb"),
+    ]
+
+
+def test_a_delete_is_repeated_only_while_it_is_not_in_doubt(server: Server, client: Client) -> None:
+    server.others = [(503, refusal("unavailable")), None, (200, {"deleted": True})]
+    with pytest.raises(UnavailableError) as raised:
+        client.stream("a").delete()
+    assert (raised.value.outcome, len(server.requests)) == ("unknown", 2)
+
+
+@pytest.mark.parametrize(("stream", "group"), [(".", "g"), ("..", "g"), ("s", ".."), ("s", "")])
+def test_a_name_that_would_change_the_route_is_refused(
+    server: Server, client: Client, stream: str, group: str
+) -> None:
+    with pytest.raises(InvalidArgumentError):
+        client.stream(stream).delete_group(group)
+    assert not server.requests
+
+
+def test_a_missing_group_does_not_stand_for_the_stream(server: Server, client: Client) -> None:
+    with pytest.raises(TypeError):
+        client.stream("s").delete_group(None)  # type: ignore[arg-type]
+    assert not server.requests
+
+
+def test_a_function_runs_again_for_its_reads_but_not_for_a_required_check(
+    server: Server, client: Client
+) -> None:
+    def function(txn: Transaction) -> None:
+        txn.require(Check("lock", if_exists=True))
+        txn.publish("channel", "")
+        txn.append("stream", "", ttl=1)
+        txn.put("a", txn.get("a") or "")
+
+    server.script(results(STORED | {"value_b64": ""}))
+    failed = refusal("precondition_failed")
+    server.others = [(412, failed | {"failed_check": check}) for check in (0, 1)]
+    with pytest.raises(PreconditionFailedError):
+        client.transact(function)
+    first, second = [request.body for request in server.requests]
+    assert first == second
+    assert [op["op"] for op in first["ops"]] == ["put", "publish", "append"]
+    assert first["checks"] == [
+        {"key_b64": "YQ==", "if_version": 1},
+        {"key_b64": "bG9jaw==", "if_exists": True},
+    ]

@@ -1,3 +1,4 @@
+import ssl
 import traceback
 from pathlib import Path
 
@@ -18,6 +19,14 @@ def test_an_error_shows_no_part_of_a_password(password: str) -> None:
     with pytest.raises(InvalidArgumentError) as raised:
         Client(f"http://ada:{password}@localhost")
     assert "s3" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_a_ca_of_the_user_needs_no_key_usage(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    monkeypatch.setattr(ssl, "create_default_context", lambda cafile: context)
+    assert read_settings("a?ca=ca.pem", {}).tls is context
+    assert ssl.VERIFY_X509_STRICT not in context.verify_flags
 
 
 def test_a_repr_shows_no_password() -> None:

@@ -157,6 +157,9 @@ def _tls(given: dict[str, str]) -> ssl.SSLContext:
     names = "ca"
     try:
         context = ssl.create_default_context(cafile=given.get("ca"))
+        # Python 3.13 would refuse a CA without key usage, as `openssl req -x509` makes it.
+        if "ca" in given:
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if "cert" in given:
             names = "cert or key"
             # The empty password keeps OpenSSL from asking at the terminal.

@@ -1,12 +1,13 @@
+import asyncio
 import pickle
 from collections.abc import Callable, Sequence
 
 import pytest
 
-from ringfort import Client, Get, Put, RingfortError, UnauthenticatedError
+from ringfort import AsyncClient, Client, DeadlineError, Get, Put, RingfortError
 from ringfort._engine.budget import Budget
 from ringfort._engine.sessions import WINDOW, Session
-from tests.server import STORED, Batch, Reply, Server, refusal, results, store
+from tests.server import STORED, Server, refusal, results
 
 
 def verdicts(outcomes: Sequence[object]) -> list[object]:
@@ -81,18 +82,37 @@ def test_retries_beyond_the_reserve_wait_for_tokens() -> None:
     assert [budget.reserve(1, 0), budget.reserve(1, 0), budget.reserve(1.1, 0)] == [0, None, 0]
 
 
-def test_a_token_is_renewed(server: Server, suspend: Callable[[float], None]) -> None:
-    tokens, valid = ["old", "new"], ["Bearer new"]
+def test_each_operation_keeps_its_own_error_at_the_deadline(server: Server) -> None:
+    async def token() -> str:
+        if server.batches:
+            await asyncio.Event().wait()
+        return "t"
 
-    def reply(batch: Batch) -> Reply:
-        return store(batch) if batch.authorization in valid else (401, refusal("unauthenticated"))
+    async def main() -> object:
+        async with AsyncClient(server.url, token=token, timeout=0.5) as client:
+            return verdicts(await client.batch([Put("a", ""), Put("b", "")]))
 
-    server.reply = reply
-    with Client(server.url, token=lambda: tokens.pop(0)) as client:
-        assert client.put("a", "") == 1
-        # The function fails from now on.
-        suspend(61)
-        assert client.put("a", "") == 1
-        valid.clear()
-        with pytest.raises(UnauthenticatedError, match="IndexError"):
-            client.put("a", "")
+    server.script(results(refusal("unauthenticated"), refusal("storage_full")))
+    assert asyncio.run(main()) == [
+        ("unauthenticated", "not_applied"),
+        ("storage_full", "not_applied"),
+    ]
+
+
+def test_an_attempt_that_lasts_until_the_deadline_leaves_its_endpoint(
+    server: Server, other_server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("random.randrange", lambda _: 0)
+    server.reply = server.store_after_gate
+    with Client(f"{server.url},{other_server.url}") as client:
+        with pytest.raises(DeadlineError):
+            client.put("a", bytes(64 << 10), timeout=0.3)
+        assert client.put("a", bytes(64 << 10)) == 1
+
+
+def test_an_answer_has_a_limit(
+    server: Server, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ringfort._engine.transport._ANSWER_BYTES_MAX", 1000)
+    server.script(results(STORED | {"padding": "x" * 1000}))
+    assert verdicts(client.batch([Put("a", "")])) == [("invalid_response", "unknown")]

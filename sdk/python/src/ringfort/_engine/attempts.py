@@ -3,6 +3,7 @@
 import asyncio
 import math
 import random
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -10,6 +11,7 @@ from ringfort import _wire
 from ringfort._engine import clock
 from ringfort._engine.budget import Budget
 from ringfort._engine.credentials import Credentials, TokenFunction
+from ringfort._engine.scope import Scope
 from ringfort._engine.transport import Exchange, Lines, Transport
 from ringfort._settings import Settings
 from ringfort._wire import Answer, Request
@@ -26,9 +28,9 @@ _ATTEMPT_MIN = 0.025
 class Link:
     """What the attempts of all requests share."""
 
-    def __init__(self, settings: Settings, token: TokenFunction | None) -> None:
+    def __init__(self, settings: Settings, token: TokenFunction | None, scope: Scope) -> None:
         self.transport = Transport(settings)
-        self.credentials = Credentials(settings, token)
+        self.credentials = Credentials(settings, token, scope)
         self.budget = Budget()
         self.endpoints = len(settings.endpoints)
         self.turn = random.randrange(self.endpoints)
@@ -63,25 +65,30 @@ class Attempts:
         if self._exchange is not None:
             self._exchange.is_withdrawn = True
 
-    async def send(self, headers: dict[str, str], deadline: float) -> Answer:
+    def handle_deadline(self) -> None:
+        """An attempt that had all the time ends with its calls, before its own timeout."""
+        if self._is_under_way:
+            self._link.leave(self._turn)
+
+    async def send(self, headers: dict[str, str], deadline: Callable[[], float]) -> Answer:
         """Makes one attempt. The outcome of its error covers only this attempt."""
         request, link = self._request, self._link
         self._exchange = None
-        if authorization := await link.credentials.header():
+        left = deadline() - max(clock.now(), self._wait_end)
+        if authorization := await link.credentials.header(min(_PATIENCE_FIRST, left / 2)):
             headers["Authorization"] = authorization
         if request.body:
             headers["Content-Type"] = "application/json"
         wait = max(0, self._wait_end - clock.now())
-        self._patience = self._next_patience(deadline - clock.now() - wait)
+        self._patience = self._next_patience(deadline() - clock.now() - wait)
         limit = self._patience - min(self._patience / 10, 0.1)
         headers["Ringfort-Timeout-Ms"] = str(min(max(1, int(limit * 1000)), 60_000))
         target = request.target + (f"&wait={math.ceil(wait * 1000)}ms" if wait else "")
         self._turn = link.turn
         while (endpoint := self._turn % link.endpoints) in self._refused_endpoints:
             self._turn += 1
-        patience = self._patience + wait
         self._exchange = Exchange(
-            endpoint, request.method, target, headers, request.body, patience, self._lines
+            endpoint, request, target, headers, self._patience + wait, self._lines
         )
         if self._lines:
             self._lines.on_failure = partial(link.leave, self._turn)

@@ -9,6 +9,7 @@ from ringfort._engine.calls import Call
 from ringfort._engine.credentials import TokenFunction
 from ringfort._engine.gathering import Queue, is_sent_alone
 from ringfort._engine.jobs import Context, RequestJob
+from ringfort._engine.places import Places
 from ringfort._engine.scope import Scope, closed
 from ringfort._engine.sessions import Sessions
 from ringfort._engine.transport import Lines
@@ -24,15 +25,17 @@ T = TypeVar("T")
 class Engine:
     def __init__(self, settings: Settings, token: TokenFunction | None) -> None:
         self.scope = Scope()
-        self._link = Link(settings, token)
+        self._link = Link(settings, token, self.scope)
         self._context = Context(self._link, Sessions(self._open_session), self.scope)
         self._gets, self._writes = Queue(self._context), Queue(self._context)
+        self._places = Places()
 
     async def call(self, operation: Operation[T], options: Options, *, alone: bool = False) -> T:
+        """`alone`: it is a part of a lock, and waits for no other call."""
         self._link.budget.add_call()
         call = OperationCall(operation, options)
         if alone or is_sent_alone(call):
-            BatchJob(self._context, [call], options).start()
+            BatchJob(self._context, [call], options).start(None if alone else self._places)
         else:
             (self._writes if call.writes else self._gets).add(call)
         return await call.result()
@@ -43,7 +46,8 @@ class Engine:
         self._link.budget.add_call()
         now = clock.now()
         calls = [OperationCall(operation, options, now) for operation in operations]
-        (OrderedJob if has_order(operations) else BatchJob)(self._context, calls, options).start()
+        job = (OrderedJob if has_order(operations) else BatchJob)(self._context, calls, options)
+        job.start(self._places)
         results: list[T | RingfortError] = []
         try:
             for call in calls:
@@ -56,10 +60,19 @@ class Engine:
                 call.cancel()
         return results
 
-    async def send(self, request: Request[T], options: Options, lines: Lines | None = None) -> T:
+    async def send(
+        self,
+        request: Request[T],
+        options: Options,
+        lines: Lines | None = None,
+        *,
+        alone: bool = False,
+    ) -> T:
+        """`alone`: it waits for no other call, because locks or other calls wait for it."""
         self._link.budget.add_call()
         call = Call[T](clock.now() + options.timeout + request.wait, writes=request.writes)
-        RequestJob(self._context, call, request, options, lines).start()
+        job = RequestJob(self._context, call, request, options, lines)
+        job.start(None if alone or request.wait else self._places)
         return await call.result()
 
     async def close(self) -> None:
@@ -71,4 +84,4 @@ class Engine:
         await self._link.transport.close()
 
     async def _open_session(self, request: Request[str], deadline: float) -> str:
-        return await self.send(request, Options(deadline - clock.now()))
+        return await self.send(request, Options(deadline - clock.now()), alone=True)

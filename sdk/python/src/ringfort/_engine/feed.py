@@ -41,6 +41,16 @@ class _End:
     token: str
 
 
+@dataclass(frozen=True)
+class _Unknown:
+    """A line with a type of a later version."""
+
+    token: str
+
+
+_Line = Event | _End | _Unknown
+
+
 class _Versions:
     """The latest version of each key, for at least 10 s and until the token has changed twice."""
 
@@ -74,7 +84,7 @@ class Feed:
         self._token = token
         self._options = options
         self._lines = Lines()
-        self._first: Event | _End | None = None
+        self._first: _Line | None = None
         self._is_connected = False
         self._owes_reset = False
         self._versions = _Versions()
@@ -110,7 +120,9 @@ class Feed:
                 self._token = line.token
                 self._lines.on_failure()
                 await self._disconnect()
-            elif line is not None and self._admit(line):
+            elif isinstance(line, _Unknown):
+                self._token = line.token
+            elif self._admit(line):
                 return line
 
     async def close(self) -> None:
@@ -129,7 +141,7 @@ class Feed:
             return
         self._versions.resumed = clock.since_boot()
 
-    async def _read(self) -> Event | _End | None:
+    async def _read(self) -> _Line:
         try:
             return _decode(await self._lines.next())
         except UnavailableError:
@@ -150,8 +162,7 @@ class Feed:
         return is_new
 
 
-def _decode(text: bytes) -> Event | _End | None:
-    """None: the line has a type of a later version."""
+def _decode(text: bytes) -> _Line:
     line = json.loads(text)
     kind, token = line["type"], member(line, "token", str)
     if kind in ("put", "delete", "expire", "message"):
@@ -168,4 +179,4 @@ def _decode(text: bytes) -> Event | _End | None:
         return Event(type=kind, token=token, behind=duration(line, "behind_ms"))
     if kind == "end":
         return _End(STATE if line.get("code") == "history_gone" else token)
-    return None
+    return _Unknown(token)

@@ -3,6 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
@@ -10,6 +11,7 @@ from ringfort import _wire
 from ringfort._engine import clock
 from ringfort._engine.attempts import Attempts, Link
 from ringfort._engine.calls import Call
+from ringfort._engine.places import Places
 from ringfort._engine.scope import Scope, closed
 from ringfort._engine.sessions import IDLE_MAX, Session, Sessions
 from ringfort._engine.transport import Lines
@@ -21,8 +23,8 @@ T = TypeVar("T")
 C = TypeVar("C", bound=Call[Any])
 
 _SESSION_MOVES_MAX = 2
-_SHARED_TIME_MIN = 0.25
-"""A call that is about to time out leaves the attempt of the others at least this long."""
+_SHARED_TIME_MIN = 0.5
+"""A call that is about to time out leaves the others half of this as their patience."""
 
 
 @dataclass
@@ -47,28 +49,31 @@ class Job(ABC, Generic[C, T]):
         self._attempts: Attempts | None = None
         self._task: asyncio.Task[None] | None = None
 
-    def start(self) -> asyncio.Task[None] | None:
+    def start(self, places: Places | None = None) -> asyncio.Task[None] | None:
+        """With `places`, it first waits for one."""
         for call in self._calls:
             call.owner = self
         if self._context.scope.is_closed:
             self.abort(closed())
             return None
         self._context.jobs.add(self)
-        self._task = self._context.scope.spawn(self._run)
+        self._task = self._context.scope.spawn(lambda: self._run(places))
         self._task.add_done_callback(self._handle_end)
         return self._task
 
     def remove(self, call: Call[Any], error: RingfortError) -> None:
-        if call.error is not None and not self._is_on_wire():
-            error = call.error
         later = call.deadline if not call.is_done else -1
         if any(other.deadline > later for other in self._waiting()):
             # The request stays as it is, so its next attempt may apply this write.
             call.in_doubt |= self._attempts is not None
-            call.fail(error)
-        else:
-            self.abort(error)
-            call.fail(error)
+            self._time_out(call, error)
+            return
+        if self._attempts is not None and not call.is_done:
+            self._attempts.handle_deadline()
+        for other in self._waiting():
+            self._time_out(other, error)
+        self.abort(error)
+        call.fail(error)
 
     def abort(self, error: RingfortError) -> None:
         """Fails all calls. The request is never sent again."""
@@ -97,11 +102,19 @@ class Job(ABC, Generic[C, T]):
         assert call.error is not None
         call.fail(call.error)
 
+    def _time_out(self, call: Call[Any], error: RingfortError) -> None:
+        call.in_doubt |= self._is_on_wire()
+        call.fail(error if self._is_on_wire() else call.error or error)
+
     def _waiting(self) -> list[C]:
         return [call for call in self._calls if call.owner is self and not call.is_done]
 
     def _deadline(self) -> float:
         return max((call.deadline for call in self._waiting()), default=0)
+
+    def _attempt_deadline(self) -> float:
+        earliest = min((call.deadline for call in self._waiting()), default=0)
+        return min(max(earliest, clock.now() + _SHARED_TIME_MIN), self._deadline())
 
     def _is_on_wire(self) -> bool:
         return self._attempts is not None and self._attempts.is_on_wire
@@ -113,12 +126,13 @@ class Job(ABC, Generic[C, T]):
             call.in_doubt |= self._attempts is not None
             call.fail(closed())
 
-    async def _run(self) -> None:
+    async def _run(self, places: Places | None) -> None:
         try:
-            if self._is_numbered() and self._options.idempotency_key is None:
-                await self._run_in_sessions()
-            else:
-                await self._repeat(None, 0)
+            async with places.take() if places else nullcontext():
+                if self._is_numbered() and self._options.idempotency_key is None:
+                    await self._run_in_sessions()
+                else:
+                    await self._repeat(None, 0)
         except Exception as error:
             for call in self._waiting():
                 call.fail(error)
@@ -147,12 +161,11 @@ class Job(ABC, Generic[C, T]):
         self._calls = self._waiting()
         request, began = self._request(), clock.since_boot()
         attempts = self._attempts = Attempts(self._context.link, request, self._lines)
-        while waiting := self._waiting():
+        while self._waiting():
             headers = self._options.headers()
             if session is not None:
                 headers["Ringfort-Session"] = session.header(number)
-            earliest = max(min(call.deadline for call in waiting), clock.now() + _SHARED_TIME_MIN)
-            may_repeat = await self._attempt(request, attempts, headers, earliest)
+            may_repeat = await self._attempt(request, attempts, headers)
             errors = [call.error for call in self._waiting() if call.error is not None]
             if session is not None and any(error.code == "session_expired" for error in errors):
                 session.has_expired = True
@@ -166,10 +179,10 @@ class Job(ABC, Generic[C, T]):
         return False
 
     async def _attempt(
-        self, request: Request[T], attempts: Attempts, headers: dict[str, str], earliest: float
+        self, request: Request[T], attempts: Attempts, headers: dict[str, str]
     ) -> bool:
         try:
-            answer = await attempts.send(headers, min(earliest, self._deadline()))
+            answer = await attempts.send(headers, self._attempt_deadline)
             decoded = request.decode(answer)
         except RingfortError as error:
             failure = error

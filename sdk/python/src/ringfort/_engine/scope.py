@@ -6,6 +6,8 @@ from contextlib import asynccontextmanager
 
 from ringfort.errors import ClosedError
 
+_CANCEL_INTERVAL = 0.1
+
 
 def closed(message: str = "the client is closed") -> ClosedError:
     return ClosedError(message, "not_applied")
@@ -51,12 +53,11 @@ class Scope:
 
 async def stop(*tasks: asyncio.Task[None] | None) -> None:
     """Cancels tasks, and waits until they have ended."""
-    running = [task for task in tasks if task and not task.done()]
-    for task in running:
-        if not task.cancelling():
+    # A task may take a cancellation for that of its own timeout, and go on.
+    while running := [task for task in tasks if task and not task.done()]:
+        for task in running:
             task.cancel()
-    if running:
-        await asyncio.wait(running)
+        await asyncio.wait(running, timeout=_CANCEL_INTERVAL)
 
 
 async def is_set_within(event: asyncio.Event, seconds: float | None) -> bool:

@@ -5,11 +5,12 @@ import re
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 import httpx2
 
 from ringfort._settings import Settings
-from ringfort._wire import Answer
+from ringfort._wire import Answer, Request
 from ringfort.errors import (
     DeadlineError,
     InvalidResponseError,
@@ -21,6 +22,7 @@ from ringfort.errors import (
 
 _SILENCE_MAX = 15
 _LINE_BYTES_MAX = 16 << 20
+_ANSWER_BYTES_MAX = 1 << 30
 _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
 # Watches keep their connections, so a limit on all would let them block calls.
 _LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=60)
@@ -35,9 +37,11 @@ class Lines:
         self._response: httpx2.Response | None = None
         self._buffer = bytearray()
 
-    def attach(self, response: httpx2.Response) -> None:
-        self._response, self._chunks = response, response.aiter_raw()
+    async def attach(self, response: httpx2.Response) -> None:
+        earlier, self._response, self._chunks = self._response, response, response.aiter_raw()
         self._buffer.clear()
+        if earlier is not None:
+            await earlier.aclose()
 
     async def next(self) -> bytes:
         """Raises `UnavailableError` when the connection has ended."""
@@ -47,7 +51,8 @@ class Lines:
             if searched > _LINE_BYTES_MAX:
                 raise InvalidResponseError("a line of the watch is too long")
             try:
-                self._buffer += await anext(self._chunks)
+                async with asyncio.timeout(_SILENCE_MAX):
+                    self._buffer += await anext(self._chunks)
             except (httpx2.TransportError, OSError, StopAsyncIteration) as error:
                 raise UnavailableError("the connection of the watch has ended") from error
         line = bytes(self._buffer[:end])
@@ -60,15 +65,14 @@ class Lines:
             await response.aclose()
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, repr=False)
 class Exchange:
     endpoint: int
-    method: str
+    request: Request[Any]
     target: str
     headers: dict[str, str]
-    body: bytes
     patience: float
-    """The longest wait for the head of the answer, and for each part of its body."""
+    """The longest wait for the head or first line of the answer, and for each part of a body."""
     lines: Lines | None
     """Takes the body of a success. The answer then has only the first line."""
     is_sent: bool = False
@@ -91,44 +95,58 @@ class Transport:
         self._path = settings.path
         # An empty context saves loading the system's CAs for plain HTTP.
         tls = settings.tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._pool = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
+        # A pool looks at all its connections for each request, so those that wait have their own.
+        self._calls = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
+        self._waits = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
 
     async def send(self, exchange: Exchange) -> Answer:
         url = self._urls[exchange.endpoint]
         extensions = {
             "target": (self._path + exchange.target).encode(),
-            "timeout": {"read": max(exchange.patience, _SILENCE_MAX if exchange.lines else 0)},
+            "timeout": {"read": None if exchange.lines else exchange.patience},
             "trace": exchange.trace,
         }
         request = httpx2.Request(
-            exchange.method,
+            exchange.request.method,
             url,
             headers=exchange.headers,
-            content=exchange.body,
+            content=exchange.request.body,
             extensions=extensions,
         )
+        pool = self._waits if exchange.lines or exchange.request.wait else self._calls
         try:
             async with asyncio.timeout(exchange.patience):
-                response = await self._pool.handle_async_request(request)
-            return Answer(response.status_code, response.headers, await _body(response, exchange))
+                response = await pool.handle_async_request(request)
+                line = await _first_line(response, exchange.lines) if exchange.lines else None
+            body = await _body(response) if line is None else line
+            return Answer(response.status_code, response.headers, body)
         except (httpx2.TransportError, OSError) as error:
             raise _failure(url, error, is_sent=exchange.is_sent) from error
 
     async def close(self) -> None:
-        await self._pool.aclose()
+        await self._calls.aclose()
+        await self._waits.aclose()
 
 
-async def _body(response: httpx2.Response, exchange: Exchange) -> bytes:
-    if exchange.lines and response.status_code == 200:
-        await exchange.lines.close()
-        exchange.lines.attach(response)
-        if "json" not in response.headers.get("content-type", ""):
-            raise InvalidResponseError("the answer is not a watch")
-        return await exchange.lines.next()
+async def _first_line(response: httpx2.Response, lines: Lines) -> bytes:
+    if response.status_code != 200:
+        return await _body(response)
+    await lines.attach(response)
+    if "json" not in response.headers.get("content-type", ""):
+        raise InvalidResponseError("the answer is not a watch")
+    return await lines.next()
+
+
+async def _body(response: httpx2.Response) -> bytes:
+    body = bytearray()
     try:
-        return b"".join([chunk async for chunk in response.aiter_raw()])
+        async for chunk in response.aiter_raw():
+            body += chunk
+            if len(body) > _ANSWER_BYTES_MAX:
+                raise InvalidResponseError("the answer is too long", "unknown")
     finally:
         await response.aclose()
+    return bytes(body)
 
 
 def _failure(url: httpx2.URL, error: Exception, *, is_sent: bool) -> RingfortError:

@@ -11,7 +11,8 @@ class EvictionUnknownError(LockRefusedError):
 
 
 async def check(engine: Engine, options: Options) -> None:
-    if refusal := await engine.send(Request("GET", "/v1/cluster/nodes", _judge), options):
+    request = Request("GET", "/v1/cluster/nodes", _judge)
+    if refusal := await engine.send(request, options, alone=True):
         raise refusal
 
 

@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ringfort import AsyncClient, Client, ClosedError, DeadlineError
-from tests.server import PATIENCE, Server
+from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, results
 
 
 def run_program(server: Server, program: str) -> str:
     start = f"import os, signal, threading, ringfort\nurl = {server.url!r}\n"
     command = [sys.executable, "-c", start + textwrap.dedent(program)]
-    return subprocess.check_output(command, text=True, timeout=3 * PATIENCE)
+    return subprocess.check_output(command, text=True, timeout=PATIENCE)
 
 
 def test_a_cancelled_task_leaves_its_batch_alone(server: Server) -> None:
@@ -103,3 +103,70 @@ def test_a_forked_process_has_its_own_session_and_exits_without_close(server: Se
     """
     assert run_program(server, program) == "0 1\n"
     assert [batch.session for batch in server.batches] == ["s1, 1, 1", "s2, 1, 1", "s1, 2, 2"]
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        "blocks = contextlib.ExitStack(); blocks.enter_context(client.local_copy(''))",
+        "atexit.register(client.close); client.put('a', '')",
+    ],
+)
+def test_a_program_exits_with_what_it_has_left_open(server: Server, ending: str) -> None:
+    server.others = [(200, [{"type": "current", "token": "t"}])]
+    program = f"import atexit, contextlib; client = ringfort.Client(url); {ending}"
+    assert run_program(server, program) == ""
+
+
+def test_the_clients_thread_may_collect_an_open_block(server: Server) -> None:
+    program = """
+        import asyncio, gc
+        gc.disable()
+        client = ringfort.Client(url)
+        async def collect():
+            gc.collect()
+        cycle = [client.watch("a")]
+        watch = cycle[0].__enter__()
+        cycle.append(cycle)
+        del cycle
+        client._core.runtime().run(collect)
+        print(list(watch), client.put("a", ""))
+    """
+    server.others = [(200, [{"type": "of a later version", "token": "t"}])]
+    assert run_program(server, program) == "[] 1\n"
+
+
+def test_calls_that_are_sent_alone_wait_for_a_place_but_a_lock_does_not(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reply(batch: Batch) -> Reply:
+        if batch.keys != ["lock"]:
+            return server.store_after_gate(batch)
+        return results(ABSENT if batch.ops[0]["op"] == "get" else STORED | {"deleted": True})
+
+    async def main() -> None:
+        async with AsyncClient(server.url, timeout=20) as client:
+            async with client.lock("lock"):
+                first = asyncio.create_task(client.put("first", "", idempotency_key="1"))
+                with pytest.raises(DeadlineError) as raised:
+                    await asyncio.create_task(client.put("second", "", timeout=0.05))
+            server.gate.set()
+            assert (raised.value.outcome, await first) == ("not_applied", 1)
+
+    monkeypatch.setattr("ringfort._engine.places._PLACES", 1)
+    monkeypatch.setattr("ringfort._engine.places._HOLD_MAX", 60)
+    server.reply = reply
+    asyncio.run(main())
+
+
+def test_a_slow_call_gives_up_its_place(
+    server: Server, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ringfort._engine.places._PLACES", 1)
+    monkeypatch.setattr("ringfort._engine.places._HOLD_MAX", 0.01)
+    server.reply = server.store_after_gate
+    with ThreadPoolExecutor() as threads:
+        puts = [threads.submit(client.put, key, "", idempotency_key=key) for key in "ab"]
+        keys = [server.arrivals.get(timeout=PATIENCE).keys for _ in puts]
+        server.gate.set()
+    assert sorted(keys) == [["a"], ["b"]]

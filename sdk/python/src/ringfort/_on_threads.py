@@ -52,6 +52,8 @@ class Runtime:
     ) -> T:
         if self._process != os.getpid():
             raise closed("this object belongs to the parent of this process")
+        if not self._can_wait():
+            raise closed("a finalizer cannot wait for the client")
         coroutine = work(*args, **kwargs)
         try:
             future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
@@ -71,13 +73,22 @@ class Runtime:
 
     def end(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
         """Ends a part of the engine, unless the engine has ended or belongs to another process."""
+        if threading.current_thread() is self._thread and self._loop.is_running():
+            asyncio.run_coroutine_threadsafe(work(), self._loop)
+            return
         with suppress(ClosedError):
             self.run(work)
 
     def close(self) -> None:
-        self._stop()
-        if self._process == os.getpid():
+        # A call of the finalizer would do nothing in some handlers of `atexit`.
+        if pending := self._stop.detach():
+            _stop(*pending[2])
+        if self._process == os.getpid() and self._can_wait():
             self._thread.join()
+
+    def _can_wait(self) -> bool:
+        """The garbage collector may end a block in the loop's thread, or when that is frozen."""
+        return not (sys.is_finalizing() or threading.current_thread() is self._thread)
 
 
 class _DaemonExecutor(ThreadPoolExecutor):

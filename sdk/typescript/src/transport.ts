@@ -37,8 +37,9 @@ export interface Attempt {
   signal: AbortSignal;
 }
 
+/** Rounding up could turn the longest wait into one that is refused. */
 export function waitLeftMs({ waitsUntil }: Pick<Request<unknown>, "waitsUntil">): number {
-  return waitsUntil === undefined ? 0 : Math.max(0, Math.ceil(waitsUntil - now()));
+  return waitsUntil === undefined ? 0 : Math.max(0, Math.round(waitsUntil - now()));
 }
 
 export class Transport {

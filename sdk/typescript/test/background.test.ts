@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { getEventListeners, once } from "node:events";
 import { test } from "node:test";
-import { mock, OK, results, type Seen } from "./mock.js";
+import { mock, OK, results, type Seen, until } from "./mock.js";
 
 /** A cluster in which the lock is free. `renew` answers the requests behind the acquiring put. */
 function lockMock(renew: (request: Seen) => Response | Promise<Response>) {
@@ -70,4 +70,31 @@ test("a watch takes the largest value that a server can be set to", async () => 
   using watch = await client.watch({ key: "k" });
   const { value: event } = await watch.next();
   assert.equal(event?.type === "put" && event.value.length, 28 << 20);
+});
+
+test("a watch connects again after 15 s of silence", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  const line = Buffer.from(`${JSON.stringify({ type: "current", token: "t1" })}\n`);
+  const silent = () => new Response(new ReadableStream({ start: (it) => it.enqueue(line) }));
+  const { client, seen } = mock(silent);
+  using watch = await client.watch({ key: "k" });
+  await watch.next();
+  const next = watch.next();
+  let seconds = 0;
+  for (; seen.length === 1; seconds++) {
+    await new Promise(setImmediate);
+    t.mock.timers.tick(1000);
+  }
+  await next;
+  assert.ok(seconds >= 15 && seconds <= 17, `after ${seconds} s`);
+  assert.equal(seen[1]?.url.searchParams.get("from"), "t1");
+});
+
+test("a lock is lost when a node begins to evict", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  const { client } = lockMock(() => Response.json({ nodes: [{ id: "a", evicts: true }] }));
+  const { signal } = await client.lock("k");
+  t.mock.timers.tick(10_000);
+  await until(() => signal.aborted);
+  assert.deepEqual([signal.reason.code, signal.reason.cause.code], ["lock_lost", "lock_refused"]);
 });

@@ -147,15 +147,19 @@ test("a write keeps its patience if another one has failed to open the session",
   assert.ok(Math.min(...limits) > 1000, `the limits are ${limits}`);
 });
 
-test("a call that runs out of time moves the client away from a silent endpoint", async () => {
-  for (const options of [() => ({ timeoutMs: 50 }), () => ({ signal: AbortSignal.timeout(50) })]) {
+test("a call that runs out of time moves the client away from a silent endpoint", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  for (const endsBySignal of [false, true]) {
     const answer = (it: Seen) => (it.url.host === seen[0]?.url.host ? it.hang() : succeed(it));
     const { client, seen }: ReturnType<typeof mock> = mock(answer, {}, "http://a,b");
     // The only attempt of a large value takes all the time.
-    await assert.rejects(client.put("k", new Uint8Array(64 << 10), options()));
-    const sent = seen.length;
-    await client.get("k");
-    assert.equal(seen.length, sent + 1);
+    const controller = new AbortController();
+    const put = client.put("k", new Uint8Array(64 << 10), { signal: controller.signal });
+    await until(() => seen.length === 1);
+    if (endsBySignal) controller.abort(new DOMException("", "TimeoutError"));
+    else t.mock.timers.tick(5000);
+    await assert.rejects(put, { outcome: "unknown" });
+    assert.ok(await client.get("k"));
   }
 });
 
@@ -173,4 +177,59 @@ test("a 401 leaves no doubt, and an unknown outcome is never remembered", async 
   await assert.rejects(anonymous.client.put("k", ""), { outcome: "not_applied" });
   const open = { ...refusal("precondition_failed", 412, "unknown"), current_version: 3 };
   await assert.rejects(mock(() => results(open)).client.put("k", ""), { outcome: "unknown" });
+});
+
+test("a token is renewed each minute, and stays if that fails", async (t) => {
+  const steady = performance.now.bind(performance);
+  let aheadMs = 0;
+  t.mock.method(performance, "now", () => steady() + aheadMs);
+  const tokens = ["one", "", "two"];
+  const { client, seen } = mock(succeed, { token: () => tokens.shift() as string });
+  for (; aheadMs <= 160_000; aheadMs += 40_000) {
+    await client.get("k");
+    await new Promise(setImmediate);
+  }
+  await client.get("k");
+  const sent = seen.map(({ headers }) => headers.authorization);
+  assert.deepEqual(sent, [...Array(5).fill("Bearer one"), "Bearer two"]);
+});
+
+test("a function runs again for an outdated read, and not for a failed requirement", async () => {
+  const failedChecks = [1, 0];
+  const { client, seen } = mock((request) => {
+    if (request.url.pathname !== "/v1/txn") return succeed(request);
+    const failed = { ...refusal("precondition_failed", 412), failed_check: failedChecks.shift() };
+    return Response.json(failed, { status: 412 });
+  });
+  const done = client.transact(async (txn) => {
+    await txn.get("a");
+    txn.require({ key: "l", ifExists: true });
+    txn.publish("c", "");
+    txn.append("s", "", { ttlMs: 5 });
+  });
+  await assert.rejects(done, { failedCheck: 0, outcome: "not_applied" });
+  assert.deepEqual(JSON.parse(seen[3]?.body ?? ""), {
+    checks: [
+      { key_b64: btoa("l"), if_exists: true },
+      { key_b64: btoa("a"), if_version: 1 },
+    ],
+    ops: [
+      { op: "publish", key_b64: btoa("c"), value_b64: "" },
+      { op: "append", key_b64: btoa("s"), value_b64: "", ttl: "5ms" },
+    ],
+  });
+});
+
+test("the longest wait stays within the limit if the clock is coarse, as in browsers", async (t) => {
+  let time = 0;
+  t.mock.method(performance, "now", () => time);
+  t.mock.method(Date, "now", () => time);
+  const page = { items: [], first_id: 0, last_id: 0, generation: 1 };
+  const { client, seen } = mock(() => Response.json(page));
+  // The error of rounding depends on the sum's power of two.
+  for (let step = 0; step < 60; step++) {
+    time = 2 ** (20 + (step % 6)) - 30_000 + step / 10;
+    await client.stream("s").read({ waitMs: 60_000 });
+  }
+  assert.deepEqual([...new Set(seen.map(({ url }) => url.searchParams.get("wait")))], ["60000ms"]);
 });

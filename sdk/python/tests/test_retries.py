@@ -116,3 +116,14 @@ def test_an_answer_has_a_limit(
     monkeypatch.setattr("ringfort._engine.transport._ANSWER_BYTES_MAX", 1000)
     server.script(results(STORED | {"padding": "x" * 1000}))
     assert verdicts(client.batch([Put("a", "")])) == [("invalid_response", "unknown")]
+
+
+def test_a_failed_read_gives_an_update_and_a_transaction_their_outcome(
+    server: Server, client: Client
+) -> None:
+    server.script(results(refusal("permission_denied")))
+    with pytest.raises(RingfortError) as update:
+        client.update("a", lambda value: value)
+    with pytest.raises(RingfortError) as transact:
+        client.transact(lambda txn: txn.get("a"))
+    assert verdicts([update.value, transact.value]) == [("permission_denied", "not_applied")] * 2

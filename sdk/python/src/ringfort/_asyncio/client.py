@@ -178,12 +178,17 @@ class AsyncClient(AsyncKeys):
 
     async def _despite_conflicts(self, run: Callable[[], Awaitable[tuple[T] | RingfortError]]) -> T:
         end, pause_max = clock.since_boot() + _CONFLICTS_TIME_MAX, _CONFLICT_PAUSE_MIN
-        while isinstance(result := await run(), RingfortError):
-            if clock.since_boot() >= end:
-                raise result
-            retry_at = clock.since_boot() + random.uniform(0, pause_max)
-            await self._core.runtime().run(clock.sleep_until, retry_at)
-            pause_max = min(2 * pause_max, _CONFLICT_PAUSE_MAX)
+        try:
+            while isinstance(result := await run(), RingfortError):
+                if clock.since_boot() >= end:
+                    raise result
+                retry_at = clock.since_boot() + random.uniform(0, pause_max)
+                await self._core.runtime().run(clock.sleep_until, retry_at)
+                pause_max = min(2 * pause_max, _CONFLICT_PAUSE_MAX)
+        except RingfortError as error:
+            # A read has failed, so nothing was committed.
+            error.outcome = error.outcome or "not_applied"
+            raise
         return result[0]
 
 

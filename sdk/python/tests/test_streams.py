@@ -76,3 +76,13 @@ def test_a_function_runs_again_for_its_reads_but_not_for_a_required_check(
         {"key_b64": "YQ==", "if_version": 1},
         {"key_b64": "bG9jaw==", "if_exists": True},
     ]
+
+
+def test_a_coarse_clock_does_not_lengthen_a_wait(
+    server: Server, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # With this time, adding 60 rounds up. The deadline lies far ahead.
+    monkeypatch.setattr("ringfort._engine.clock.now", lambda: 2**30 - 0.1)
+    server.others = [(200, {"items": []})]
+    client.stream("a").claim("g", wait=60)
+    assert server.requests[0].query["wait"] == "60000ms"

@@ -6,7 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from ringfort import AsyncClient, Client, ClosedError, DeadlineError, UnauthenticatedError
+from ringfort import (
+    AsyncClient,
+    Client,
+    ClosedError,
+    DeadlineError,
+    UnauthenticatedError,
+    UnavailableError,
+)
 from tests.server import ABSENT, PATIENCE, Batch, Reply, Server, refusal, results, store
 
 
@@ -119,3 +126,16 @@ def test_a_function_that_ignores_cancellation_lets_no_write_through(server: Serv
         assert (raised.value.outcome, server.batches) == ("not_applied", [])
 
     asyncio.run(main())
+
+
+def test_no_write_is_repeated_after_a_suspension_in_the_function(
+    server: Server, suspend: Callable[[float], None]
+) -> None:
+    def token() -> str:
+        suspend(7200 if server.batches else 0)
+        return "t"
+
+    server.reply = lambda _: suspend(61)
+    with Client(server.url, token=token) as client, pytest.raises(UnavailableError) as raised:
+        client.put("a", "")
+    assert (raised.value.outcome, len(server.batches)) == ("unknown", 1)

@@ -69,3 +69,11 @@ def test_a_task_is_stopped_while_its_own_timeout_ends() -> None:
             await stop(task)
 
     asyncio.run(main())
+
+
+def test_a_line_holds_the_largest_value_that_a_server_can_take(
+    server: Server, client: Client
+) -> None:
+    server.others = [(200, [put(1, "t1") | {"value_b64": "AAAA" * ((28 << 20) // 3 + 1)}])]
+    with client.watch("a") as watch:
+        assert len(next(watch).value) > 28 << 20

@@ -12,10 +12,18 @@ from ringfort._engine import clock
 from ringfort._engine.budget import Budget
 from ringfort._engine.credentials import Credentials, TokenFunction
 from ringfort._engine.scope import Scope
+from ringfort._engine.sessions import IDLE_MAX
 from ringfort._engine.transport import Exchange, Lines, Transport
 from ringfort._settings import Settings
 from ringfort._wire import Answer, Request
-from ringfort.errors import DeadlineError, OverloadedError, RingfortError, TlsError, TransientError
+from ringfort.errors import (
+    DeadlineError,
+    OverloadedError,
+    RingfortError,
+    TlsError,
+    TransientError,
+    UnavailableError,
+)
 
 LARGE_BYTES = 64 << 10
 _PATIENCE_FIRST = 2
@@ -46,6 +54,7 @@ class Attempts:
         self._link = link
         self._request = request
         self._lines = lines
+        self._began = clock.since_boot()
         self._wait_end = clock.now() + request.wait
         self._exchange: Exchange | None = None
         self._is_under_way = False
@@ -77,9 +86,12 @@ class Attempts:
         left = deadline() - max(clock.now(), self._wait_end)
         if authorization := await link.credentials.header(min(_PATIENCE_FIRST, left / 2)):
             headers["Authorization"] = authorization
+        # The servers may have forgotten the earlier attempts, and would apply the write again.
+        if request.writes and clock.since_boot() - self._began > IDLE_MAX:
+            raise UnavailableError("the machine was suspended during the call", "not_applied")
         if request.body:
             headers["Content-Type"] = "application/json"
-        wait = max(0, self._wait_end - clock.now())
+        wait = min(max(0, self._wait_end - clock.now()), request.wait)
         self._patience = self._next_patience(deadline() - clock.now() - wait)
         limit = self._patience - min(self._patience / 10, 0.1)
         headers["Ringfort-Timeout-Ms"] = str(min(max(1, int(limit * 1000)), 60_000))

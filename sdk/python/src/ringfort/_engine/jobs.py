@@ -13,7 +13,7 @@ from ringfort._engine.attempts import Attempts, Link
 from ringfort._engine.calls import Call
 from ringfort._engine.places import Places
 from ringfort._engine.scope import Scope, closed
-from ringfort._engine.sessions import IDLE_MAX, Session, Sessions
+from ringfort._engine.sessions import Session, Sessions
 from ringfort._engine.transport import Lines
 from ringfort._options import Options
 from ringfort._wire import Request
@@ -159,7 +159,7 @@ class Job(ABC, Generic[C, T]):
     async def _repeat(self, session: Session | None, number: int) -> bool:
         """Sends one request until it is over. Returns whether it may move to a new session."""
         self._calls = self._waiting()
-        request, began = self._request(), clock.since_boot()
+        request = self._request()
         attempts = self._attempts = Attempts(self._context.link, request, self._lines)
         while self._waiting():
             headers = self._options.headers()
@@ -172,9 +172,6 @@ class Job(ABC, Generic[C, T]):
                 return may_repeat
             error = max(errors, key=lambda error: isinstance(error, TransientError), default=None)
             if not (may_repeat and error and await attempts.prepare_retry(error, self._deadline())):
-                break
-            # The machine was suspended, and the servers may have forgotten the first attempt.
-            if clock.since_boot() - began > IDLE_MAX:
                 break
         return False
 

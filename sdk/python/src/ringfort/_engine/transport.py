@@ -21,7 +21,8 @@ from ringfort.errors import (
 )
 
 _SILENCE_MAX = 15
-_LINE_BYTES_MAX = 16 << 20
+_LINE_BYTES_MAX = 40 << 20
+"""A server can be set to take values of 28 MiB. This holds one in base64."""
 _ANSWER_BYTES_MAX = 1 << 30
 _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
 # Watches keep their connections, so a limit on all would let them block calls.

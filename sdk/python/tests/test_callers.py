@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ringfort import AsyncClient, Client, ClosedError, DeadlineError
-from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, results
+from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, refusal, results
 
 
 def run_program(server: Server, program: str) -> str:
@@ -170,3 +170,17 @@ def test_a_slow_call_gives_up_its_place(
         keys = [server.arrivals.get(timeout=PATIENCE).keys for _ in puts]
         server.gate.set()
     assert sorted(keys) == [["a"], ["b"]]
+
+
+def test_the_calls_of_a_refused_batch_wait_for_places(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with AsyncClient(server.url, timeout=20) as client:
+            await asyncio.gather(client.put("a", ""), client.put("b", ""))
+
+    monkeypatch.setattr("ringfort._engine.places._PLACES", 1)
+    monkeypatch.setattr("ringfort._engine.places._HOLD_MAX", 60)
+    server.script((403, refusal("permission_denied")), results(STORED))
+    asyncio.run(main())
+    assert [batch.session for batch in server.batches] == ["s1, 1, 1", "s1, 2, 2", "s1, 3, 3"]

@@ -54,7 +54,7 @@ class GatheredJob(BatchJob):
         is_shared = isinstance(error, TooLargeError) or (error and error.status in (400, 403))
         if is_shared and len(self._calls) > 1 and not call.in_doubt:
             call.error = None
-            BatchJob(self._context, [call], call.options).start()
+            BatchJob(self._context, [call], call.options).start(self._context.places)
         else:
             super()._conclude(call)
 

@@ -9,7 +9,6 @@ from ringfort._engine.calls import Call
 from ringfort._engine.credentials import TokenFunction
 from ringfort._engine.gathering import Queue, is_sent_alone
 from ringfort._engine.jobs import Context, RequestJob
-from ringfort._engine.places import Places
 from ringfort._engine.scope import Scope, closed
 from ringfort._engine.sessions import Sessions
 from ringfort._engine.transport import Lines
@@ -28,14 +27,13 @@ class Engine:
         self._link = Link(settings, token, self.scope)
         self._context = Context(self._link, Sessions(self._open_session), self.scope)
         self._gets, self._writes = Queue(self._context), Queue(self._context)
-        self._places = Places()
 
     async def call(self, operation: Operation[T], options: Options, *, alone: bool = False) -> T:
         """`alone`: it is a part of a lock, and waits for no other call."""
         self._link.budget.add_call()
         call = OperationCall(operation, options)
         if alone or is_sent_alone(call):
-            BatchJob(self._context, [call], options).start(None if alone else self._places)
+            BatchJob(self._context, [call], options).start(None if alone else self._context.places)
         else:
             (self._writes if call.writes else self._gets).add(call)
         return await call.result()
@@ -47,7 +45,7 @@ class Engine:
         now = clock.now()
         calls = [OperationCall(operation, options, now) for operation in operations]
         job = (OrderedJob if has_order(operations) else BatchJob)(self._context, calls, options)
-        job.start(self._places)
+        job.start(self._context.places)
         results: list[T | RingfortError] = []
         try:
             for call in calls:
@@ -72,7 +70,7 @@ class Engine:
         self._link.budget.add_call()
         call = Call[T](clock.now() + options.timeout + request.wait, writes=request.writes)
         job = RequestJob(self._context, call, request, options, lines)
-        job.start(None if alone or request.wait else self._places)
+        job.start(None if alone or request.wait else self._context.places)
         return await call.result()
 
     async def close(self) -> None:

@@ -34,6 +34,7 @@ class Context:
     link: Link
     sessions: Sessions
     scope: Scope
+    places: Places = field(default_factory=Places)
     jobs: "set[Job[Any, Any]]" = field(default_factory=set)
 
 

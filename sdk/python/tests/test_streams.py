@@ -86,3 +86,16 @@ def test_a_coarse_clock_does_not_lengthen_a_wait(
     server.others = [(200, {"items": []})]
     client.stream("a").claim("g", wait=60)
     assert server.requests[0].query["wait"] == "60000ms"
+
+
+def test_a_function_that_never_runs_is_no_success(server: Server, client: Client) -> None:
+    async def work(_: object) -> None:
+        raise AssertionError
+
+    item = {"id": 1, "value_b64": "", "receipt": "1-1", "deliveries": 1}
+    server.others = [(200, {"items": [item]})]
+    with pytest.raises(TypeError, match="coroutine"):
+        client.stream("a").consume("g", work)
+    with pytest.raises(TypeError, match="coroutine"):
+        client.transact(work).close()
+    assert len(server.requests) == 1

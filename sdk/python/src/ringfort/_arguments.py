@@ -1,7 +1,9 @@
 """Checks the arguments of calls, and converts them."""
 
+import inspect
 import math
 from datetime import timedelta
+from typing import TypeVar
 
 from ringfort.errors import InvalidArgumentError, TooLargeError
 
@@ -13,6 +15,8 @@ Duration = timedelta | float
 KEY_BYTES_MAX = 4096
 VALUE_BYTES_MAX = 8 << 20
 TIMEOUT_MAX = 60
+
+T = TypeVar("T")
 
 
 def invalid(message: str) -> InvalidArgumentError:
@@ -77,3 +81,11 @@ def as_milliseconds(name: str, duration: Duration) -> str:
         raise invalid(f"{name} must be above 0")
     # The inner rounding removes the error of binary fractions.
     return f"{max(1, math.ceil(round(seconds * 1000, 6)))}ms"
+
+
+def finished(result: T) -> T:
+    """The result of a caller's function. A coroutine means that its work was not done."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the function returned a coroutine; only AsyncClient runs `async def`")
+    return result

@@ -3,7 +3,15 @@
 from collections.abc import Awaitable, Callable, Iterable
 
 from ringfort import _stream_requests
-from ringfort._arguments import Data, Duration, as_key, as_milliseconds, as_seconds, invalid
+from ringfort._arguments import (
+    Data,
+    Duration,
+    as_key,
+    as_milliseconds,
+    as_seconds,
+    finished,
+    invalid,
+)
 from ringfort._asyncio.core import AsyncCore
 from ringfort._engine import consumer
 from ringfort._engine.scope import Scope
@@ -107,7 +115,7 @@ class AsyncStream:
             consumer.next_delivery, runtime.engine, claim, options, self._consuming
         ):
             try:
-                await handler(delivery)
+                finished(await handler(delivery))
             except Exception as error:
                 if on_error is None:
                     raise

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
-from ringfort._arguments import Data, Duration, as_key, as_value
+from ringfort._arguments import Data, Duration, as_key, as_value, finished
 from ringfort._asyncio.keys import AsyncKeys
 from ringfort.errors import ConflictError, PreconditionFailedError, RingfortError
 from ringfort.operations import Append, Check, Delete, Get, Operation, Publish, Put
@@ -82,7 +82,7 @@ async def run_once(
     transaction = AsyncTransaction(keys, timeout)
     result: tuple[T] | Exception
     try:
-        result = (await function(transaction),)
+        result = (finished(await function(transaction)),)
     except Exception as error:
         result = error
     try:

@@ -4,7 +4,15 @@
 from collections.abc import Callable, Iterable
 
 from ringfort import _stream_requests
-from ringfort._arguments import Data, Duration, as_key, as_milliseconds, as_seconds, invalid
+from ringfort._arguments import (
+    Data,
+    Duration,
+    as_key,
+    as_milliseconds,
+    as_seconds,
+    finished,
+    invalid,
+)
 from ringfort._engine import consumer
 from ringfort._engine.scope import Scope
 from ringfort.errors import KeyNotFoundError
@@ -108,7 +116,7 @@ class Stream:
             consumer.next_delivery, runtime.engine, claim, options, self._consuming
         ):
             try:
-                handler(delivery)
+                finished(handler(delivery))
             except Exception as error:
                 if on_error is None:
                     raise

@@ -4,7 +4,7 @@
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from ringfort._arguments import Data, Duration, as_key, as_value
+from ringfort._arguments import Data, Duration, as_key, as_value, finished
 from ringfort.errors import ConflictError, PreconditionFailedError, RingfortError
 from ringfort.generated.keys import Keys
 from ringfort.operations import Append, Check, Delete, Get, Operation, Publish, Put
@@ -83,7 +83,7 @@ def run_once(
     transaction = Transaction(keys, timeout)
     result: tuple[T] | Exception
     try:
-        result = (function(transaction),)
+        result = (finished(function(transaction)),)
     except Exception as error:
         result = error
     try:

@@ -367,7 +367,13 @@ impl Client {
         accepts: fn(StatusCode) -> bool,
     ) -> Result<Answer, Error> {
         let bounds = Bounds::new(self.options, self.options.timeout);
-        call::execute(&self.pools, &self.retries, bounds, call, accepts).await
+        let execute = || call::execute(&self.pools, &self.retries, bounds, call, accepts);
+        match &self.tokens {
+            None => execute().await,
+            Some(tokens) => {
+                Box::pin(tokens.execute(&self.shared, (bounds, call.safety), execute)).await
+            }
+        }
     }
 
     /// Executes a call that the leader for `key` serves best.

@@ -140,7 +140,7 @@ impl Error {
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match &self.failure {
-            Failure::Refused(rejection) => matches!(rejection.status, 429 | 500 | 502..=504),
+            Failure::Refused(rejection) => matches!(rejection.status, 408 | 429 | 500 | 502..=504),
             Failure::Invalid(_) | Failure::Malformed(_) => false,
             _ => !self.connect_error().is_some_and(ConnectError::is_tls_mismatch),
         }

@@ -123,11 +123,14 @@ pub(crate) fn is_replayed(answer: &Answer) -> bool {
     answer.header("ringfort-replayed") == Some("true")
 }
 
-/// The outcome of a write. If the response contains none, a client error (4xx) means that nothing was applied.
+/// The outcome of a write. If the response contains none, a client error (4xx) means that nothing was applied. But a proxy may answer 408
+/// after it has passed the request on.
 pub(crate) fn outcome(text: Option<&str>, status: StatusCode) -> Outcome {
     match text {
         Some("not_applied") => Outcome::NotApplied,
-        None if status.is_client_error() => Outcome::NotApplied,
+        None if status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT => {
+            Outcome::NotApplied
+        }
         _ => Outcome::Unknown,
     }
 }
@@ -137,6 +140,9 @@ pub(crate) fn code_of_status(status: StatusCode) -> Code {
     // `key_not_found` is a statement about a key, which only Ringfort can make.
     if status == StatusCode::NOT_FOUND {
         return Code::RouteNotFound;
+    }
+    if status == StatusCode::REQUEST_TIMEOUT {
+        return Code::Timeout;
     }
     let known = Code::ALL.into_iter().find(|code| code.status() == status.as_u16());
     known.unwrap_or(if status.is_client_error() { Code::InvalidArgument } else { Code::Internal })
@@ -279,6 +285,8 @@ mod tests {
         let other = refusal(502, "<html>");
         assert_eq!(other.outcome, Some(Outcome::Unknown));
         assert_eq!(other.to_string(), "internal: HTTP status 502 (Bad Gateway)");
+        let late = refusal(408, "<html>");
+        assert_eq!((late.code, late.outcome), (Code::Timeout, Some(Outcome::Unknown)));
         let absent = refusal(404, "<html>");
         assert_eq!((absent.code, absent.outcome), (Code::RouteNotFound, Some(Outcome::NotApplied)));
         let body = r#"{"code":"precondition_failed","detail":"no","outcome":"not_applied","current_version":3}"#;

@@ -80,7 +80,9 @@ impl Requester<'_> {
             return Ok(self.send_batch(operations, atomic, &Identity::None).await?.0);
         }
         let (mut results, refused) = self.batch_in_session(operations, atomic, identity).await?;
-        if refused.is_empty() {
+        // A repetition that runs out of time would turn a known outcome into an unknown one.
+        let left = self.bounds.deadline.saturating_duration_since(Instant::now());
+        if refused.is_empty() || left < self.bounds.timeout / 5 {
             return Ok(results);
         }
         let rest: Vec<_> = refused.iter().map(|index| operations[*index].clone()).collect();

@@ -26,6 +26,17 @@ pub enum LockError {
 }
 
 impl LockError {
+    /// The code as the SDKs of all languages name it: `lock_held`, `lock_refused`, `lock_lost`, or [that of the call](Error::code_name).
+    #[must_use]
+    pub fn code_name(&self) -> &'static str {
+        match self {
+            Self::Held => "lock_held",
+            Self::Evicts(_) | Self::EvictionUnknown(_) => "lock_refused",
+            Self::Removed | Self::NotRenewed(_) => "lock_lost",
+            Self::Call(error) => error.code_name(),
+        }
+    }
+
     pub(super) fn invalid(detail: &str) -> Self {
         Error::invalid(detail, false).into()
     }

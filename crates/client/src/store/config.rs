@@ -8,7 +8,7 @@ use ringfort_types::{parse_duration, text_file};
 
 use super::Store;
 use super::url::Url;
-use crate::tokens::{Fetch, Tokens};
+use crate::tokens::{Fetch, Fetched, Tokens};
 use crate::{Builder, Client, Credentials, Error, Security, Tls, TraceContext};
 
 const FILE_BYTES_MAX: usize = 64 << 10;
@@ -95,7 +95,13 @@ impl Config {
         };
         let Some(path) = url.get("token_file").map(str::to_owned) else { return Ok(config) };
         only_line("token", &path)?;
-        Ok(config.tokens(move || std::future::ready(only_line("token", &path))))
+        Ok(config.tokens(move || {
+            let path = path.clone();
+            async move {
+                let read = tokio::task::spawn_blocking(move || only_line("token", &path));
+                Fetched::Ok(read.await??)
+            }
+        }))
     }
 }
 
@@ -120,8 +126,9 @@ fn credentials(url: &Url) -> Result<Option<Credentials>, Error> {
     }
 }
 
+/// Errors do not name the path: it may be a secret that was given by mistake.
 fn only_line(what: &str, path: &str) -> Result<String, Error> {
-    let wrong = |why: &str| Error::invalid(format!("the {what} file {path} {why}"), false);
+    let wrong = |why: &str| Error::invalid(format!("the {what} file {why}"), false);
     let mut bytes = Vec::new();
     let read = File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));

@@ -9,6 +9,7 @@ mod transact;
 mod url;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_types::Key;
@@ -115,4 +116,9 @@ fn bytes_of(bytes: impl AsRef<[u8]>) -> Bytes {
 
 fn key_of(key: impl AsRef<[u8]>, is_write: bool) -> Result<Key, Error> {
     Key::new(bytes_of(key)).map_err(|error| Error::invalid(error.to_string(), is_write))
+}
+
+/// A time to live, rounded up to the milliseconds in which it is sent.
+fn whole_ms(ttl: Duration) -> Duration {
+    Duration::from_millis(u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
 }

@@ -8,7 +8,7 @@ use ringfort_types::request::Consistency;
 use ringfort_types::{Key, Refusal, Version};
 
 use self::kind::{Batch, Get, Txn, Write};
-use super::{Entry, Pending, Store, bytes_of, key_of};
+use super::{Entry, Pending, Store, bytes_of, key_of, whole_ms};
 use crate::batches::effect_of;
 use crate::keys::identity;
 use crate::{Client, Effect, Error, Increment, Lock, Op};
@@ -16,12 +16,15 @@ use crate::{Client, Effect, Error, Increment, Lock, Op};
 /// What a [`Request`] is, and so what it returns.
 pub mod kind {
     /// A get. It returns `None` for an absent key.
+    #[non_exhaustive]
     pub struct Get;
     /// One write, which returns a `T`.
     pub struct Write<T>(std::marker::PhantomData<T>);
     /// A batch. It returns a result for each operation.
+    #[non_exhaustive]
     pub struct Batch;
     /// A transaction. It returns an effect for each operation.
+    #[non_exhaustive]
     pub struct Txn;
 }
 
@@ -76,7 +79,7 @@ operations! {
     /// Adds to a number, and returns the sum. An absent key counts as 0.
     increment(key, by: i64) -> Write<i64> = Op::increment(key, Increment::by(by));
     /// Sets the time to live of a key, or removes it. Returns the new version.
-    expire(key, ttl: impl Into<Option<Duration>>) -> Write<Version> = Op::expire(key, ttl.into());
+    expire(key, ttl: impl Into<Option<Duration>>) -> Write<Version> = Op::expire(key, ttl.into().map(whole_ms));
     /// Sends a message to a channel, and returns its version.
     publish(channel, value: impl AsRef<[u8]>) -> Write<Version> = Op::publish(channel, bytes_of(value));
     /// Adds a message to a stream, and returns its id.
@@ -102,7 +105,7 @@ impl<'a, K> Request<'a, K> {
             Operation::Put { ttl, .. }
             | Operation::Increment { ttl, .. }
             | Operation::Append { ttl, .. } => {
-                *ttl = Some(time);
+                *ttl = Some(whole_ms(time));
                 Some(())
             }
             _ => None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{Code, Outcome, Version};
 
-use super::{Store, bytes_of, key_of};
+use super::{Store, bytes_of, key_of, whole_ms};
 use crate::transaction::Conflicts;
 use crate::{Error, Lock, Transaction};
 
@@ -71,7 +71,7 @@ impl StoreTransaction<'_> {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<(), Error> {
-        key_of(key, true).map(|key| self.0.put(&key, bytes_of(value), Some(ttl)))
+        key_of(key, true).map(|key| self.0.put(&key, bytes_of(value), Some(whole_ms(ttl))))
     }
 
     /// Removes a key at the commit.
@@ -91,7 +91,8 @@ impl StoreTransaction<'_> {
         value: impl AsRef<[u8]>,
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
-        key_of(stream, true).map(|stream| self.0.append(&stream, bytes_of(value), ttl))
+        key_of(stream, true)
+            .map(|stream| self.0.append(&stream, bytes_of(value), ttl.map(whole_ms)))
     }
 
     /// As [`Transaction::require_lock`].

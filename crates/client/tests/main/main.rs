@@ -17,4 +17,5 @@ mod routes;
 mod scan;
 mod sessions;
 mod tls;
+mod tokens;
 mod watch;

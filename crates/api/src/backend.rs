@@ -13,7 +13,7 @@ use ringfort_request::{
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::backups::{BackupsView, Schedule};
-use crate::diagnostics::LocksView;
+use crate::diagnostics::{Inquiry, InquiryAnswers, LocksView};
 use crate::report::ClusterReport;
 use crate::resources::Resources;
 use crate::upstream::{LocalFuture, Upstream};
@@ -259,6 +259,15 @@ impl<B: Keys + ?Sized> Stream for Pages<'_, B> {
 pub trait Administration: Serving {
     /// The cluster as this node knows it.
     fn cluster(&self, context: &Context) -> impl Future<Output = Result<ClusterReport, Refusal>>;
+
+    /// Asks all members at once, this node included, and waits at most a second. A router relays such requests instead.
+    fn inquire(
+        &self,
+        _context: &Context,
+        _inquiry: Inquiry,
+    ) -> impl Future<Output = Result<InquiryAnswers, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
 
     /// Changes the cluster: drains or removes a node, or changes settings. The answer comes when the nodes show the change; its progress
     /// is in [`Administration::cluster`]. A dry run changes nothing and answers the same.

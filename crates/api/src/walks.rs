@@ -36,6 +36,7 @@ pub(crate) fn counting(prefix: Bytes, start: Bytes, end: Bytes, consistency: Con
         keys_only: true,
         consistency,
         reverse: false,
+        of_streams: false,
     }
 }
 

@@ -309,6 +309,17 @@ fn a_refused_preflight_names_the_origin_and_the_setting() {
 }
 
 #[test]
+fn a_script_gets_no_challenge_that_makes_the_browser_ask_for_a_password() {
+    run(async {
+        let house = secured(HttpOptions::default()).await;
+        for (headers, asks) in [("", true), ("X-Requested-With: fetch\r\n", false)] {
+            let answer = house.ask("GET", "/v1/auth/whoami", headers, b"").await;
+            assert_eq!(answer.header("www-authenticate").unwrap().contains("Basic"), asks);
+        }
+    });
+}
+
+#[test]
 fn the_root_path_points_to_the_api_without_credentials() {
     run(async {
         let house = secured(HttpOptions::default()).await;

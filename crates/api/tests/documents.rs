@@ -205,7 +205,7 @@ fn the_document_has_every_code_and_every_reference_leads_somewhere() {
 /// What a backend may refuse, by what it is asked.
 fn refusals(path: &str, method: &str) -> Vec<Code> {
     let mut codes = match path {
-        "/" | "/livez" | "/readyz" | "/metrics" | "/openapi.json" | "/version" => {
+        "/" | "/ui/" | "/livez" | "/readyz" | "/metrics" | "/openapi.json" | "/version" => {
             return Vec::new();
         }
         "/v1/backup" => {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_api::diagnostics::{Inquiry, InquiryAnswers};
 use ringfort_api::{
     Administration, ClusterReport, ClusterSettingsView, Keys, LocalFuture, MetricsFormat, NodeView,
     Observation, ReplicaView, Serving, ShardView, TablesView, Watching,
@@ -390,6 +391,11 @@ impl Administration for Fake {
         self.begin(context)
             .await
             .map(|()| ringfort_api::BackupsView { schedule, ..Default::default() })
+    }
+
+    async fn inquire(&self, context: &Context, _: Inquiry) -> Result<InquiryAnswers, Refusal> {
+        self.begin(context).await?;
+        Ok(vec![("b".into(), Ok("not JSON".into()))])
     }
 
     async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {

@@ -10,6 +10,7 @@ mod batch;
 mod changes;
 mod client;
 mod cluster;
+mod dashboard;
 mod documents;
 mod fake;
 mod frames;

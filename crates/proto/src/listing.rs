@@ -18,6 +18,7 @@ pub(crate) fn list_to_wire(list: List, shards: &[ShardId]) -> peer::List {
         bytes_max: list.bytes_max as u64,
         keys_only: list.keys_only,
         reverse: list.reverse,
+        of_streams: list.of_streams,
         stale: list.consistency == Consistency::Stale,
         shards: shards_to_wire(shards),
     }
@@ -38,6 +39,7 @@ pub(crate) fn list_of_wire(wire: peer::List) -> Result<List, DecodeError> {
         bytes_max: usize::try_from(wire.bytes_max).unwrap_or(usize::MAX),
         keys_only: wire.keys_only,
         reverse: wire.reverse,
+        of_streams: wire.of_streams,
         consistency: consistency(wire.stale),
     })
 }

@@ -29,7 +29,7 @@ pub fn fetch_key(engine: &mut dyn StorageEngine, group: GroupId, key: &Key) -> b
 
 /// Fetches the first keys of a listing. Returns whether they are in memory.
 pub fn fetch_list(engine: &mut dyn StorageEngine, group: GroupId, query: &ListQuery) -> bool {
-    let (start, end) = crate::read::bounds(query);
+    let (start, end, _) = crate::read::stored_range(query);
     let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
     engine.fetch_range(group, range, query.rows_max())
 }

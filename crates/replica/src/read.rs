@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
-use ringfort_request::{Found, Item};
+use ringfort_request::{Found, Item, Operation};
 use ringfort_types::{GroupId, Key, NamespaceId, ShardTime, Version};
 
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
@@ -192,16 +192,19 @@ pub(crate) fn list(
     query: &ListQuery,
     times: Times<'_>,
 ) -> Result<ListPage, MachineError> {
-    let (start, end) = bounds(query);
+    let (start, end, name_at) = stored_range(query);
     let mut listed = ListPage::default();
     let mut key_bytes = 0;
     let mut malformed = false;
-    let key_of = |data_key: &[u8]| Key::new(Bytes::copy_from_slice(&data_key[DATA_PREFIX_BYTES..]));
+    let key_of = |data_key: &[u8]| Key::new(Bytes::copy_from_slice(&data_key[name_at..]));
     let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
     let scanned = engine.scan_heads(group, range, query.rows_max(), &mut |data_key, stored| {
         listed.records += 1;
         let is_last = listed.records >= query.records_max;
-        let head = Head::of_stored(stored).map(|(head, _)| head);
+        let head = match query.namespace {
+            Operation::STREAMS => Some(Head::default()),
+            _ => Head::of_stored(stored).map(|(head, _)| head),
+        };
         let is_gone = head.is_some_and(|head| times.is_expired(data_key, head.due));
         if is_gone && !is_last {
             return ScanControl::Continue;
@@ -241,13 +244,26 @@ pub fn first_keys<'a>(
     mut groups: impl Iterator<Item = GroupId>,
     query: &ListQuery,
 ) -> Option<Vec<(&'a [u8], usize)>> {
-    let (start, end) = bounds(query);
+    let (start, end, name_at) = stored_range(query);
     let range = Range { start: &start, end: Some(&end), reverse: query.reverse };
     let mut firsts = engine.first_keys(&mut groups, range)?;
     for (key, _) in &mut firsts {
-        *key = key.get(DATA_PREFIX_BYTES..)?;
+        *key = key.get(name_at..)?;
     }
     Some(firsts)
+}
+
+/// Start and end of the records that match a query, and where the name begins in their keys. Streams have no record under their data key.
+pub(crate) fn stored_range(query: &ListQuery) -> (Bytes, Bytes, usize) {
+    let (start, end) = bounds(query);
+    if query.namespace != Operation::STREAMS {
+        return (start, end, DATA_PREFIX_BYTES);
+    }
+    // A bound without a name is the end of the namespace.
+    let last = || Bytes::from_static(&[layout::STREAM + 1]);
+    let stored =
+        |bound: Bytes| bound.get(DATA_PREFIX_BYTES..).map_or_else(last, layout::stream_key);
+    (stored(start), stored(end), 1)
 }
 
 /// Start, inclusive, and end, exclusive, of the data keys that match a query.

@@ -25,6 +25,7 @@ impl From<List> for released::List {
             bytes_max,
             keys_only,
             reverse: _,
+            of_streams: _,
             consistency,
         } = list;
         Self { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
@@ -35,7 +36,18 @@ impl From<released::List> for List {
     fn from(list: released::List) -> Self {
         let released::List { prefix, start, end, after, limit, bytes_max, keys_only, consistency } =
             list;
-        Self { prefix, start, end, after, limit, bytes_max, keys_only, reverse: false, consistency }
+        Self {
+            prefix,
+            start,
+            end,
+            after,
+            limit,
+            bytes_max,
+            keys_only,
+            reverse: false,
+            of_streams: false,
+            consistency,
+        }
     }
 }
 

@@ -66,6 +66,8 @@ pub struct List {
     pub keys_only: bool,
     /// The keys come in descending order. A stream does not take this.
     pub reverse: bool,
+    /// The names of streams are listed in place of keys. Only with `keys_only`.
+    pub of_streams: bool,
     /// The consistency.
     pub consistency: Consistency,
 }

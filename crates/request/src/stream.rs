@@ -123,6 +123,7 @@ mod tests {
             keys_only: false,
             consistency: Consistency::Linearizable,
             reverse: false,
+            of_streams: false,
         };
         let mut scan = Scan { list, keys_max: 3 };
         let (mut first, mut second) = (page(&["a", "b"]), page(&["c", "d"]));

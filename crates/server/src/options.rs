@@ -259,11 +259,13 @@ pub struct ProcessOptions {
     pub workers: usize,
     /// Longest time that a stop waits for requests in flight.
     pub stop_timeout: Duration,
+    /// Whether the dashboard is served.
+    pub dashboard: bool,
 }
 
 impl Default for ProcessOptions {
     fn default() -> Self {
-        Self { workers: 0, stop_timeout: Duration::from_secs(10) }
+        Self { workers: 0, stop_timeout: Duration::from_secs(10), dashboard: true }
     }
 }
 

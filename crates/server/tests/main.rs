@@ -34,6 +34,7 @@ mod lifecycle;
 mod listing;
 mod memory;
 mod metrics;
+mod overview;
 mod recovery;
 mod router;
 mod routers;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RequestRecord, TrafficView};
 use crate::resources::Resources;
+use crate::text::escape;
 
 /// Longer keys are cut.
 const KEY_BYTES_MAX: usize = 256;
@@ -117,6 +118,18 @@ pub struct LockView {
     pub key_count: u64,
     /// The first ten.
     pub keys: Vec<KeyName>,
+}
+
+impl LockView {
+    /// The keys that the user may read, and the number of the others.
+    #[must_use]
+    pub fn named_keys(&self) -> String {
+        let names = self.keys.iter().filter_map(|key| Some(escape(&key.bytes()?, false)));
+        let mut names: Vec<_> = names.collect();
+        let rest = self.key_count.saturating_sub(names.len() as u64);
+        names.extend((rest > 0).then(|| format!("({rest} not shown)")));
+        names.join(" ")
+    }
 }
 
 /// The first 256 bytes of a key, as JSON has bytes. Neither member: there is no key, or it may not be shown.

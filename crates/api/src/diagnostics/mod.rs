@@ -12,10 +12,12 @@
 //! - No record contains a value.
 
 mod document;
+mod inquiry;
 mod queue;
 mod recent;
 mod record;
 mod recorder;
+mod samples;
 mod sampling;
 mod timeline;
 mod traffic;
@@ -26,10 +28,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use ringfort_types::Monotonic;
 
 pub use document::{DiagnosticsReport, KeyName, LockView, LocksView, RequestsView};
+pub(crate) use inquiry::INQUIRED_REQUESTS;
+pub use inquiry::{Inquiry, InquiryAnswers};
 pub use queue::{TraceQueue, TraceStatus, TracedRequest};
 pub use record::{Blame, RequestRecord, StageRecord};
 pub(crate) use recorder::Recorder;
 use recorder::WorkerMemory;
+use samples::Samples;
+pub(crate) use samples::SamplesView;
+pub use samples::{SAMPLE_STEP, Sample};
 pub use sampling::{Sampling, SpanIds};
 pub(crate) use timeline::Timeline;
 pub use traffic::{KeyTraffic, TrafficView};
@@ -50,6 +57,7 @@ pub struct Diagnostics {
     pub settings: Arc<BTreeMap<String, serde_json::Value>>,
     /// Returns the latest lines of the log.
     pub log: Option<fn() -> Vec<String>>,
+    samples: Arc<Mutex<Samples>>,
     workers: Arc<Mutex<Vec<Weak<Mutex<WorkerMemory>>>>>,
 }
 
@@ -75,6 +83,11 @@ impl Diagnostics {
         let mut view = TrafficView::default();
         self.each_worker(|memory| view.add(memory.traffic.view(now)));
         view
+    }
+
+    /// Remembers the figures of the step that ends now.
+    pub fn add_sample(&self, now: Monotonic, sample: Sample) {
+        locked(&self.samples).add(now, sample);
     }
 
     /// How the export of traces goes. `None`: it is off.

@@ -42,6 +42,7 @@ pub(super) fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
         keys_only: request.keys_only,
         consistency: fields::consistency(request.consistency)?,
         reverse: false,
+        of_streams: false,
     })
 }
 

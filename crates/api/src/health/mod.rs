@@ -117,12 +117,16 @@ impl Health {
         );
         Self { state, reasons, there }
     }
+
+    /// The reasons, or what is there.
+    pub(crate) fn summary(&self) -> String {
+        if self.reasons.is_empty() { self.there.clone() } else { self.reasons.join("; ") }
+    }
 }
 
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = if self.reasons.is_empty() { &self.there } else { &self.reasons.join("; ") };
-        write!(f, "{}: {why}", self.state.as_str())
+        write!(f, "{}: {}", self.state.as_str(), self.summary())
     }
 }
 

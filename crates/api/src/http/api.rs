@@ -25,7 +25,7 @@ use crate::http::request::host;
 use crate::http::request::request_id::RequestIds;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::{Body, Outgoing};
-use crate::http::response::reply::{Content, Framing, Reply};
+use crate::http::response::reply::{Content, Framing, ONLY_BEARER, Reply};
 use crate::http::routes::route::{self, Route};
 use crate::http::routes::{kv, watch};
 use crate::notes::Notes;
@@ -113,8 +113,14 @@ impl<B: Backend> HttpApi<B> {
         call.progress.complete(&mut refusal);
         notes.note_refusal(&refusal);
         self.log_refusal(call.parts, &call.access, call.request_id, &refusal);
-        watch::refusal_as_event(call.parts, &refusal)
-            .unwrap_or_else(|| Reply::refusal(&refusal, b""))
+        let mut reply = watch::refusal_as_event(call.parts, &refusal)
+            .unwrap_or_else(|| Reply::refusal(&refusal, b""));
+        if refusal.code == Code::Unauthenticated
+            && call.parts.headers.contains_key("x-requested-with")
+        {
+            reply.fixed = &ONLY_BEARER;
+        }
+        reply
     }
 
     /// Writes a refusal to the log, and to the audit log if it belongs there.

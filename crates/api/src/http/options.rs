@@ -46,6 +46,8 @@ pub struct HttpOptions {
     pub hosts: Hosts,
     /// The origins whose web pages may send requests, as browsers write them. Default none.
     pub allowed_origins: Vec<String>,
+    /// Whether `/ui/` is served. Default true.
+    pub has_dashboard: bool,
     /// What `/version` says.
     pub build: BuildInfo,
     /// Where requests are remembered and traced.
@@ -85,6 +87,7 @@ impl Default for HttpOptions {
             surface: Surface::Client,
             hosts: Hosts::Any,
             allowed_origins: Vec::new(),
+            has_dashboard: true,
             build: BuildInfo::default(),
             diagnostics: Diagnostics::default(),
             starting: false,

@@ -111,6 +111,7 @@ mod tests {
             keys_only: false,
             consistency: Consistency::Linearizable,
             reverse: false,
+            of_streams: false,
         }
     }
 

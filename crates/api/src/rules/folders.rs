@@ -166,6 +166,7 @@ mod tests {
             keys_only: true,
             consistency: Consistency::Linearizable,
             reverse: false,
+            of_streams: false,
         }
     }
 

@@ -50,6 +50,25 @@ impl Latencies {
         self.micros.count == 0
     }
 
+    /// How many were counted.
+    pub(super) fn count(&self) -> u64 {
+        self.micros.count
+    }
+
+    /// The 99th percentile, in microseconds, of those that were counted after an earlier state. Within its bucket it is interpolated.
+    pub(super) fn p99_since(&self, earlier: &Self) -> Option<u64> {
+        let mut rank = Some(self.count() - earlier.count()).filter(|count| *count > 0)? * 99;
+        let mut bounds = (0, 32);
+        for (now, before) in self.micros.buckets.iter().zip(earlier.micros.buckets) {
+            let within = (now - before) * 100;
+            if rank <= within {
+                return Some(bounds.0 + (bounds.1 - bounds.0) * rank / within);
+            }
+            (rank, bounds) = (rank - within, (bounds.1, bounds.1 * 2));
+        }
+        Some(bounds.0)
+    }
+
     /// Writes the histogram, in seconds.
     pub fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
         let seconds = |micros| Duration::from_micros(micros).as_secs_f64();
@@ -116,6 +135,21 @@ mod tests {
         latencies.observe(Duration::from_secs(60));
         let Buckets { buckets, count } = latencies.micros;
         assert_eq!((buckets.iter().sum::<u64>(), count), (0, 1));
+    }
+
+    #[test]
+    fn a_percentile_covers_only_what_is_new() {
+        let mut latencies = Latencies::default();
+        let mut p99_of = |counts: &[(u64, usize)]| {
+            let earlier = latencies;
+            let all = counts.iter().flat_map(|(micros, count)| std::iter::repeat_n(micros, *count));
+            all.for_each(|micros| latencies.observe(Duration::from_micros(*micros)));
+            latencies.p99_since(&earlier)
+        };
+        assert_eq!(p99_of(&[(60_000_000, 1)]), Some(1 << 24));
+        assert_eq!(p99_of(&[(10, 98), (1_000, 2)]), Some(768));
+        assert_eq!(p99_of(&[(10, 99), (1_000, 1)]), Some(32));
+        assert_eq!(p99_of(&[]), None);
     }
 
     #[test]

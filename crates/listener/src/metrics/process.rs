@@ -43,11 +43,18 @@ impl ProcessMetrics {
             cpu_seconds: seconds(field(14) + field(15)),
             start_time: boot_time().map(|boot_time| boot_time + seconds(field(22))),
             threads: field(20),
-            resident_bytes: field(24) * rustix::param::page_size() as u64,
+            resident_bytes: resident_bytes().unwrap_or(0),
             open_files: std::fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
             context_switches: context_switches(),
         }
     }
+}
+
+/// The memory of this process that is in RAM.
+#[must_use]
+pub fn resident_bytes() -> Option<u64> {
+    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    Some(statm.split(' ').nth(1)?.parse::<u64>().ok()? * rustix::param::page_size() as u64)
 }
 
 /// A number of the kernel's ticks.

@@ -1,9 +1,12 @@
 //! Requests that were answered, by operation, status and how they ended.
 
+use std::time::Duration;
+
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Unit;
+use ringfort_api::diagnostics::Sample;
 use ringfort_api::{Observation, OperationKind};
 use ringfort_types::Outcome;
 
@@ -33,7 +36,48 @@ pub struct RequestMetrics {
     pipe_requests: u64,
 }
 
+/// The requests for data since the start. Those that may wait for a message are left out.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestTotals {
+    latencies: Latencies,
+    failed: u64,
+}
+
+impl RequestTotals {
+    /// Adds those of another worker.
+    pub fn add(&mut self, other: &Self) {
+        self.latencies.add(&other.latencies);
+        self.failed += other.failed;
+    }
+
+    /// The rates and the latency since an earlier state, which was so long ago.
+    #[must_use]
+    pub fn sample_since(&self, earlier: &Self, time: Duration) -> Sample {
+        let rate = |count: u64| Some((count as f32 * 10.0 / time.as_secs_f32()).round() / 10.0);
+        Sample {
+            requests: rate(self.latencies.count() - earlier.latencies.count()),
+            errors: rate(self.failed - earlier.failed),
+            p99_us: self.latencies.p99_since(&earlier.latencies),
+            ..Sample::default()
+        }
+    }
+}
+
 impl RequestMetrics {
+    /// The sums over operations and endings.
+    #[must_use]
+    pub fn totals(&self) -> RequestTotals {
+        let mut totals = RequestTotals::default();
+        let kinds = OperationKind::ALL.into_iter();
+        for kind in kinds.filter(|kind| !matches!(kind, OperationKind::Wait | OperationKind::Other))
+        {
+            let endings @ [_, _, failed, unknown] = &self.latencies[kind as usize];
+            endings.iter().for_each(|latencies| totals.latencies.add(latencies));
+            totals.failed += failed.count() + unknown.count();
+        }
+        totals
+    }
+
     /// Counts an answered request.
     pub fn observe(&mut self, observation: Observation) {
         let kind = observation.kind as usize;

@@ -54,7 +54,7 @@ impl KeyRequest {
                 | Self::Follow(_)
                 | Self::Cut
                 | Self::DeleteRange(_)
-                | Self::List(List { reverse: true, .. }),
+                | Self::List(List { reverse: true, .. } | List { of_streams: true, .. }),
                 _,
             ) => FeatureLevel::OPERATIONS,
             (_, Some(Identity::Session { .. })) => FeatureLevel::SESSIONS,

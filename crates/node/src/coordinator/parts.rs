@@ -266,6 +266,7 @@ mod tests {
             keys_only: false,
             consistency: Consistency::Linearizable,
             reverse: false,
+            of_streams: false,
         }
     }
 

@@ -101,6 +101,7 @@ impl<W> RangeDeletes<W> {
             bytes_max: STEP_BYTES_MAX.min(BYTES_MAX / waiting.len()),
             keys_only: true,
             reverse: false,
+            of_streams: false,
             consistency: Consistency::Linearizable,
         };
         let mut open = Open {

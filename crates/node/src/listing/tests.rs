@@ -29,6 +29,7 @@ fn list(limit: usize, bytes_max: usize, after: Option<Key>) -> List {
         keys_only: false,
         consistency: Consistency::Linearizable,
         reverse: false,
+        of_streams: false,
     }
 }
 

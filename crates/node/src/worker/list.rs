@@ -11,7 +11,7 @@ use ringfort_replica::{
     first_keys,
 };
 use ringfort_request::{
-    Code, Consistency, Context, Found, Item, List, Page, Principal, Refusal, Request,
+    Code, Consistency, Context, Found, Item, List, Operation, Page, Principal, Refusal, Request,
     RequestResult, Response, Trace,
 };
 use ringfort_types::{
@@ -475,7 +475,7 @@ fn range_of(listing: &Listing) -> ListQuery {
 
 fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {
     ListQuery {
-        namespace: NamespaceId::default(),
+        namespace: if list.of_streams { Operation::STREAMS } else { NamespaceId::default() },
         prefix: list.prefix.clone(),
         start: list.start.clone(),
         end: list.end.clone(),

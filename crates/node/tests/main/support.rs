@@ -407,6 +407,7 @@ pub(crate) fn list() -> List {
         keys_only: false,
         consistency: Consistency::Linearizable,
         reverse: false,
+        of_streams: false,
     }
 }
 

@@ -520,6 +520,15 @@ pub struct NewMember {
     #[prost(message, repeated, tag = "70")]
     pub records: ::prost::alloc::vec::Vec<Record>,
 }
+/// A message on the formation channel: a member asks what the receiver says about itself. Earlier versions close the connection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InquiryMessage {
+    #[prost(enumeration = "Inquiry", tag = "80")]
+    pub question: i32,
+    /// JSON.
+    #[prost(bytes = "bytes", tag = "81")]
+    pub answer: ::prost::bytes::Bytes,
+}
 /// Asks whether the sender has missed a recovery.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoveryQuestion {
@@ -913,6 +922,41 @@ impl TaskState {
             "TASK_STATE_WAITING" => Some(Self::Waiting),
             "TASK_STATE_PAUSED" => Some(Self::Paused),
             "TASK_STATE_DONE" => Some(Self::Done),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Inquiry {
+    Unspecified = 0,
+    /// The document of `/v1/diagnostics`, with only the oldest lock, and no request.
+    Figures = 1,
+    /// The same with requests.
+    Requests = 2,
+    /// The receiver's part of `/v1/cluster/samples`.
+    Samples = 3,
+}
+impl Inquiry {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "INQUIRY_UNSPECIFIED",
+            Self::Figures => "INQUIRY_FIGURES",
+            Self::Requests => "INQUIRY_REQUESTS",
+            Self::Samples => "INQUIRY_SAMPLES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "INQUIRY_UNSPECIFIED" => Some(Self::Unspecified),
+            "INQUIRY_FIGURES" => Some(Self::Figures),
+            "INQUIRY_REQUESTS" => Some(Self::Requests),
+            "INQUIRY_SAMPLES" => Some(Self::Samples),
             _ => None,
         }
     }

@@ -704,6 +704,9 @@ pub struct List {
     /// Needs feature level 5.
     #[prost(bool, tag = "10")]
     pub reverse: bool,
+    /// Lists the names of streams, without values. Needs feature level 5.
+    #[prost(bool, tag = "11")]
+    pub of_streams: bool,
 }
 /// The response to a forwarded request.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -107,6 +107,7 @@ fn requests() -> Vec<Request> {
         keys_only: true,
         consistency: Consistency::Stale,
         reverse: false,
+        of_streams: false,
     };
     vec![
         Request::Get(Get { key: key("get"), consistency: Consistency::Stale }),
@@ -375,6 +376,7 @@ fn stream_messages() -> Vec<StreamMessage> {
         keys_only: true,
         consistency: Consistency::Stale,
         reverse: false,
+        of_streams: false,
     };
     let open = OpenStream {
         principal: Principal(Some("ada".into())),
@@ -507,6 +509,18 @@ fn the_encoding_of_introductions_never_changes() {
     // To an earlier version it is a message without content.
     assert_eq!(FormationMessage::decode(&*bytes).unwrap(), FormationMessage::default());
     assert_eq!(RecoveryMessage::decode(&*bytes).unwrap(), RecoveryMessage::default());
+}
+
+#[test]
+fn inquiries_and_listings_of_streams_keep_their_fields() {
+    use ringfort_proto::cluster::{Inquiry, InquiryMessage};
+    let bytes =
+        InquiryMessage { question: Inquiry::Samples.into(), answer: "{}".into() }.encode_to_vec();
+    assert_eq!(hex(&bytes), "8005038a05027b7d\n");
+    // To an earlier version it is a message without content.
+    assert_eq!(FormationMessage::decode(&*bytes).unwrap(), FormationMessage::default());
+    let list = ringfort_proto::peer::List { of_streams: true, ..Default::default() };
+    assert_eq!(list.encode_to_vec(), [0x58, 1]);
 }
 
 /// A newer version can have more fields.

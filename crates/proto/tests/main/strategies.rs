@@ -186,12 +186,23 @@ fn shards() -> BoxedStrategy<Vec<ShardId>> {
 
 fn list() -> BoxedStrategy<List> {
     let ends = (bytes(0..8), bytes(0..8), option::of(bytes(0..8)), option::of(key()));
-    let bounds = (1_usize..=10_000, any::<usize>(), any::<[bool; 2]>(), consistency());
+    let bounds = (1_usize..=10_000, any::<usize>(), any::<[bool; 3]>(), consistency());
     (ends, bounds)
         .prop_map(|(ends, bounds)| {
             let (prefix, start, end, after) = ends;
-            let (limit, bytes_max, [keys_only, reverse], consistency) = bounds;
-            List { prefix, start, end, after, limit, bytes_max, keys_only, reverse, consistency }
+            let (limit, bytes_max, [keys_only, reverse, of_streams], consistency) = bounds;
+            List {
+                prefix,
+                start,
+                end,
+                after,
+                limit,
+                bytes_max,
+                keys_only,
+                reverse,
+                of_streams,
+                consistency,
+            }
         })
         .boxed()
 }

@@ -267,6 +267,9 @@ async fn supervise_nodes(
         }
     }
     start_router.await;
+    if let Some(link) = dashboard(nodes).await {
+        say(&format!("dashboard: {link}"));
+    }
     crate::output::print_answer(&"ready");
     let mut left: Vec<&str> = nodes.iter().map(|node| node.id.as_str()).collect();
     while let Some(ended) = running.join_next().await {
@@ -278,6 +281,13 @@ async fn supervise_nodes(
     }
     say("all nodes have ended");
     Ok(Exit::NotDone)
+}
+
+/// The link to the dashboard, if the first node serves one.
+async fn dashboard(nodes: &[NodeOptions]) -> Option<String> {
+    let endpoint = Endpoint::new("127.0.0.1", nodes.first()?.client_port);
+    let index: serde_json::Value = Client::of(endpoint.clone()).ok()?.document("/").await.ok()?;
+    Some(format!("{endpoint}{}", index["dashboard"].as_str()?))
 }
 
 /// A node that refuses its configuration has said what is wrong with it.

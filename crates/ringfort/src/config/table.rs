@@ -196,6 +196,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(format_duration(s.server.stop_timeout)),
     },
     Setting {
+        key: "server.dashboard",
+        set: set!(server.dashboard, |value| value.boolean()?),
+        show: |s| json!(s.server.dashboard),
+    },
+    Setting {
         key: "limits.max_value_bytes",
         set: set!(limits.max_value_bytes, |value| value.size(1..=REQUEST_MAX)?),
         show: |s| json!(format_size(s.limits.max_value_bytes as u64)),

@@ -6,6 +6,7 @@ pub(crate) mod cluster_changes;
 pub(crate) mod dns;
 pub(crate) mod formation;
 pub(crate) mod formation_status;
+pub(crate) mod inquiries;
 pub(crate) mod introductions;
 pub(crate) mod recovery;
 pub(crate) mod refusals;

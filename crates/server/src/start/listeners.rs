@@ -21,6 +21,7 @@ impl ServerOptions {
             build: crate::build_info(),
             diagnostics: self.diagnostics.clone(),
             allowed_origins: self.auth.allowed_origins.clone(),
+            has_dashboard: self.server.dashboard,
             idle_timeout: self.limits.idle_timeout,
             ..HttpOptions::default()
         };

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_api::diagnostics::LocksView;
+use ringfort_api::diagnostics::{Inquiry, InquiryAnswers, LocksView};
 use ringfort_api::{
     Administration, BackupsView, ClusterReport, ClusterUpdate, Keys, MetricsFormat, Observation,
     Resources, Room, Schedule, Serving, Stream, Watching,
@@ -23,7 +23,9 @@ use ringfort_request::{
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::backups;
-use crate::cluster::{account_changes, catalog_waits, cluster_changes, recovery, upgrade, view};
+use crate::cluster::{
+    account_changes, catalog_waits, cluster_changes, inquiries, recovery, upgrade, view,
+};
 use crate::worker::host::Host;
 use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
@@ -32,12 +34,21 @@ use crate::worker::{locks, readiness, scrape};
 
 /// The backend of the client connections of one worker's thread.
 pub(crate) struct NodeBackend {
-    pub(crate) host: Rc<Host>,
+    host: Rc<Host>,
     /// Of the call that has just returned.
-    pub(crate) stages: Cell<Stages>,
+    stages: Cell<Stages>,
 }
 
 impl NodeBackend {
+    pub(crate) fn new(host: Rc<Host>) -> Self {
+        Self { host, stages: Cell::default() }
+    }
+
+    /// What this node says about itself.
+    pub(crate) async fn answer(&self, inquiry: Inquiry) -> Bytes {
+        self.host.shared.info.diagnostics.answer(self, &crate::build_info(), inquiry).await
+    }
+
     /// Has a worker execute a request, on this thread or another.
     async fn execute(
         &self,
@@ -170,6 +181,17 @@ impl Administration for NodeBackend {
         let read = |host: &Host| (recovery::view::recoveries(host), upgrade::view(host));
         let (recoveries, upgrade) = self.host.on_host(0, read).await?;
         Ok(ClusterReport { recoveries, upgrade, ..report })
+    }
+
+    async fn inquire(
+        &self,
+        context: &Context,
+        inquiry: Inquiry,
+    ) -> Result<InquiryAnswers, Refusal> {
+        let mut answers = inquiries::ask_others(&self.host, context, inquiry).await?;
+        answers.push((self.own_name(), Ok(self.answer(inquiry).await)));
+        answers.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Ok(answers)
     }
 
     async fn change_cluster(

@@ -12,6 +12,7 @@ pub(crate) mod peer_connections;
 pub(crate) mod peer_events;
 pub(crate) mod readiness;
 pub(crate) mod repairs;
+mod samples;
 pub(crate) mod scrape;
 pub(crate) mod stream_queues;
 pub(crate) mod streams;

@@ -13,10 +13,11 @@ use ringfort_proto::peer::Refused;
 use ringfort_types::NodeNumber;
 
 use crate::cluster::formation::FormationHost;
-use crate::cluster::removed;
+use crate::cluster::{inquiries, introductions, removed};
 use crate::directory::lineage_files::unix_ms;
 use crate::fatal;
 use crate::peers::{Channel, Hello, Loss, PeerHost, Received};
+use crate::worker::backend::NodeBackend;
 use crate::worker::host::{Host, WorkerInput};
 
 /// The worker as its links see it.
@@ -148,11 +149,16 @@ impl PeerHost for PeerEvents {
         from: &Hello,
         question: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>>>> {
-        let host = self.host.upgrade();
-        if host.is_some_and(|host| {
-            crate::cluster::introductions::receive(&host, from, question.clone())
-        }) {
-            return Box::pin(std::future::ready(None));
+        if let Some(host) = self.host.upgrade() {
+            if introductions::receive(&host, from, question.clone()) {
+                return Box::pin(std::future::ready(None));
+            }
+            if let Some(inquiry) = inquiries::question(&host, from, question.clone()) {
+                let backend = NodeBackend::new(host);
+                return Box::pin(
+                    async move { Some(inquiries::answer(backend.answer(inquiry).await)) },
+                );
+            }
         }
         let monitor = self.formation.as_ref().and_then(|formation| formation.recovery_monitor());
         if let Some(answer) = monitor.and_then(|monitor| monitor.answer(from, question.clone())) {

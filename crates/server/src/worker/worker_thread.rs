@@ -1,6 +1,5 @@
 //! A worker's thread: a single-threaded runtime for the turns of its driver, client connections and links to other nodes.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -32,10 +31,10 @@ use crate::storage::disk::FileDisk;
 use crate::storage::engine_jobs::EngineJobs;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::{Host, Shared};
-use crate::worker::majority;
 use crate::worker::peer_connections::PeerConnections;
 use crate::worker::peer_events::PeerEvents;
 use crate::worker::turns::Turns;
+use crate::worker::{majority, samples};
 
 /// What a worker opened: new groups whose creation has to be written, and findings for the log.
 pub(crate) type OpenedPart = Result<(Vec<GroupWrite>, Vec<String>), OpenError>;
@@ -150,6 +149,7 @@ impl WorkerStart {
         if host.number == 0 {
             tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
             tokio::task::spawn_local(majority::watch(Rc::clone(&host)));
+            tokio::task::spawn_local(samples::take(Rc::clone(&host)));
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
             host.handle(Input::StartEviction);
@@ -180,7 +180,7 @@ fn serve_clients(
     slots: ConnectionSlots,
     phases: &watch::Receiver<Phase>,
 ) -> JoinSet<()> {
-    let backend = Rc::new(NodeBackend { host: Rc::clone(host), stages: Cell::default() });
+    let backend = Rc::new(NodeBackend::new(Rc::clone(host)));
     let phases = phases.clone();
     connections::serve(&backend, listeners, slots, &host.connections, move |step| match step {
         Stop::Leaving => reached(phases.clone(), Phase::HandingOver),

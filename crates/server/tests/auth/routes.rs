@@ -14,13 +14,13 @@ use super::support::{Setup, basic, basic_with, client, manage, password, send, t
 /// What a request needs, written down independently of the table.
 fn needed(path: &str, method: &str) -> Result<&'static str> {
     Ok(match path.strip_prefix("/v1/").unwrap_or(path) {
-        "/" | "/livez" | "/readyz" | "/version" => "nothing",
+        "/" | "/ui/" | "/livez" | "/readyz" | "/version" => "nothing",
         "/openapi.json" | "auth/whoami" | "cluster/map" | "cluster/nodes" | "cluster/route"
         | "cluster/shards" | "sessions" => "identity",
         "auth/token" => "password",
-        "/metrics" => "metrics",
+        "/metrics" | "cluster/samples" => "metrics",
         "backup" => "backup",
-        "kv" | "kv/{key}" | "count" if matches!(method, "GET" | "HEAD") => "read",
+        "kv" | "kv/{key}" | "count" | "streams" if matches!(method, "GET" | "HEAD") => "read",
         "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"
             if matches!(method, "GET" | "HEAD") =>
         {
@@ -38,6 +38,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "streams/{name}/groups/{group}/claim"
         | "streams/{name}/groups/{group}/ack" => "read+write",
         "cluster"
+        | "cluster/overview"
         | "diagnostics"
         | "backup/schedule"
         | "cluster/settings"

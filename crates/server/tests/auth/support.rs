@@ -94,7 +94,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let setup = Self { home: tempfile::tempdir()?, issuer: Issuer::new("first")? };
         std::fs::write(setup.file("password"), password("root") + "\r\n")?;
         std::fs::write(setup.file("jwks"), json!({"keys": [setup.issuer.jwk]}).to_string())?;
@@ -105,7 +105,7 @@ impl Setup {
         self.home.path().join(name)
     }
 
-    pub(super) fn apply(&self, options: ServerOptions) -> ServerOptions {
+    pub(crate) fn apply(&self, options: ServerOptions) -> ServerOptions {
         options
             .set("cluster.shards", "8")
             .set("security.root_password_file", &self.file("password").to_string_lossy())

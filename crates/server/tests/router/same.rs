@@ -68,7 +68,13 @@ fn essence(target: &str, response: &Response) -> (u16, Vec<String>, String) {
         Value::Null if target == "/metrics" => String::new(),
         Value::Null => response.body.escape_ascii().to_string(),
         // Each process describes itself.
-        _ if target == "/v1/diagnostics" => String::new(),
+        _ if matches!(
+            target,
+            "/v1/diagnostics" | "/v1/cluster/overview" | "/v1/cluster/samples"
+        ) =>
+        {
+            String::new()
+        }
         // The refusal names the cluster.
         document if target == "/v1/cluster/init" => {
             format!("{} {}", document["code"], document["outcome"])

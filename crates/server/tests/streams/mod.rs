@@ -1,6 +1,7 @@
 //! Streams and their groups through nodes and routers.
 
 mod jobs;
+mod listing;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

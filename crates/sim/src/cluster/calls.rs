@@ -260,6 +260,7 @@ fn list_of(listing: &Listing) -> List {
         bytes_max: listing.bytes_max,
         keys_only: false,
         reverse: listing.reverse,
+        of_streams: false,
         consistency: Consistency::Linearizable,
     }
 }

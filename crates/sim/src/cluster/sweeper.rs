@@ -91,6 +91,7 @@ impl Sweeper {
                 bytes_max: 1 << 20,
                 keys_only: true,
                 reverse: true,
+                of_streams: false,
                 consistency: Consistency::Linearizable,
             }),
         }

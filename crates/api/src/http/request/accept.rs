@@ -6,7 +6,7 @@
 //! Left out on purpose: commas and semicolons within quoted parameters. No client of metrics sends such.
 
 use http::HeaderMap;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, HeaderName};
 
 use crate::MetricsFormat;
 
@@ -14,6 +14,20 @@ use crate::MetricsFormat;
 pub(crate) fn metrics_format(headers: &HeaderMap) -> MetricsFormat {
     let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
     choose(lines.flat_map(|line| line.split(',')))
+}
+
+/// Whether a header with a list of choices names this one, and does not rule it out.
+pub(crate) fn takes(headers: &HeaderMap, header: HeaderName, choice: &str) -> bool {
+    let lines = headers.get_all(header).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).any(|item| {
+        let mut parts = item.split(';').map(str::trim);
+        let is_zero = |part: &str| {
+            part.split_once('=').is_some_and(|(name, value)| {
+                name.eq_ignore_ascii_case("q") && value.parse() == Ok(0.0)
+            })
+        };
+        parts.next().is_some_and(|name| name.eq_ignore_ascii_case(choice)) && !parts.any(is_zero)
+    })
 }
 
 /// Qualities in thousandths: of OpenMetrics, and of plain text by its name, its kind, and as anything.

@@ -33,6 +33,10 @@ const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 /// The credentials that a 401 asks for.
 const CHALLENGES: &str = r#"Basic realm="ringfort", charset="UTF-8", Bearer realm="ringfort""#;
 
+/// For a script, which asks for a password by itself. After a challenge with `Basic`, the browser would ask too.
+pub(crate) static ONLY_BEARER: [(HeaderName, &str); 1] =
+    [(WWW_AUTHENTICATE, r#"Bearer realm="ringfort""#)];
+
 /// What a body is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
@@ -52,6 +56,8 @@ pub(crate) enum Content {
     Lines,
     /// The same as server-sent events.
     Events,
+    /// The dashboard.
+    Page,
     /// A refusal.
     Problem,
     /// Metrics.
@@ -69,6 +75,7 @@ impl Content {
             Self::Backup => Some(ringfort_request::BACKUP_MEDIA_TYPE),
             Self::Lines => Some("application/x-ndjson"),
             Self::Events => Some("text/event-stream"),
+            Self::Page => Some("text/html; charset=utf-8"),
             Self::Problem => Some("application/problem+json"),
             Self::Metrics(MetricsFormat::Prometheus) => {
                 Some("text/plain; version=0.0.4; charset=utf-8")
@@ -106,6 +113,8 @@ pub(crate) struct Reply {
     pub(crate) allow: Option<&'static str>,
     /// Where progress is shown, for 202.
     pub(crate) location: Option<HeaderValue>,
+    /// Further headers.
+    pub(crate) fixed: &'static [(HeaderName, &'static str)],
     /// The code of a refusal.
     pub(crate) code: Option<Code>,
     /// What a refusal says of the write.
@@ -128,6 +137,7 @@ impl Reply {
             announces_protobuf: false,
             allow: None,
             location: None,
+            fixed: &[],
             code: None,
             outcome: None,
         }
@@ -208,6 +218,9 @@ impl Reply {
         }
         if let Some(location) = self.location {
             headers.insert(LOCATION, location);
+        }
+        for (name, value) in self.fixed {
+            headers.insert(name, HeaderValue::from_static(value));
         }
         headers.insert(REQUEST_ID, frame.request_id);
         if frame.close && frame.version < HttpVersion::HTTP_2 {

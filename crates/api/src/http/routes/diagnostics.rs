@@ -5,7 +5,7 @@ use ringfort_request::{Code, Refusal};
 
 use super::cluster::render;
 use super::relay;
-use crate::diagnostics::{Diagnostics, DiagnosticsReport};
+use crate::diagnostics::Diagnostics;
 use crate::http::options::BuildInfo;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
@@ -38,22 +38,8 @@ pub(crate) async fn serve<B: Serving>(
         _ => {}
     }
     let caller = call.access.caller()?;
-    let failed = backend.readiness().await.into_iter().filter(|check| check.decides() && !check.ok);
-    let mut report = DiagnosticsReport {
-        node,
-        role: if backend.upstream().is_some() { "router" } else { "node" }.to_owned(),
-        version: build.version.clone(),
-        revision: build.revision.clone(),
-        not_ready: failed.map(|check| format!("{}: {}", check.name, check.detail)).collect(),
-        resources: backend.resources(),
-        trace_warning: diagnostics.trace_status().and_then(|status| status.warning),
-        settings: (*diagnostics.settings).clone(),
-        traffic: diagnostics.traffic(backend.now()),
-        requests: diagnostics.requests(backend.now()),
-        locks: backend.locks().await,
-        log: diagnostics.log.filter(|_| is_full).map(|latest| latest()).unwrap_or_default(),
-        metrics: String::new(),
-    };
+    let mut report = diagnostics.report(backend, build).await;
+    report.log = diagnostics.log.filter(|_| is_full).map(|latest| latest()).unwrap_or_default();
     if is_full && caller.rights.allows(Verb::Metrics, b"") {
         report.metrics = backend.metrics(MetricsFormat::Prometheus).await;
     }

@@ -94,7 +94,7 @@ pub(crate) async fn count<B: Keys>(
 }
 
 /// The position that the cursor names.
-fn after(query: &Query, list: &List, form: &Form) -> Result<Option<Key>, Refusal> {
+pub(super) fn after(query: &Query, list: &List, form: &Form) -> Result<Option<Key>, Refusal> {
     let cursor = query.bytes("cursor").filter(|cursor| !cursor.is_empty());
     cursor.map(|cursor| cursor::read(list, form, cursor)).transpose()
 }
@@ -113,6 +113,7 @@ fn parse(query: &Query) -> Result<(List, Form), Refusal> {
         bytes_max: LIST_PAGE_BYTES_MAX,
         keys_only: query.flag("keys_only")?,
         reverse: query.flag("reverse")?,
+        of_streams: false,
         consistency: query.consistency()?,
     };
     let form =
@@ -136,7 +137,7 @@ fn parse_limit(text: &str) -> Result<usize, Refusal> {
 }
 
 /// The beginning or end of a range, or a delimiter; empty means that there is none.
-fn bound(query: &Query, name: &'static str) -> Result<Bytes, Refusal> {
+pub(super) fn bound(query: &Query, name: &'static str) -> Result<Bytes, Refusal> {
     let bytes = query.bytes(name).cloned().unwrap_or_default();
     listing::bound(bytes, format_args!("the query parameter {name}"))
 }

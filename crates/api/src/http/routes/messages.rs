@@ -182,7 +182,7 @@ fn wait_of(query: &Query) -> Result<Duration, Refusal> {
 }
 
 /// An empty parameter is none.
-fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
+pub(super) fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     query: &Query,
     name: &'static str,
     range: std::ops::RangeInclusive<T>,
@@ -231,7 +231,7 @@ fn reply(document: &serde_json::Value) -> Reply {
     Reply::json(document.to_string().into_bytes())
 }
 
-fn info(info: &Messages) -> serde_json::Value {
+pub(super) fn info(info: &Messages) -> serde_json::Value {
     let groups = info.groups.iter().map(|group| json!({"name": String::from_utf8_lossy(&group.name), "pending": group.pending, "backlog": group.backlog}));
     json!({"first_id": info.first_id, "last_id": info.last_id, "messages": info.count, "bytes": info.bytes, "groups": Vec::from_iter(groups)})
 }

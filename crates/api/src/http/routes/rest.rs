@@ -7,7 +7,10 @@ use serde::Serialize;
 
 use super::in_place;
 use super::route::{Route, StreamRoute};
-use super::{auth, batch, change, cluster, diagnostics, list, messages, relay, session, update};
+use super::{
+    auth, batch, change, cluster, dashboard, diagnostics, list, messages, overview, relay, session,
+    update,
+};
 use crate::Backend;
 use crate::http::HttpApi;
 use crate::http::options::BuildInfo;
@@ -23,10 +26,10 @@ use crate::http::response::reply::{Content, Reply};
 /// The API's own description.
 pub const OPENAPI: &str = include_str!("../openapi.json");
 
-/// The answer to `GET /`. It needs no credentials, so it says nothing about the cluster.
+/// The members of the answer to `GET /`. It needs no credentials, so it says nothing about the cluster.
 const INDEX: &str = concat!(
-    r#"{"name":"ringfort","openapi":"/openapi.json","keys":"/v1/kv","cluster":"/v1/cluster","#,
-    r#""ready":"/readyz","version":"/version"}"#
+    r#""name":"ringfort","openapi":"/openapi.json","keys":"/v1/kv","cluster":"/v1/cluster","#,
+    r#""ready":"/readyz","version":"/version""#
 );
 
 impl<B: Backend> HttpApi<B> {
@@ -66,6 +69,9 @@ impl<B: Backend> HttpApi<B> {
             Route::Stream(route) => {
                 return Box::pin(messages::serve(self, call, route, parameters, body)).await;
             }
+            Route::Streams => {
+                return Box::pin(super::stream_list::serve(backend, call, parameters, body)).await;
+            }
             Route::Increment(key) => {
                 return in_place::serve(backend, call, key, parameters, body, in_place::increment)
                     .await;
@@ -90,6 +96,9 @@ impl<B: Backend> HttpApi<B> {
         let backend = &*self.backend;
         let head = Head::parse(&call.parts.headers)?;
         head.refuse_identity()?;
+        if route == Route::Dashboard {
+            return dashboard::serve(call.parts, &head, self.options.has_dashboard);
+        }
         let query = Query::parse(call.parts.uri.query(), parameters)?;
         if let Some(upstream) = backend.upstream().filter(|_| route.is_relayed()) {
             return relay::serve(backend, upstream, call, route, &head, body).await;
@@ -121,7 +130,7 @@ impl<B: Backend> HttpApi<B> {
         }
         body.expect_none(backend, call.deadline(&head)).await?;
         Ok(match route {
-            Route::Index => Reply::json(INDEX.as_bytes().to_vec()),
+            Route::Index => index(self.options.has_dashboard),
             Route::Live => Reply::json(b"{\"live\":true}".to_vec()),
             Route::Ready => Reply {
                 announces_protobuf: protobuf::is_named(&call.parts.headers, ACCEPT),
@@ -141,11 +150,18 @@ impl<B: Backend> HttpApi<B> {
                 let own = (&self.options.diagnostics, &self.options.build);
                 diagnostics::serve(backend, own, call, &query, &head).await?
             }
+            Route::Overview => Box::pin(overview::overview(backend, call, &query, &head)).await?,
+            Route::Samples => Box::pin(overview::samples(backend, call, &head)).await?,
             Route::OpenApi => Reply::new(Content::Json, Body::Full(OPENAPI.into())),
             Route::Version => Reply::json(version(&self.options.build)),
             _ => cluster::read(backend, call, route, &query, &head).await?,
         })
     }
+}
+
+fn index(has_dashboard: bool) -> Reply {
+    let dashboard = if has_dashboard { r#","dashboard":"/ui/""# } else { "" };
+    Reply::json(format!("{{{INDEX}{dashboard}}}").into_bytes())
 }
 
 async fn checks(backend: &impl Backend, with_caught_up: bool) -> Vec<ReadyCheck> {

@@ -35,12 +35,18 @@ pub(crate) enum Route<'a> {
     Channels,
     /// `/v1/channels/{name}`.
     Channel(&'a str),
+    /// `/v1/streams`.
+    Streams,
     /// A route under `/v1/streams`.
     Stream(StreamRoute<'a>),
     /// `/v1/sessions`.
     Sessions,
     /// `/v1/cluster`.
     Cluster,
+    /// `/v1/cluster/overview`.
+    Overview,
+    /// `/v1/cluster/samples`.
+    Samples,
     /// `/v1/cluster/nodes`.
     Nodes,
     /// `/v1/cluster/shards`.
@@ -69,6 +75,8 @@ pub(crate) enum Route<'a> {
     Auth(AuthRoute<'a>),
     /// `/`.
     Index,
+    /// `/ui/`, and `/ui`.
+    Dashboard,
     /// `/livez`.
     Live,
     /// `/readyz`.
@@ -134,6 +142,7 @@ impl<'a> Route<'a> {
         Ok(match path {
             "/v1/watch" => Self::Watch,
             "/v1/channels" => Self::Channels,
+            "/v1/streams" => Self::Streams,
             "/v1/kv" => Self::List,
             "/v1/count" => Self::Count,
             "/v1/delete" => Self::DeleteRange,
@@ -141,6 +150,8 @@ impl<'a> Route<'a> {
             "/v1/txn" => Self::Txn,
             "/v1/sessions" => Self::Sessions,
             "/v1/cluster" => Self::Cluster,
+            "/v1/cluster/overview" => Self::Overview,
+            "/v1/cluster/samples" => Self::Samples,
             "/v1/cluster/nodes" => Self::Nodes,
             "/v1/cluster/shards" => Self::Shards,
             "/v1/cluster/map" => Self::Map,
@@ -152,6 +163,7 @@ impl<'a> Route<'a> {
             "/v1/backup" => Self::Backup,
             "/v1/backup/schedule" => Self::Schedule,
             "/" => Self::Index,
+            "/ui" | "/ui/" => Self::Dashboard,
             "/livez" => Self::Live,
             "/readyz" => Self::Ready,
             "/metrics" => Self::Metrics,
@@ -204,7 +216,7 @@ impl<'a> Route<'a> {
             (Self::Channel(_), &Method::POST) => OperationKind::Publish,
             (Self::Watch | Self::Channels | Self::Channel(_), _) => OperationKind::Watch,
             (Self::Stream(StreamRoute::Messages(_)), &Method::POST) => OperationKind::Append,
-            (Self::Stream(_), _) => OperationKind::Stream,
+            (Self::Stream(_) | Self::Streams, _) => OperationKind::Stream,
             _ => OperationKind::Other,
         }
     }
@@ -233,7 +245,11 @@ impl<'a> Route<'a> {
             Self::Stream(StreamRoute::Group(..)) => &table::GROUP,
             Self::Stream(StreamRoute::Claim(..)) => &table::CLAIM,
             Self::Stream(StreamRoute::Ack(..)) => &table::ACK,
+            Self::Streams => &table::STREAMS,
             Self::Sessions => &table::SESSIONS,
+            Self::Overview => &table::OVERVIEW,
+            Self::Samples => &table::SAMPLES,
+            Self::Dashboard => &table::DASHBOARD,
             Self::Cluster => &table::CLUSTER,
             Self::Nodes => &table::NODES,
             Self::Shards => &table::SHARDS,

@@ -88,6 +88,7 @@ impl Pair {
             keys_only,
             consistency,
             reverse: false,
+            of_streams: false,
         };
         let (arrived, principal, trace) = (self.now, Principal::default(), Trace::default());
         let context = Context { arrived, deadline: arrived + TIMEOUT, principal, trace };

@@ -104,6 +104,7 @@ pub(super) fn list(shards: &[u32]) -> Request {
         keys_only: false,
         consistency: Consistency::Linearizable,
         reverse: false,
+        of_streams: false,
     };
     Request::List { list, shards: shards.iter().copied().map(ShardId).collect() }
 }

@@ -6,11 +6,10 @@ use std::time::SystemTime;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use ringfort_api::doctor::{self, Survey};
 use serde_json::{json, to_vec_pretty};
 use tempfile::NamedTempFile;
 
-use super::checks;
-use super::survey::Survey;
 use crate::exit::Failure;
 use crate::output;
 
@@ -63,7 +62,7 @@ fn pack(file: &std::fs::File, survey: Survey) -> io::Result<()> {
     };
     let missing: Vec<_> =
         survey.missing.iter().map(|of| json!({ "name": of.name, "error": of.error })).collect();
-    let summary = json!({ "version": env!("CARGO_PKG_VERSION"), "findings": checks::all(&survey), "missing": missing });
+    let summary = json!({ "version": env!("CARGO_PKG_VERSION"), "findings": doctor::findings(&survey), "missing": missing });
     add("doctor.json", &to_vec_pretty(&summary)?)?;
     add("cluster.json", &to_vec_pretty(&survey.cluster)?)?;
     for mut report in survey.reports {

@@ -1,16 +1,15 @@
 //! `ringfort cluster locks`: the oldest locks of transactions, as the leaders of their shards report them.
 
-use ringfort_api::diagnostics::LockView;
 use serde_json::json;
 
-use super::finding::printable;
-use super::survey::{Depth, Survey};
+use super::survey::{self, Depth};
+use super::text::printable;
 use crate::arguments::Connection;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
 pub(crate) async fn run(connection: &Connection) -> Result<Exit, Failure> {
-    let survey = Survey::take(connection, Depth::Figures).await?;
+    let survey = survey::take(connection, Depth::Figures).await?;
     let missing: Vec<_> =
         survey.missing.iter().map(|of| printable(&format!("{}: {}", of.name, of.error))).collect();
     if !survey.reports.iter().any(|report| report.role == "node") {
@@ -39,20 +38,11 @@ pub(crate) async fn run(connection: &Connection) -> Result<Exit, Failure> {
                 shard,
                 home,
                 printable(&lock.txn),
-                keys(lock),
+                printable(&lock.named_keys()),
             ]
         }));
         output::print_table(table)?;
     }
     output::say(&format!("locks: {}", output::grouped(locks.count)));
     Ok(Exit::Done)
-}
-
-/// The keys that the user may read, and the number of the others.
-pub(super) fn keys(lock: &LockView) -> String {
-    let names = lock.keys.iter().filter_map(|key| Some(output::escape(&key.bytes()?)));
-    let mut names: Vec<_> = names.collect();
-    let rest = lock.key_count.saturating_sub(names.len() as u64);
-    names.extend((rest > 0).then(|| format!("({rest} not shown)")));
-    names.join(" ")
 }

@@ -4,20 +4,19 @@
 //!   endpoints ─▶ survey: the cluster, and each process's diagnostics ─▶ checks ─▶ findings ─▶ text, JSON, bundle
 //! ```
 //!
-//! The checks are pure functions of the survey.
+//! The checks are in [`ringfort_api::doctor`].
 
 mod bundle;
-mod checks;
-mod finding;
 pub(crate) mod locks;
 pub(crate) mod requests;
 mod survey;
+mod text;
 
+use ringfort_api::doctor::{self, Finding, Survey};
 use serde_json::json;
 
 use self::bundle::Bundle;
-use self::finding::Finding;
-use self::survey::{Depth, Survey};
+use self::survey::Depth;
 use crate::arguments::DoctorArguments;
 use crate::commands::backup::schedule::summary;
 use crate::exit::{Exit, Failure};
@@ -30,8 +29,8 @@ pub(crate) async fn run(arguments: DoctorArguments) -> Result<Exit, Failure> {
 async fn examine(arguments: &DoctorArguments) -> Result<Exit, Failure> {
     let bundle = arguments.bundle.as_deref().map(Bundle::prepare).transpose()?;
     let depth = if bundle.is_some() { Depth::Full } else { Depth::Figures };
-    let survey = Survey::take(&arguments.connection, depth).await?;
-    let findings = checks::all(&survey);
+    let survey = survey::take(&arguments.connection, depth).await?;
+    let findings = doctor::findings(&survey);
     match arguments.connection.output {
         Format::Json => {
             output::print_json(
@@ -52,7 +51,7 @@ fn text(survey: &Survey, findings: &[Finding]) -> String {
         1 => "1 finding".to_owned(),
         count => format!("{count} findings"),
     };
-    let all: String = findings.iter().map(|finding| format!("{finding}\n")).collect();
+    let all: String = findings.iter().map(text::paragraph).collect();
     let backups = backups(survey)
         .map(|record| summary(record, ringfort_backup::now_ms()) + "\n")
         .unwrap_or_default();

@@ -1,11 +1,11 @@
 //! `ringfort requests`: the slowest and the failed requests of all nodes, and the stage that is to blame for each.
 
 use ringfort_api::diagnostics::{RequestRecord, RequestsView};
+use ringfort_api::doctor::{self, Finding, Severity};
 use serde_json::json;
 
-use super::checks;
-use super::finding::{Finding, Severity, printable};
-use super::survey::{Depth, Survey};
+use super::survey::{self, Depth};
+use super::text::{headline, printable};
 use crate::arguments::RequestsArguments;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -18,12 +18,12 @@ pub(crate) async fn run(arguments: RequestsArguments) -> Result<Exit, Failure> {
 }
 
 async fn show(arguments: &RequestsArguments) -> Result<Exit, Failure> {
-    let survey = Survey::take(&arguments.connection, Depth::Figures).await?;
-    let mut findings = checks::all(&survey);
+    let survey = survey::take(&arguments.connection, Depth::Figures).await?;
+    let mut findings = doctor::findings(&survey);
     findings
         .retain(|finding| finding.severity != Severity::Notice || finding.check == "not_examined");
     if survey.reports.is_empty() {
-        let why: Vec<_> = findings.iter().map(Finding::headline).collect();
+        let why: Vec<_> = findings.iter().map(headline).collect();
         return Err(Failure::not_done(format_args!(
             "no node shows its requests: {}",
             why.join("; ")
@@ -63,7 +63,7 @@ fn text(all: &RequestsView, findings: &[Finding], only_failed: bool) -> String {
     }
     if !findings.is_empty() {
         let lines: String =
-            findings.iter().map(|finding| format!("  {}\n", finding.headline())).collect();
+            findings.iter().map(|finding| format!("  {}\n", headline(finding))).collect();
         parts.push(format!("wrong at present (`ringfort doctor` has the remedies):\n{lines}"));
     }
     parts.join("\n")
@@ -116,7 +116,7 @@ fn blame(request: &RequestRecord, findings: &[Finding]) -> String {
         _ => format!("work on {node}"),
     };
     let concerns = |of: &&Finding| of.node.as_deref() == Some(node) && CAUSES.contains(&&*of.check);
-    let cause = findings.iter().find(concerns).map(|finding| format!(" ({})", finding.headline()));
+    let cause = findings.iter().find(concerns).map(|finding| format!(" ({})", headline(finding)));
     format!("{stage} {}, {meaning}{}", time(request.blame.duration_us), cause.unwrap_or_default())
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ringfort_api::ClusterReport;
-use ringfort_api::diagnostics::{DiagnosticsReport, LocksView};
+use ringfort_api::diagnostics::DiagnosticsReport;
+use ringfort_api::doctor::{Missing, Survey};
 use ringfort_client::{Client, Endpoint, Error};
 use ringfort_types::{Code, NodeId};
 use tokio::task::JoinSet;
@@ -27,33 +28,6 @@ pub(super) enum Depth {
     Full,
 }
 
-/// What the cluster and its processes say.
-#[derive(Debug, Default)]
-pub(super) struct Survey {
-    /// The view of a node that has a majority, if one has. `None`: no node shows one.
-    pub(super) cluster: Option<ClusterReport>,
-    /// Why no node shows one.
-    pub(super) cluster_error: Option<String>,
-    /// Endpoints of another cluster than the first endpoint, each with that cluster's id. They are not examined.
-    pub(super) foreign: Vec<(Endpoint, String)>,
-    /// The answers of nodes and routers. Several routers have their endpoints in their names.
-    pub(super) reports: Vec<DiagnosticsReport>,
-    pub(super) missing: Vec<Missing>,
-}
-
-/// A process that has not given its diagnostics.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Missing {
-    /// The node's id, or else the endpoint.
-    pub(super) name: String,
-    /// The port, if it is an endpoint that may be any process.
-    pub(super) port: Option<u16>,
-    pub(super) code: Option<Code>,
-    pub(super) error: String,
-    /// Its failed checks of `/readyz`, which needs neither credentials nor a majority.
-    pub(super) not_ready: Vec<String>,
-}
-
 /// What is asked at one endpoint.
 #[derive(Clone)]
 struct Question {
@@ -74,153 +48,129 @@ struct Visit {
     not_ready: Vec<String>,
 }
 
-impl Survey {
-    /// # Errors
-    /// No endpoint says anything, or the credentials are refused.
-    pub(super) async fn take(connection: &Connection, depth: Depth) -> Result<Self, Failure> {
-        let access = connection.access()?;
-        let visit = |question: Question| {
-            let only = Access { endpoints: vec![question.endpoint.clone()], ..access.clone() };
-            Ok::<_, Failure>(Visit::of(connection.client_at(&only)?, question))
+/// # Errors
+/// No endpoint says anything, or the credentials are refused.
+pub(super) async fn take(connection: &Connection, depth: Depth) -> Result<Survey, Failure> {
+    let access = connection.access()?;
+    let visit = |question: Question| {
+        let only = Access { endpoints: vec![question.endpoint.clone()], ..access.clone() };
+        Ok::<_, Failure>(Visit::of(connection.client_at(&only)?, question))
+    };
+    let first = access.endpoints.iter().cloned().map(|endpoint| {
+        visit(Question { endpoint, node: None, is_relayed: false, wants_cluster: true, depth })
+    });
+    let mut running = first.collect::<Result<JoinSet<_>, _>>()?;
+    let mut visits = first_answers(&mut running).await;
+    if visits.iter().all(Visit::is_empty) {
+        let errors = visits.iter().filter_map(|visit| visit.report.as_ref().err());
+        if let Some(error) = errors.max_by_key(|error| error.code().is_some()) {
+            return Err(Failure::of_call(error, connection.output));
+        }
+    }
+    let mut survey = Survey::default();
+    visits.sort_by_key(|visit| {
+        access.endpoints.iter().position(|given| *given == visit.question.endpoint)
+    });
+    set_foreign_aside(&mut survey, &mut visits);
+    for question in questions(&mut survey, &visits, &access.endpoints, depth) {
+        running.spawn(visit(question)?);
+    }
+    visits.extend(running.join_all().await);
+    set_foreign_aside(&mut survey, &mut visits);
+    survey.cluster_error =
+        visits.iter().find_map(|visit| Some(visit.cluster.as_ref()?.as_ref().err()?.to_string()));
+    if let Some(visit) = visits.iter().max_by_key(|visit| visit.knowledge()) {
+        survey.cluster = visit.settled_cluster().await;
+    }
+    Ok(complete(survey, visits))
+}
+
+fn set_foreign_aside(survey: &mut Survey, visits: &mut Vec<Visit>) {
+    let id = |visit: &Visit| visit.cluster().map(|cluster| cluster.cluster_id.clone());
+    let own = visits.iter().find_map(id);
+    for visit in visits.extract_if(.., |visit| id(visit).is_some() && id(visit) != own) {
+        survey.foreign.push((visit.question.endpoint.to_string(), id(&visit).unwrap_or_default()));
+    }
+}
+
+/// The questions for the nodes that are not among the endpoints.
+fn questions(
+    survey: &mut Survey,
+    visits: &[Visit],
+    endpoints: &[Endpoint],
+    depth: Depth,
+) -> Vec<Question> {
+    let best = visits.iter().max_by_key(|visit| visit.knowledge());
+    let Some(cluster) = best.and_then(Visit::cluster) else { return Vec::new() };
+    let reports = || visits.iter().filter_map(|visit| Some((visit, visit.report.as_ref().ok()?)));
+    let routers = reports().filter(|(_, report)| report.role == "router").map(|(visit, _)| visit);
+    let router =
+        routers.max_by_key(|visit| visit.knowledge()).map(|visit| &visit.question.endpoint);
+    let mut questions = Vec::new();
+    // An id becomes a part of a URL.
+    for node in
+        cluster.nodes.iter().filter(|node| NodeId::parse(&node.id).is_ok() && node.state != "left")
+    {
+        let own = node
+            .client
+            .parse::<Endpoint>()
+            .map(|own| own.with_tls(endpoints.iter().any(Endpoint::is_tls)));
+        if reports().any(|(_, report)| report.node == node.id && report.role == "node") {
+            continue;
+        }
+        match router.cloned().map_or(own, Ok) {
+            Ok(endpoint) => {
+                // A node on the other side of a partition may have the majority.
+                let (node, wants_cluster) = (Some(node.id.clone()), cluster.quorum == Some(false));
+                questions.push(Question {
+                    endpoint,
+                    node,
+                    is_relayed: router.is_some(),
+                    wants_cluster,
+                    depth,
+                });
+            }
+            Err(error) => {
+                let (name, error) = (node.id.clone(), error.to_string());
+                survey.missing.push(Missing { name, error, ..Missing::default() });
+            }
+        }
+    }
+    questions
+}
+
+fn complete(mut survey: Survey, mut visits: Vec<Visit>) -> Survey {
+    visits.sort_by_key(|visit| (visit.report.is_err(), visit.question.node.is_none()));
+    let routers =
+        visits.iter().flat_map(|visit| &visit.report).filter(|of| of.role == "router").count();
+    let nodes = survey.cluster.as_ref().map(|cluster| cluster.nodes.clone()).unwrap_or_default();
+    for Visit { question: Question { endpoint, node, .. }, report, not_ready, .. } in visits {
+        let node = node.or_else(|| {
+            Some(nodes.iter().find(|node| node.client == endpoint.authority())?.id.clone())
+        });
+        let port = node.is_none().then(|| endpoint.port());
+        let name = match &report {
+            Ok(report) if report.role == "router" && routers > 1 => {
+                format!("router {}", endpoint.authority())
+            }
+            Ok(report) if !report.node.is_empty() => report.node.clone(),
+            _ => node.unwrap_or_else(|| endpoint.to_string()),
         };
-        let first = access.endpoints.iter().cloned().map(|endpoint| {
-            visit(Question { endpoint, node: None, is_relayed: false, wants_cluster: true, depth })
-        });
-        let mut running = first.collect::<Result<JoinSet<_>, _>>()?;
-        let mut visits = first_answers(&mut running).await;
-        if visits.iter().all(Visit::is_empty) {
-            let errors = visits.iter().filter_map(|visit| visit.report.as_ref().err());
-            if let Some(error) = errors.max_by_key(|error| error.code().is_some()) {
-                return Err(Failure::of_call(error, connection.output));
-            }
-        }
-        let mut survey = Self::default();
-        visits.sort_by_key(|visit| {
-            access.endpoints.iter().position(|given| *given == visit.question.endpoint)
-        });
-        survey.set_foreign_aside(&mut visits);
-        for question in survey.questions(&visits, &access.endpoints, depth) {
-            running.spawn(visit(question)?);
-        }
-        visits.extend(running.join_all().await);
-        survey.set_foreign_aside(&mut visits);
-        survey.cluster_error = visits
-            .iter()
-            .find_map(|visit| Some(visit.cluster.as_ref()?.as_ref().err()?.to_string()));
-        if let Some(visit) = visits.iter().max_by_key(|visit| visit.knowledge()) {
-            survey.cluster = visit.settled_cluster().await;
-        }
-        Ok(survey.with(visits))
-    }
-
-    fn set_foreign_aside(&mut self, visits: &mut Vec<Visit>) {
-        let id = |visit: &Visit| visit.cluster().map(|cluster| cluster.cluster_id.clone());
-        let own = visits.iter().find_map(id);
-        for visit in visits.extract_if(.., |visit| id(visit).is_some() && id(visit) != own) {
-            self.foreign.push((visit.question.endpoint.clone(), id(&visit).unwrap_or_default()));
+        match report {
+            _ if survey.reports.iter().any(|known| known.node == name)
+                || survey.missing.iter().any(|known| known.name == name) => {}
+            Ok(report) => survey.reports.push(DiagnosticsReport { node: name, ..report }),
+            Err(error) => survey.missing.push(Missing {
+                name,
+                port,
+                code: error.code(),
+                error: error.to_string(),
+                not_ready,
+            }),
         }
     }
-
-    /// The questions for the nodes that are not among the endpoints.
-    fn questions(
-        &mut self,
-        visits: &[Visit],
-        endpoints: &[Endpoint],
-        depth: Depth,
-    ) -> Vec<Question> {
-        let best = visits.iter().max_by_key(|visit| visit.knowledge());
-        let Some(cluster) = best.and_then(Visit::cluster) else { return Vec::new() };
-        let reports =
-            || visits.iter().filter_map(|visit| Some((visit, visit.report.as_ref().ok()?)));
-        let routers =
-            reports().filter(|(_, report)| report.role == "router").map(|(visit, _)| visit);
-        let router =
-            routers.max_by_key(|visit| visit.knowledge()).map(|visit| &visit.question.endpoint);
-        let mut questions = Vec::new();
-        // An id becomes a part of a URL.
-        for node in cluster
-            .nodes
-            .iter()
-            .filter(|node| NodeId::parse(&node.id).is_ok() && node.state != "left")
-        {
-            let own = node
-                .client
-                .parse::<Endpoint>()
-                .map(|own| own.with_tls(endpoints.iter().any(Endpoint::is_tls)));
-            if reports().any(|(_, report)| report.node == node.id && report.role == "node") {
-                continue;
-            }
-            match router.cloned().map_or(own, Ok) {
-                Ok(endpoint) => {
-                    // A node on the other side of a partition may have the majority.
-                    let (node, wants_cluster) =
-                        (Some(node.id.clone()), cluster.quorum == Some(false));
-                    questions.push(Question {
-                        endpoint,
-                        node,
-                        is_relayed: router.is_some(),
-                        wants_cluster,
-                        depth,
-                    });
-                }
-                Err(error) => {
-                    let (name, error) = (node.id.clone(), error.to_string());
-                    self.missing.push(Missing { name, error, ..Missing::default() });
-                }
-            }
-        }
-        questions
-    }
-
-    fn with(mut self, mut visits: Vec<Visit>) -> Self {
-        visits.sort_by_key(|visit| (visit.report.is_err(), visit.question.node.is_none()));
-        let routers =
-            visits.iter().flat_map(|visit| &visit.report).filter(|of| of.role == "router").count();
-        let nodes = self.cluster.as_ref().map(|cluster| cluster.nodes.clone()).unwrap_or_default();
-        for Visit { question: Question { endpoint, node, .. }, report, not_ready, .. } in visits {
-            let node = node.or_else(|| {
-                Some(nodes.iter().find(|node| node.client == endpoint.authority())?.id.clone())
-            });
-            let port = node.is_none().then(|| endpoint.port());
-            let name = match &report {
-                Ok(report) if report.role == "router" && routers > 1 => {
-                    format!("router {}", endpoint.authority())
-                }
-                Ok(report) if !report.node.is_empty() => report.node.clone(),
-                _ => node.unwrap_or_else(|| endpoint.to_string()),
-            };
-            match report {
-                _ if self.report_of(&name).is_some()
-                    || self.missing.iter().any(|known| known.name == name) => {}
-                Ok(report) => self.reports.push(DiagnosticsReport { node: name, ..report }),
-                Err(error) => self.missing.push(Missing {
-                    name,
-                    port,
-                    code: error.code(),
-                    error: error.to_string(),
-                    not_ready,
-                }),
-            }
-        }
-        self.reports.sort_by(|one, other| (&one.role, &one.node).cmp(&(&other.role, &other.node)));
-        self
-    }
-
-    /// The processes that gave their diagnostics.
-    pub(super) fn answered(&self) -> Vec<String> {
-        self.reports.iter().map(|report| report.node.clone()).collect()
-    }
-
-    /// The locks in all shards whose leaders have answered.
-    pub(super) fn locks(&self) -> LocksView {
-        let mut all = LocksView::default();
-        self.reports.iter().for_each(|report| all.add(report.locks.clone()));
-        all
-    }
-
-    pub(super) fn report_of(&self, node: &str) -> Option<&DiagnosticsReport> {
-        self.reports.iter().find(|report| report.node == node)
-    }
+    survey.reports.sort_by(|one, other| (&one.role, &one.node).cmp(&(&other.role, &other.node)));
+    survey
 }
 
 /// The visits that end until a moment after the first view of the cluster, or else all.

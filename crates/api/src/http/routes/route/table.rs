@@ -92,6 +92,14 @@ pub(super) const CHANNEL: RouteInfo = RouteInfo {
     ..WATCH
 };
 
+const STREAMS_PARAMETERS: &[&str] = &["prefix", "limit", "cursor", "encoding"];
+
+pub(super) const STREAMS: RouteInfo = get(
+    "/v1/streams",
+    Permission::Keys,
+    &[("GET", STREAMS_PARAMETERS), ("HEAD", STREAMS_PARAMETERS)],
+);
+
 pub(super) const STREAM: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}",
     permission: Permission::Keys,
@@ -170,9 +178,14 @@ pub(super) const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity
 pub(super) const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
 
 pub(super) const CLUSTER: RouteInfo = get("/v1/cluster", FOR_CLUSTER, PLAIN);
+pub(super) const OVERVIEW: RouteInfo =
+    get("/v1/cluster/overview", FOR_CLUSTER, &[("GET", &["requests"]), ("HEAD", &["requests"])]);
+pub(super) const SAMPLES: RouteInfo =
+    get("/v1/cluster/samples", Permission::Verb(Verb::Metrics), PLAIN);
 pub(super) const NODES: RouteInfo = get("/v1/cluster/nodes", Permission::Identity, PLAIN);
 pub(super) const MAP: RouteInfo = get("/v1/cluster/map", Permission::Identity, PLAIN);
 pub(super) const INDEX: RouteInfo = get("/", Permission::Public, PLAIN);
+pub(super) const DASHBOARD: RouteInfo = get("/ui/", Permission::Public, PLAIN);
 pub(super) const LIVE: RouteInfo = get("/livez", Permission::Public, PLAIN);
 pub(super) const READY: RouteInfo =
     get("/readyz", Permission::Public, &[("GET", &["caught_up"]), ("HEAD", &["caught_up"])]);
@@ -228,7 +241,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 46] = [
+pub const ROUTES: [&RouteInfo; 50] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -240,6 +253,7 @@ pub const ROUTES: [&RouteInfo; 46] = [
     &WATCH,
     &CHANNELS,
     &CHANNEL,
+    &STREAMS,
     &STREAM,
     &STREAM_INFO,
     &GROUP,
@@ -247,6 +261,8 @@ pub const ROUTES: [&RouteInfo; 46] = [
     &ACK,
     &SESSIONS,
     &CLUSTER,
+    &OVERVIEW,
+    &SAMPLES,
     &NODES,
     &SHARDS,
     &MAP,
@@ -260,6 +276,7 @@ pub const ROUTES: [&RouteInfo; 46] = [
     &BACKUP,
     &SCHEDULE,
     &INDEX,
+    &DASHBOARD,
     &LIVE,
     &READY,
     &METRICS,

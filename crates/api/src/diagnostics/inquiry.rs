@@ -1,0 +1,70 @@
+//! What a process says about itself: to a client, or to another node that builds the overview of the cluster.
+
+use bytes::Bytes;
+use ringfort_request::Refusal;
+
+use super::{Diagnostics, DiagnosticsReport, locked};
+use crate::Serving;
+use crate::http::BuildInfo;
+
+/// Another node gets at most this many slow requests, and as many failed ones.
+pub(crate) const INQUIRED_REQUESTS: usize = 50;
+
+/// What one node asks another. The answer is JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inquiry {
+    /// Its diagnostics, with only its oldest lock, and no request.
+    Figures,
+    /// The same with requests.
+    Requests,
+    /// Its samples.
+    Samples,
+}
+
+/// The answer of each member, with its id.
+pub type InquiryAnswers = Vec<(String, Result<Bytes, Refusal>)>;
+
+impl Diagnostics {
+    /// Answers another node. That one removes the keys which its caller may not read.
+    pub async fn answer(
+        &self,
+        backend: &impl Serving,
+        build: &BuildInfo,
+        inquiry: Inquiry,
+    ) -> Bytes {
+        let document = if inquiry == Inquiry::Samples {
+            serde_json::to_vec(&locked(&self.samples).view(backend.now()))
+        } else {
+            let mut report = self.report(backend, build).await;
+            report.locks.oldest.truncate(1);
+            report.requests.keep(if inquiry == Inquiry::Requests { INQUIRED_REQUESTS } else { 0 });
+            serde_json::to_vec(&report)
+        };
+        // Maps have text or numbers as keys, so this cannot fail.
+        document.unwrap_or_default().into()
+    }
+
+    /// The document with all keys, and without log and metrics.
+    pub(crate) async fn report<B: Serving>(
+        &self,
+        backend: &B,
+        build: &BuildInfo,
+    ) -> DiagnosticsReport {
+        let failed =
+            backend.readiness().await.into_iter().filter(|check| check.decides() && !check.ok);
+        DiagnosticsReport {
+            node: backend.own_name(),
+            role: if backend.upstream().is_some() { "router" } else { "node" }.to_owned(),
+            version: build.version.clone(),
+            revision: build.revision.clone(),
+            not_ready: failed.map(|check| format!("{}: {}", check.name, check.detail)).collect(),
+            resources: backend.resources(),
+            trace_warning: self.trace_status().and_then(|status| status.warning),
+            settings: (*self.settings).clone(),
+            traffic: self.traffic(backend.now()),
+            requests: self.requests(backend.now()),
+            locks: backend.locks().await,
+            ..DiagnosticsReport::default()
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Whether keys are served, and whether they would be after a failure.
+
+use std::collections::BTreeSet;
+
+use crate::{ClusterReport, ShardView};
+
+use crate::doctor::finding::Finding;
+use crate::doctor::finding::Severity::{Critical, Warning};
+use crate::doctor::survey::Survey;
+
+/// More shards than these are counted, not named.
+const NAMED_MAX: usize = 8;
+const RECOVER: &str = "if they are lost for good, see `ringfort cluster recover --help`";
+
+/// The endpoints show no cluster, or several.
+pub(super) fn views(survey: &Survey) -> Vec<Finding> {
+    let Some(cluster) = &survey.cluster else {
+        let finding = Finding::new(
+            Warning,
+            "cluster_unknown",
+            "no endpoint shows the cluster, so its other nodes were not examined",
+        )
+        .evidence(survey.cluster_error.as_deref().unwrap_or_default())
+        .remedy("try again, or give each node as an --endpoint");
+        return vec![finding];
+    };
+    let foreign = survey.foreign.iter().map(|(endpoint, id)| {
+        Finding::new(Critical, "other_cluster", format!("{endpoint} belongs to another cluster, and was not examined"))
+            .evidence(format!("its cluster is {id}, and that of {} is {}", cluster.answered_by, cluster.cluster_id))
+            .remedy("correct --endpoint; if it should be a member, keep clients away from it, and see \"Failures and recovery\" in the manual")
+    });
+    foreign.collect()
+}
+
+pub(super) fn majority(cluster: &ClusterReport) -> Option<Finding> {
+    let evidence =
+        format!("{} hears no leader of the catalog{}", cluster.answered_by, away(cluster));
+    let finding = Finding::new(Critical, "majority", "the cluster has lost its majority")
+        .evidence(evidence)
+        .remedy(format!("start the nodes that are down, or repair the network; {RECOVER}"));
+    (cluster.quorum == Some(false)).then_some(finding)
+}
+
+pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
+    let such = |is: &dyn Fn(&ShardView) -> bool| {
+        let shards: Vec<_> = cluster.shards.iter().filter(|shard| is(shard)).collect();
+        let numbers: Vec<_> =
+            shards.iter().take(NAMED_MAX).map(|shard| shard.shard.to_string()).collect();
+        let more = if shards.len() > NAMED_MAX { ", …" } else { "" };
+        let count = format!("{} of {} shards", shards.len(), cluster.shards.len());
+        Some((count, format!("shard {}{more}", numbers.join(", ")), *shards.first()?))
+    };
+    let closed = such(&|shard| shard.state == "closed").map(|(count, named, first)| {
+        Finding::new(Critical, "shards_closed", format!("{count} are closed, and their keys get 503"))
+            .evidence(format!("{named}: {}", first.reason))
+            .on(first.replicas.first().map_or(&cluster.answered_by, |replica| &replica.node))
+            .remedy("stop the node, and put back the damaged files from a copy; without one, see `ringfort cluster recover --help`")
+    });
+    let leaderless = such(&|shard| shard.state == "no_leader").map(|(count, named, _)| {
+        Finding::new(Critical, "shards_without_leader", format!("{count} have no leader, and their keys get 503"))
+            .evidence(named + &away(cluster))
+            .remedy(format!("an election takes a few seconds; if this lasts, start the nodes that are down; {RECOVER}"))
+    });
+    let short = such(&|shard| cluster.lacks_copies(shard)).map(|(count, named, _)| {
+        Finding::new(Warning, "under_replicated", format!("{count} lack copies, and may not survive another failure"))
+            .evidence(named + &away(cluster))
+            .remedy(match away(cluster).is_empty() {
+                true => "stop no node until the copies are made; `ringfort cluster status` shows the progress, and what it waits for",
+                false => "bring back or replace the nodes that are down, and stop no other; `ringfort cluster status` shows the repair",
+            })
+    });
+    let fragile = cluster.fragility().map(|sentence| {
+        let evidence = format!(
+            "{} nodes, and a replication factor of {}",
+            cluster.nodes.len(),
+            cluster.replication_factor
+        );
+        Finding::of_sentence(Warning, "too_few_nodes", &sentence).evidence(evidence)
+    });
+    [closed, leaderless, short, fragile].into_iter().flatten().collect()
+}
+
+/// Tasks that wait for the operator.
+pub(super) fn tasks(cluster: &ClusterReport) -> Vec<Finding> {
+    let stuck = cluster.tasks.iter().filter(|task| task.state != "done" && !task.remedy.is_empty());
+    stuck
+        .map(|task| {
+            let summary = format!("the task `{}` is {}", task.kind, task.state);
+            let finding =
+                Finding::new(Warning, "task", summary).evidence(&task.cause).remedy(&task.remedy);
+            Finding { node: task.node.clone(), ..finding }
+        })
+        .collect()
+}
+
+/// Zones that hold so many voters of a shard that the others are no majority. A cluster in one zone does not claim to survive its loss,
+/// nor does one with fewer than three copies.
+pub(super) fn zones(cluster: &ClusterReport) -> Vec<Finding> {
+    let zones: BTreeSet<_> = cluster.nodes.iter().map(|node| &*node.zone).collect();
+    if zones.len() < 2 || cluster.replication_factor < 3 {
+        return Vec::new();
+    }
+    let remedy = match zones.len() {
+        2 => {
+            "add a node in a third zone, or move one there; node.zone names it, and `ringfort cluster set-node NODE --zone ZONE` corrects it"
+        }
+        _ => {
+            "give each zone enough nodes and room for its share of the copies; `ringfort cluster status` shows the moves"
+        }
+    };
+    let of_zone = |zone: &&str| {
+        let nodes: Vec<_> =
+            cluster.nodes.iter().filter(|node| node.zone == *zone).map(|node| &*node.id).collect();
+        let stops = |shard: &&ShardView| {
+            let voters = || shard.replicas.iter().filter(|replica| replica.role != "learner");
+            voters().filter(|voter| !nodes.contains(&&*voter.node)).count() * 2 <= voters().count()
+        };
+        let (stopped, all) = (cluster.shards.iter().filter(stops).count(), cluster.shards.len());
+        let what = if stopped == all {
+            "the cluster".to_owned()
+        } else {
+            format!("{stopped} of {all} shards")
+        };
+        let finding =
+            Finding::new(Warning, "zone", format!("the loss of the zone {zone} would stop {what}"))
+                .evidence(format!(
+                    "without {}, {stopped} shards have no majority",
+                    nodes.join(", ")
+                ))
+                .remedy(remedy);
+        (stopped > 0).then_some(finding)
+    };
+    zones.iter().filter_map(of_zone).collect()
+}
+
+/// The nodes that do not answer, to be appended to evidence.
+fn away(cluster: &ClusterReport) -> String {
+    let away = cluster.nodes.iter().filter(|node| matches!(&*node.state, "down" | "suspect"));
+    away.map(|node| format!("; {} is {}", node.id, node.state)).collect()
+}

@@ -1,0 +1,38 @@
+//! What the doctor looks for. Each check is a pure function of the survey.
+
+mod availability;
+mod load;
+mod locks;
+mod nodes;
+#[cfg(test)]
+mod tests;
+mod uniformity;
+
+use super::finding::Finding;
+use super::survey::Survey;
+
+/// All findings, the heaviest first. Of equal weight, causes come before their effects.
+#[must_use]
+pub fn all(survey: &Survey) -> Vec<Finding> {
+    let mut findings = availability::views(survey);
+    if let Some(cluster) = &survey.cluster {
+        findings.extend(availability::majority(cluster));
+        findings.extend(nodes::lost(cluster, survey));
+        findings.extend(nodes::problems(cluster, survey));
+    }
+    findings.extend(nodes::resources(survey));
+    findings.extend(nodes::not_ready(survey));
+    findings.extend(nodes::missing(survey));
+    if let Some(cluster) = &survey.cluster {
+        findings.extend(availability::shards(cluster));
+        findings.extend(nodes::warnings(cluster, survey));
+        findings.extend(availability::tasks(cluster));
+        findings.extend(availability::zones(cluster));
+        findings.extend(load::findings(cluster, survey));
+        findings.extend(uniformity::versions(cluster, survey));
+    }
+    findings.extend(locks::old(survey));
+    findings.extend(uniformity::settings(survey));
+    findings.sort_by_key(|finding| finding.severity);
+    findings
+}

@@ -1,0 +1,236 @@
+//! What is wrong with single nodes and routers.
+
+use crate::diagnostics::DiagnosticsReport;
+use crate::{ClusterReport, NodeView, Room};
+use ringfort_types::{Code, FullDisk, FullMemory, Lagging};
+
+use crate::doctor::finding::Finding;
+use crate::doctor::finding::Severity::{Critical, Notice, Warning};
+use crate::doctor::survey::{Missing, Survey};
+use crate::text::{date, human_size};
+
+const FREE_DISK: &str = "free space on it, enlarge it, delete keys, or add a node";
+
+/// The remedy for a node with this engine.
+fn free_memory(engine: Option<&str>) -> &'static str {
+    match engine {
+        Some("lsm" | "rocksdb") => "lower storage.cache_bytes, or give the node more memory",
+        _ => "delete keys, give the node more memory, or add a node",
+    }
+}
+
+/// Nodes that are down or suspect.
+pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
+    let finding = |node: &NodeView| {
+        let condition = cluster.conditions.iter().find(|condition| condition.node == node.id);
+        let reason = condition.map_or("it does not answer", |condition| &condition.reason);
+        let since =
+            condition.and_then(|condition| i64::try_from(condition.since_unix_ms? / 1000).ok());
+        let since = since.map(|seconds| format!(" since {}", date(seconds))).unwrap_or_default();
+        let NodeView { id, peer, .. } = node;
+        let remedy = if survey.report_of(id).is_some() {
+            format!(
+                "it runs: open the way to {peer}, or correct its listen.advertise_peer and its certificates; its log has more"
+            )
+        } else if node.replicas == 0 {
+            format!("it holds no data: run `ringfort cluster remove {id}`, or start it again")
+        } else {
+            format!(
+                "look at its process, its log and the network to {peer}, and start it; if it is lost for good, replace it (cluster.replace), or run `ringfort cluster remove {id}`"
+            )
+        };
+        let severity = if node.state == "down" && node.replicas > 0 { Critical } else { Warning };
+        Finding::new(
+            severity,
+            &format!("node_{}", node.state),
+            format!("the node is {}{since}", node.state),
+        )
+        .on(id)
+        .evidence(format!("{} says: {reason}", cluster.answered_by))
+        .remedy(remedy)
+    };
+    cluster.nodes.iter().filter(|node| is_lost(&node.state)).map(finding).collect()
+}
+
+/// What nodes have announced about their disks, processors and clocks.
+pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
+    let all = cluster
+        .conditions
+        .iter()
+        .flat_map(|node| node.problems.iter().map(move |problem| (&*node.node, problem)));
+    // A full disk is among the resources or the warnings.
+    all.filter(|(_, problem)| problem.kind != "full_disk")
+        .map(|(node, problem)| {
+            let sync_us =
+                survey.report_of(node).and_then(|report| report.resources.slowest_sync_us);
+            let evidence = match &*problem.kind {
+                "slow_disk" => {
+                    let slowest = sync_us
+                        .filter(|us| *us >= 100_000)
+                        .map(|us| format!("; the slowest took {} ms", us / 1000));
+                    format!(
+                        "several syncs of its log in a row took over 100 ms, or one hangs{}",
+                        slowest.unwrap_or_default()
+                    )
+                }
+                "slow_processor" => {
+                    "its workers ran more than 100 ms late, again and again".to_owned()
+                }
+                "clock_offset" => {
+                    "it has compared its clock with those of the others for 5 s".to_owned()
+                }
+                _ => "the node has announced it".to_owned(),
+            };
+            Finding::of_sentence(Warning, &problem.kind, &problem.detail)
+                .on(node)
+                .evidence(evidence)
+        })
+        .collect()
+}
+
+/// Disks, memory, certificates and the export of traces, of the processes that have answered.
+pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for DiagnosticsReport { node, resources, trace_warning, settings, .. } in &survey.reports {
+        let own = "the process says so itself";
+        let setting = |key: &str| settings.get(key)?.as_str();
+        // A node that evicts is meant to be almost full.
+        let matters = |room: &Room| room.full || setting("storage.when_full") != Some("evict");
+        let disk = resources.disk.filter(matters).and_then(|disk| room("disk", disk, FREE_DISK));
+        let memory = resources.memory.filter(matters);
+        let memory = memory
+            .and_then(|memory| room("memory", memory, free_memory(setting("storage.engine"))));
+        findings.extend(disk.into_iter().chain(memory).map(|finding| finding.on(node)));
+        for warning in &resources.certificate_warnings {
+            let severity = if warning.contains("has expired") { Critical } else { Warning };
+            let evidence = "the certificates that the process has in use; `ringfort certs show FILE` has the dates";
+            findings.push(
+                Finding::of_sentence(severity, "certificate", warning).on(node).evidence(evidence),
+            );
+        }
+        findings.extend(trace_warning.iter().map(|warning| {
+            Finding::of_sentence(Warning, "traces", warning).on(node).evidence(own)
+        }));
+    }
+    findings
+}
+
+/// The alert rules use the same margin.
+fn room(what: &str, room: Room, remedy: &str) -> Option<Finding> {
+    let finding = if room.full {
+        Finding::new(
+            Critical,
+            &format!("full_{what}"),
+            format!("its {what} is full, and puts that need it are refused"),
+        )
+    } else if room.free_bytes < room.reserve_bytes.saturating_mul(2) {
+        Finding::new(Warning, &format!("low_{what}"), format!("its {what} is almost full"))
+    } else {
+        return None;
+    };
+    let (free, reserve) = (human_size(room.free_bytes), human_size(room.reserve_bytes));
+    Some(finding.evidence(format!("{free} are free, and puts must leave {reserve}")).remedy(remedy))
+}
+
+/// Processes that run and cannot serve. Without a majority, that is no news.
+pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
+    let is_explained = survey.cluster.as_ref().is_some_and(|cluster| cluster.quorum == Some(false));
+    let answered = survey.reports.iter().map(|report| (&report.node, &report.not_ready));
+    let all =
+        answered.chain(survey.missing.iter().map(|missing| (&missing.name, &missing.not_ready)));
+    all.filter(|(_, checks)| !checks.is_empty() && !is_explained)
+        .map(|(name, checks)| {
+            let fails = |check: &str| checks.iter().any(|failed| failed.starts_with(check));
+            let (severity, remedy) = if fails("stays:") {
+                (Notice, "it is stopping: wait until it has ended, or is back")
+            } else if fails("joined:") {
+                (Critical, "do what the evidence says: it is no member of a cluster")
+            } else if fails("replayed:") {
+                (Warning, "wait until it has read its log")
+            } else if fails("nodes:") {
+                (Critical, "start the nodes, or correct router.nodes, the certificates or the network; its log has more")
+            } else {
+                (Critical, "start the nodes that it misses, or repair the network to them")
+            };
+            Finding::new(severity, "not_ready", "it runs, but cannot serve").on(name).evidence(checks.join("; ")).remedy(remedy)
+        })
+        .collect()
+}
+
+/// Processes that were not examined, unless another finding says why.
+pub(super) fn missing(survey: &Survey) -> Vec<Finding> {
+    let nodes = survey.cluster.iter().flat_map(|cluster| &cluster.nodes);
+    // An endpoint may be another name for a lost node.
+    let may_be = |missing: &Missing, node: &NodeView| {
+        node.id == missing.name
+            || missing.port.is_some_and(|port| node.client.ends_with(&format!(":{port}")))
+    };
+    let is_news = |missing: &&Missing| {
+        missing.not_ready.is_empty()
+            && !nodes.clone().any(|node| may_be(missing, node) && is_lost(&node.state))
+    };
+    let finding = |missing: &Missing| {
+        match missing.code {
+        Some(Code::RouteNotFound) => Finding::new(Notice, "not_examined", "its version gives no diagnostics")
+            .remedy("upgrade it; if it is a router, no node can be asked through it until then"),
+        _ if survey.is_of_node => Finding::new(Warning, "unreachable", "it has not answered the other node, so it was not examined")
+            .remedy("if this lasts, look at its process and its log"),
+        _ => Finding::new(Warning, "unreachable", "it does not answer this command, so it was not examined")
+            .remedy("if its address cannot be reached from here, as within a container, give a router of this version as --endpoint; otherwise look at its process"),
+    }
+    };
+    survey
+        .missing
+        .iter()
+        .filter(is_news)
+        .map(|of| finding(of).on(&of.name).evidence(&of.error))
+        .collect()
+}
+
+/// The warnings of `cluster status` that no other finding has.
+pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
+    let evidence = format!("{} shows it in `ringfort cluster status`", cluster.answered_by);
+    let finding = |warning: &String| {
+        let disk = FullDisk::parse(warning).map(|full| (full.node, "disk", FREE_DISK));
+        if let Some((node, what, remedy)) = disk.or(FullMemory::parse(warning).map(|full| {
+            (full.node, "memory", free_memory(cluster.engines.get(full.node).map(String::as_str)))
+        })) {
+            let resources = survey.report_of(node).map(|report| &report.resources);
+            let own =
+                resources.and_then(
+                    |resources| if what == "disk" { resources.disk } else { resources.memory },
+                );
+            let full = room(what, Room { full: true, ..Room::default() }, remedy)?.on(node);
+            return (!own.is_some_and(|own| own.full)).then_some(full);
+        }
+        if warning.contains(" shards are closed; ") {
+            return None;
+        }
+        if let Some(lagging) = Lagging::parse(warning) {
+            let remedy = "stop no other node until it has caught up; limits.snapshot_bytes_per_second sets the pace";
+            return Some(
+                Finding::new(Warning, "lagging", "its replicas are far behind")
+                    .on(lagging.node)
+                    .remedy(remedy),
+            );
+        }
+        let of_node = warning
+            .split_once(": ")
+            .filter(|(node, _)| cluster.nodes.iter().any(|known| known.id == *node));
+        let Some((node, sentence)) = of_node else {
+            return Some(Finding::of_sentence(Warning, "warning", warning));
+        };
+        let is_known = |report: &DiagnosticsReport| {
+            let mut own = report.resources.certificate_warnings.iter().chain(&report.trace_warning);
+            // Gossip may shorten a warning.
+            own.any(|own| own.starts_with(sentence.trim_end_matches('…')))
+        };
+        (!survey.report_of(node).is_some_and(is_known))
+            .then(|| Finding::of_sentence(Warning, "warning", sentence).on(node))
+    };
+    cluster.warnings.iter().filter_map(finding).map(|finding| finding.evidence(&evidence)).collect()
+}
+
+fn is_lost(state: &str) -> bool {
+    matches!(state, "down" | "suspect")
+}

@@ -1,0 +1,198 @@
+use crate::diagnostics::{DiagnosticsReport, KeyName, KeyTraffic};
+use crate::{ClusterReport, ConditionView, NodeView, ProblemView, ReplicaView, Room, ShardView};
+use ringfort_types::{Code, FullDisk};
+use serde_json::json;
+
+use super::*;
+use crate::doctor::survey::Missing;
+
+const NODES: [&str; 3] = ["a", "b", "c"];
+
+/// Three nodes with 30 shards under an even load.
+fn healthy() -> Survey {
+    let node = |id: &str| NodeView {
+        id: id.into(),
+        state: "active".into(),
+        zone: "default".into(),
+        capacity: 1.0,
+        version: "0.2.0".into(),
+        ..NodeView::default()
+    };
+    let replica = |id: &str| ReplicaView {
+        node: id.into(),
+        role: "follower".into(),
+        ..ReplicaView::default()
+    };
+    let shard = |shard: u32| ShardView {
+        shard,
+        state: "serving".into(),
+        leader: Some(NODES[shard as usize % 3].into()),
+        replicas: NODES.map(replica).into(),
+        ..ShardView::default()
+    };
+    let report = |id: &str| {
+        let mut report = DiagnosticsReport {
+            node: id.into(),
+            role: "node".into(),
+            ..DiagnosticsReport::default()
+        };
+        report.resources.disk = Some(Room { free_bytes: 200, reserve_bytes: 100, full: false });
+        report
+            .settings
+            .extend([("node.id".into(), json!(id)), ("security.peer_cert".into(), json!(id))]);
+        report.settings.insert("limits.max_value_bytes".into(), json!("8MiB"));
+        report.traffic.shards.extend((0..30).map(|shard| (shard, 10)));
+        report
+    };
+    let (nodes, shards) = (NODES.map(node).into(), (0..30).map(shard).collect());
+    let cluster = ClusterReport {
+        replication_factor: 3,
+        quorum: Some(true),
+        nodes,
+        shards,
+        ..ClusterReport::default()
+    };
+    Survey { cluster: Some(cluster), reports: NODES.map(report).into(), ..Survey::default() }
+}
+
+/// The checks that fire after a change, each with its node.
+fn found(change: impl FnOnce(&mut ClusterReport, &mut Survey)) -> Vec<String> {
+    let mut survey = healthy();
+    let mut cluster = survey.cluster.take().unwrap();
+    change(&mut cluster, &mut survey);
+    survey.cluster = Some(cluster.with_counts());
+    let findings = all(&survey);
+    assert!(
+        findings.iter().all(|of| !of.evidence.is_empty() && !of.remedy.is_empty()),
+        "{findings:#?}"
+    );
+    findings
+        .iter()
+        .map(|of| format!("{} {}", of.check, of.node.as_deref().unwrap_or("-")))
+        .collect()
+}
+
+fn silence(survey: &mut Survey, code: Option<Code>) {
+    let name = survey.reports.remove(1).node;
+    survey.missing.push(Missing { name, code, error: "no answer".into(), ..Missing::default() });
+}
+
+#[test]
+fn a_healthy_cluster_has_no_finding() {
+    assert_eq!(found(|_, _| {}), [""; 0]);
+}
+
+#[test]
+fn a_dead_node_comes_before_its_effects() {
+    let dead = |cluster: &mut ClusterReport, survey: &mut Survey| {
+        cluster.nodes[1].state = "down".into();
+        silence(survey, None);
+    };
+    assert_eq!(found(dead), ["node_down b", "under_replicated -"]);
+    assert_eq!(found(|_, survey| silence(survey, None)), ["unreachable b"]);
+    assert_eq!(found(|_, survey| silence(survey, Some(Code::RouteNotFound))), ["not_examined b"]);
+    let minority = |cluster: &mut ClusterReport, survey: &mut Survey| {
+        dead(cluster, survey);
+        (cluster.quorum, cluster.shards[0].state) = (Some(false), "no_leader".into());
+        survey.reports[0].not_ready.push("routes: none".into());
+    };
+    assert_eq!(
+        found(minority),
+        ["majority -", "node_down b", "shards_without_leader -", "under_replicated -"]
+    );
+}
+
+#[test]
+fn what_a_node_says_itself_and_through_gossip_is_one_finding() {
+    let both = |cluster: &mut ClusterReport, survey: &mut Survey| {
+        let expiry = "security.peer_cert expires within 3 days: renew the file";
+        survey.reports[0].resources.certificate_warnings.push(expiry.into());
+        survey.reports[1].resources.disk = Some(Room { full: true, ..Room::default() });
+        survey.reports[2].resources.memory =
+            Some(Room { free_bytes: 199, reserve_bytes: 100, full: false });
+        cluster.warnings = vec![
+            format!("a: {expiry}"),
+            FullDisk { node: "b" }.to_string(),
+            "c: other; do this".into(),
+        ];
+        let problem =
+            |kind: &str| ProblemView { kind: kind.into(), detail: "it is so: do that".into() };
+        let problems = ["full_disk", "clock_offset"].map(problem).into();
+        cluster.conditions.push(ConditionView {
+            node: "b".into(),
+            problems,
+            ..ConditionView::default()
+        });
+    };
+    assert_eq!(
+        found(both),
+        ["full_disk b", "clock_offset b", "certificate a", "low_memory c", "warning c"]
+    );
+}
+
+#[test]
+fn only_the_most_specific_cause_of_an_uneven_load_is_found() {
+    let hot_shard = |survey: &mut Survey| survey.reports[0].traffic.shards.insert(4, 2_000);
+    let hot_key = |_: &mut ClusterReport, survey: &mut Survey| {
+        hot_shard(survey);
+        // The clients of each node alone would not make it hot.
+        let key = KeyTraffic {
+            name: KeyName::of(b"k"),
+            shard: 4,
+            per_second: 249,
+            ..KeyTraffic::default()
+        };
+        survey.reports.iter_mut().for_each(|report| report.traffic.keys.push(key.clone()));
+    };
+    assert_eq!(found(hot_key), ["hot_key b"]);
+    assert_eq!(found(|_, survey| assert!(hot_shard(survey).is_some())), ["hot_shard b"]);
+    let one_leader = |cluster: &mut ClusterReport, _: &mut Survey| {
+        cluster.shards[..20].iter_mut().for_each(|shard| shard.leader = Some("c".into()));
+    };
+    assert_eq!(found(one_leader), ["uneven_load c"]);
+}
+
+#[test]
+fn two_zones_are_not_enough() {
+    let zones = |names: [&str; 3]| {
+        found(|cluster, _| {
+            cluster.nodes.iter_mut().zip(names).for_each(|(node, zone)| node.zone = zone.into());
+        })
+    };
+    assert_eq!(
+        (zones(["x", "y", "z"]), zones(["x", "x", "y"])),
+        (vec![], vec!["zone -".to_owned()])
+    );
+}
+
+#[test]
+fn versions_and_shared_settings_have_to_agree() {
+    let differ = |cluster: &mut ClusterReport, survey: &mut Survey| {
+        cluster.nodes[0].version = "0.1.0".into();
+        survey.reports[2].settings.insert("limits.max_value_bytes".into(), json!("1MiB"));
+        survey.reports[2].settings.insert("security.peer_cert".into(), json!(null));
+    };
+    assert_eq!(found(differ), ["mixed_versions -", "settings_differ -", "settings_differ -"]);
+}
+
+#[test]
+fn a_cluster_that_was_not_seen_or_is_one_of_two_is_a_finding() {
+    let unseen = Survey { cluster: None, cluster_error: Some("429".into()), ..healthy() };
+    assert_eq!(all(&unseen)[0].check, "cluster_unknown");
+    assert_eq!(
+        found(|_, survey| survey.foreign.push((Default::default(), "1f".into()))),
+        ["other_cluster -"]
+    );
+}
+
+#[test]
+fn a_node_that_evicts_may_be_almost_full() {
+    let evicting = |_: &mut ClusterReport, survey: &mut Survey| {
+        for report in &mut survey.reports {
+            report.resources.memory =
+                Some(Room { free_bytes: 150, reserve_bytes: 100, full: false });
+            report.settings.insert("storage.when_full".into(), json!("evict"));
+        }
+    };
+    assert_eq!(found(evicting), [""; 0]);
+}

@@ -1,0 +1,104 @@
+//! One thing that is wrong, or soon will be.
+
+use serde::Serialize;
+
+/// The words with which the remedies of servers begin.
+const IMPERATIVES: &str = "add change check choose correct create delete enlarge free give look lower make move open put raise remove \
+    renew replace restart run see set start stop use";
+
+/// How much a finding weighs, the heaviest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Requests fail, or a node is lost.
+    Critical,
+    /// Requests are slow, or will fail.
+    Warning,
+    /// It may be intended.
+    Notice,
+}
+
+/// A finding with its evidence and its remedy.
+#[derive(Clone, Debug, Serialize)]
+pub struct Finding {
+    /// Its weight.
+    pub severity: Severity,
+    /// A name for programs.
+    pub check: String,
+    /// The node or router, if it concerns one.
+    pub node: Option<String>,
+    /// What is wrong.
+    pub summary: String,
+    /// What shows that.
+    pub evidence: String,
+    /// What the operator can do.
+    pub remedy: String,
+}
+
+impl Finding {
+    pub(super) fn new(severity: Severity, check: &str, summary: impl Into<String>) -> Self {
+        let (check, summary) = (check.to_owned(), summary.into());
+        Self {
+            severity,
+            check,
+            node: None,
+            summary,
+            evidence: String::new(),
+            remedy: String::new(),
+        }
+    }
+
+    /// A finding from a sentence of a server. Its remedy begins with the first imperative behind a colon or a semicolon.
+    pub(super) fn of_sentence(severity: Severity, check: &str, sentence: &str) -> Self {
+        let mut parts = sentence
+            .match_indices([':', ';'])
+            .map(|(at, _)| (&sentence[..at], sentence[at + 1..].trim_start()));
+        let is_remedy = |(_, rest): &(&str, &str)| {
+            IMPERATIVES.split(' ').any(|verb| rest.split(' ').next() == Some(verb))
+        };
+        let unknown = (
+            sentence,
+            "correct what it names; the log and \"Troubleshooting\" in the manual have more",
+        );
+        let (summary, remedy) = parts.find(is_remedy).unwrap_or(unknown);
+        Self::new(severity, check, summary).remedy(remedy)
+    }
+
+    pub(super) fn on(self, node: &str) -> Self {
+        Self { node: Some(node.to_owned()), ..self }
+    }
+
+    pub(super) fn evidence(self, evidence: impl Into<String>) -> Self {
+        Self { evidence: evidence.into(), ..self }
+    }
+
+    pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sentence_is_split_where_its_remedy_begins() {
+        let split = |sentence| {
+            let Finding { summary, remedy, .. } =
+                Finding::of_sentence(Severity::Warning, "", sentence);
+            format!("{summary}|{remedy}")
+        };
+        assert_eq!(
+            split("it fails (error: 5): free space; see a: b"),
+            "it fails (error: 5)|free space; see a: b"
+        );
+        assert_eq!(
+            split("it is 5: the cluster uses 3; run this"),
+            "it is 5: the cluster uses 3|run this"
+        );
+        assert!(
+            split("they are kept: no such file")
+                .starts_with("they are kept: no such file|correct what it names")
+        );
+    }
+}

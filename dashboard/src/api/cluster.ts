@@ -1,0 +1,25 @@
+// What several pages read about the cluster.
+
+import { type Polled, usePolled } from "../polling";
+import type { Overview, Readiness } from "./documents";
+import { ApiError, call } from "./http";
+
+/** A node's work for a view grows with the cluster, so the pause does too. */
+export function pauseFor({ cluster, totals }: Overview): number {
+  return 2000 + cluster.nodes.length * 200 + totals.shards * 2;
+}
+
+export function useOverview(query = ""): Polled<Overview> {
+  const path = `v1/cluster/overview${query}`;
+  return usePolled(path, () => call<Overview>(path), pauseFor);
+}
+
+/** It needs neither credentials nor a majority. */
+export async function readiness(): Promise<Readiness> {
+  try {
+    return await call<Readiness>("readyz");
+  } catch (error) {
+    if (error instanceof ApiError && "checks" in error.problem) return error.problem as Readiness;
+    throw error;
+  }
+}

@@ -1,0 +1,77 @@
+// A watch without values, which resumes by itself.
+
+import { type Bytes, fromBase64, toPercent } from "../bytes";
+import { ApiError, send } from "./http";
+
+const PAUSE_MS = 1000;
+/** A server sends a line at least every 5 s. */
+const SILENCE_MS = 15_000;
+
+export interface KeyChange {
+  type: "put" | "delete" | "expire";
+  key: Bytes;
+  version: number;
+}
+
+export interface Watcher {
+  onChanges(changes: KeyChange[]): void;
+  onState(state: "open" | "connecting" | "missed"): void;
+}
+
+interface Line {
+  type: KeyChange["type"] | "progress" | "end";
+  key_b64?: string;
+  version: number;
+  token: string;
+  code?: string;
+}
+
+async function* lines(path: string, signal: AbortSignal): AsyncGenerator<Line[]> {
+  const silence = new AbortController();
+  let timer = setTimeout(() => silence.abort(), SILENCE_MS);
+  try {
+    const response = await send(path, { signal: AbortSignal.any([signal, silence.signal]) });
+    const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = "";
+    for (let part = await reader?.read(); part?.value; part = await reader?.read()) {
+      clearTimeout(timer);
+      timer = setTimeout(() => silence.abort(), SILENCE_MS);
+      const whole = (rest + part.value).split("\n");
+      rest = whole.pop() ?? "";
+      yield whole.map((line) => JSON.parse(line));
+    }
+  } finally {
+    clearTimeout(timer);
+    silence.abort();
+  }
+}
+
+/** Ends with the signal, or with an error that does not pass. */
+export async function watch(prefix: Bytes, watcher: Watcher, signal: AbortSignal): Promise<void> {
+  let from = "now";
+  const skip = (): void => {
+    from = "now";
+    watcher.onState("missed");
+  };
+  while (!signal.aborted) {
+    const path = `v1/watch?prefix=${toPercent(prefix)}&keys_only=true&encoding=base64&from=${from}`;
+    try {
+      for await (const received of lines(path, signal)) {
+        watcher.onState("open");
+        watcher.onChanges(
+          received.flatMap(({ type, key_b64, version }) =>
+            key_b64 ? [{ type: type as KeyChange["type"], key: fromBase64(key_b64), version }] : [],
+          ),
+        );
+        from = received.at(-1)?.token ?? from;
+        if (received.at(-1)?.code === "history_gone") skip();
+      }
+    } catch (error) {
+      const status = error instanceof ApiError ? error.status : 0;
+      if (status === 410) skip();
+      else if (status >= 400 && status < 500 && status !== 429) throw error;
+    }
+    if (!signal.aborted) watcher.onState("connecting");
+    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+  }
+}

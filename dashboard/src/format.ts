@@ -1,0 +1,76 @@
+// Numbers, sizes and times for people.
+
+const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000, ms: 1 };
+const SIZES = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+
+const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const rounded = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+export function number(value: number): string {
+  return whole.format(value);
+}
+
+export function compact(value: number): string {
+  return short.format(value);
+}
+
+export function count(value: number, noun: string): string {
+  return `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+}
+
+export function size(bytes: number): string {
+  const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), SIZES.length - 1);
+  return `${rounded.format(bytes / 1024 ** power)} ${SIZES[power]}`;
+}
+
+export function latency(micros: number): string {
+  if (micros < 1000) return `${rounded.format(micros)} µs`;
+  return micros < 1e6 ? `${rounded.format(micros / 1e3)} ms` : `${rounded.format(micros / 1e6)} s`;
+}
+
+function parts(ms: number): string[] {
+  let rest = ms;
+  return Object.entries(UNITS_MS).flatMap(([unit, length]) => {
+    const amount = Math.floor(rest / length);
+    rest %= length;
+    return amount > 0 ? [`${amount}${unit}`] : [];
+  });
+}
+
+/** A duration in its two largest units. */
+export function span(ms: number): string {
+  const seconds = ms < 1000 ? ms : Math.round(ms / 1000) * 1000;
+  return parts(seconds).slice(0, 2).join(" ") || "0s";
+}
+
+/** A duration as `parseDuration` reads it. */
+export function exactSpan(ms: number): string {
+  return parts(ms).join("");
+}
+
+export function parseDuration(text: string, field: string): number {
+  let ms = 0;
+  const rest = text.toLowerCase().replace(/(\d+(?:\.\d+)?)\s*(ms|[dhms])/g, (_, amount, unit) => {
+    ms += Number(amount) * UNITS_MS[unit as keyof typeof UNITS_MS];
+    return "";
+  });
+  if (rest.trim() !== "" || ms < 1) throw new Error(`${field} looks like 30s, 10m or 1h30m.`);
+  return Math.round(ms);
+}
+
+export function ago(unixMs: number): string {
+  return `${span(Math.max(1000, Date.now() - unixMs))} ago`;
+}
+
+export function clock(unixMs: number): string {
+  return new Date(unixMs).toLocaleTimeString("en-GB");
+}
+
+/** A text of a server as a sentence. It may begin with a name, whose letter case must stay. */
+export function sentence(text: string, names: string[] = []): string {
+  const first = text.split(/[ :,]/, 1)[0] ?? "";
+  const isWord = /^[a-z]+$/.test(first) && first.length > 1 && !names.includes(first);
+  const start = isWord ? text.charAt(0).toUpperCase() + text.slice(1) : text;
+  return /[.!?]$/.test(start) ? start : `${start}.`;
+}

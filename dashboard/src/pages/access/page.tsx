@@ -1,0 +1,56 @@
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Receipt, Role, User } from "../../api/documents";
+import { call } from "../../api/http";
+import { PageHead } from "../../components/layout";
+import { Loaded } from "../../components/states";
+import { span } from "../../format";
+import { usePolled } from "../../polling";
+import { session } from "../../session";
+import { change, type Save } from "./change";
+import { Roles } from "./roles";
+import { Users } from "./users";
+
+async function read(): Promise<{ users: User[]; roles: Role[] }> {
+  const [{ users }, { roles }] = await Promise.all([
+    call<{ users: User[] }>("v1/auth/users"),
+    call<{ roles: Role[] }>("v1/auth/roles"),
+  ]);
+  return { users, roles };
+}
+
+export function AccessPage(): JSX.Element {
+  const polled = usePolled("accounts", read, 10_000);
+  const [receipt, setReceipt] = useState<Receipt>();
+  const save: Save = async (kind, name, body) => {
+    setReceipt(await change(kind, name, body).finally(polled.reload));
+  };
+  const isOff = session.value.state === "signed in" && session.value.identity.kind === "none";
+  return (
+    <>
+      <PageHead title="Users and roles" />
+      {isOff && (
+        <p class="notice">
+          <span>
+            Authentication is off, so every client may do everything. Users and roles take effect
+            after <code>ringfort auth enable</code>.
+          </span>
+        </p>
+      )}
+      {receipt && receipt.unreachable.length > 0 && (
+        <p class="notice warn" role="status">
+          The change has not reached {receipt.unreachable.join(", ")}. It may take up to{" "}
+          {span(receipt.unreachable_within_ms)} to hold there.
+        </p>
+      )}
+      <Loaded from={polled}>
+        {({ users, roles }) => (
+          <>
+            <Users users={users} roles={roles} save={save} />
+            <Roles roles={roles} save={save} />
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}

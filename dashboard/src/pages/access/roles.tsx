@@ -1,0 +1,98 @@
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Grant, Role } from "../../api/documents";
+import { EMPTY, parseKey, showKey, visible } from "../../bytes";
+import { Action, Check, Field, type Fields } from "../../components/forms";
+import { Grants } from "../../components/grants";
+import { Card, Table } from "../../components/layout";
+import { CLUSTER_VERBS, KEY_VERBS, prefixOf } from "../../rights";
+import { Name, Removal, refuseKnown, type Save } from "./change";
+
+interface Props {
+  roles: Role[];
+  save: Save;
+}
+
+export function Roles(props: Props): JSX.Element {
+  const actions = (role: Role): JSX.Element | false =>
+    role.name !== "root" && (
+      <>
+        <RoleEditor {...props} role={role} />
+        <Removal kind="role" name={role.name} save={props.save} />
+      </>
+    );
+  return (
+    <Card title="Roles" actions={<RoleEditor {...props} />}>
+      <Table
+        label="Roles"
+        rows={props.roles}
+        id={(role) => role.name}
+        columns={[
+          { title: "Name", cell: (role) => <Name name={role.name} /> },
+          { title: "Grants", cell: (role) => <Grants grants={role.grants} /> },
+          { title: "Actions", kind: "actions", cell: actions },
+        ]}
+      />
+    </Card>
+  );
+}
+
+function grantsOf({ all }: Fields): Grant[] {
+  const ofKeys = all("prefix").map((prefix, at) => ({
+    prefix_b64: btoa(parseKey(prefix)),
+    allow: all(`allow ${at}`),
+  }));
+  return [...ofKeys, { allow: all("allow") }].filter((grant) => grant.allow.length > 0);
+}
+
+function RoleEditor({ role, roles, save }: Props & { role?: Role }): JSX.Element {
+  const submit = async (fields: Fields): Promise<void> => {
+    const name = role?.name ?? refuseKnown(fields.text("name"), roles);
+    await save("role", name, { grants: grantsOf(fields) });
+  };
+  return (
+    <Action
+      label={role ? "Edit" : "New role"}
+      subject={role && `role ${role.name}`}
+      title={role ? `Edit ${visible(role.name)}` : "New role"}
+      class={role && "quiet"}
+      submit="Save"
+      onSubmit={submit}
+    >
+      {!role && <Field label="Name" name="name" required />}
+      <GrantFields grants={role?.grants ?? []} />
+    </Action>
+  );
+}
+
+function GrantFields({ grants }: { grants: Grant[] }): JSX.Element {
+  const [rows, setRows] = useState(() => {
+    const ofKeys = grants.filter((grant) => grant.allow.some((verb) => KEY_VERBS.includes(verb)));
+    return ofKeys.length > 0 ? ofKeys : [{ allow: [] }];
+  });
+  const checks = (verbs: string[], name: string, of: Grant[]): JSX.Element[] =>
+    verbs.map((verb) => {
+      const initial = of.some((grant) => grant.allow.includes(verb));
+      return <Check key={verb} label={verb} name={name} value={verb} initial={initial} />;
+    });
+  return (
+    <>
+      {rows.map((grant, at) => (
+        <fieldset key={at} class="grant" aria-label={`Grant ${at + 1}`}>
+          <Field label="Prefix" name="prefix" initial={showKey(prefixOf(grant) ?? EMPTY)} />
+          {checks(KEY_VERBS, `allow ${at}`, [grant])}
+        </fieldset>
+      ))}
+      <div class="head">
+        <small>An empty prefix means all keys. One without a permission is dropped.</small>
+        <button type="button" onClick={() => setRows([...rows, { allow: [] }])}>
+          Add a prefix
+        </button>
+      </div>
+      <fieldset class="checks">
+        <legend>On the whole cluster</legend>
+        {checks(CLUSTER_VERBS, "allow", grants)}
+      </fieldset>
+    </>
+  );
+}

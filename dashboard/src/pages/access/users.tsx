@@ -1,0 +1,83 @@
+import type { JSX } from "preact";
+import type { Role, User } from "../../api/documents";
+import { visible } from "../../bytes";
+import { Action, Check, Field, type Fields } from "../../components/forms";
+import { Card, Table } from "../../components/layout";
+import { Empty } from "../../components/states";
+import { Name, Removal, refuseKnown, type Save } from "./change";
+
+interface Props {
+  users: User[];
+  roles: Role[];
+  save: Save;
+}
+
+export function Users(props: Props): JSX.Element {
+  const actions = (user: User): JSX.Element => (
+    <>
+      <UserEditor {...props} user={user} />
+      {user.name !== "root" && <Removal kind="user" name={user.name} save={props.save} />}
+    </>
+  );
+  return (
+    <Card title="Users" actions={<UserEditor {...props} />}>
+      {props.users.length === 0 ? (
+        <Empty title="There are no users" />
+      ) : (
+        <Table
+          label="Users"
+          rows={props.users}
+          id={(user) => user.name}
+          columns={[
+            { title: "Name", cell: (user) => <Name name={user.name} /> },
+            { title: "Roles", cell: (user) => <Name name={user.roles.join(", ") || "–"} /> },
+            { title: "Password", cell: (user) => (user.has_password ? "set" : "none") },
+            { title: "Actions", kind: "actions", cell: actions },
+          ]}
+        />
+      )}
+    </Card>
+  );
+}
+
+function UserEditor({ user, users, roles, save }: Props & { user?: User }): JSX.Element {
+  const submit = async ({ text, all, has }: Fields): Promise<void> => {
+    const password = has("remove") ? null : text("password") || undefined;
+    await save("user", user?.name ?? refuseKnown(text("name"), users), {
+      password,
+      roles: all("role"),
+    });
+  };
+  return (
+    <Action
+      label={user ? "Edit" : "New user"}
+      subject={user && `user ${user.name}`}
+      title={user ? `Edit ${visible(user.name)}` : "New user"}
+      class={user && "quiet"}
+      submit="Save"
+      onSubmit={submit}
+    >
+      {!user && <Field label="Name" name="name" required />}
+      <Field
+        label="Password"
+        name="password"
+        type="password"
+        autocomplete="new-password"
+        hint={user ? "Empty: it stays as it is." : "Empty: the user needs a certificate or a JWT."}
+      />
+      {user?.has_password && <Check label="Remove the password" name="remove" />}
+      <fieldset class="checks">
+        <legend>Roles</legend>
+        {roles.map(({ name }) => (
+          <Check
+            key={name}
+            label={<Name name={name} />}
+            name="role"
+            value={name}
+            initial={user?.roles.includes(name)}
+          />
+        ))}
+      </fieldset>
+    </Action>
+  );
+}

@@ -1,0 +1,107 @@
+// The live view. It is off at first, because a watched write is stored twice.
+
+import type { JSX } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { type KeyChange, watch } from "../../api/watch";
+import type { Bytes } from "../../bytes";
+import { Badge, Card, Key, Table } from "../../components/layout";
+import { Empty, Failure } from "../../components/states";
+import { clock, count } from "../../format";
+import { may } from "../../rights";
+import { navigate } from "../../route";
+
+const ROWS_MAX = 50;
+const DRAW_MS = 250;
+
+interface Props {
+  prefix: Bytes;
+  onChanges(changes: KeyChange[]): void;
+}
+
+type Seen = KeyChange & { time: number; number: number };
+
+export function Changes(props: Props): JSX.Element {
+  const [isOn, setOn] = useState(false);
+  const isAllowed = may("read", props.prefix);
+  const toggle = isAllowed && (
+    <button type="button" onClick={() => setOn(!isOn)}>
+      {isOn ? "Stop watching" : "Watch"}
+    </button>
+  );
+  const keys = props.prefix === "" ? "all keys" : <Key bytes={props.prefix} />;
+  return (
+    <Card title="Live changes" actions={toggle}>
+      {isOn && isAllowed ? (
+        <Feed key={props.prefix} {...props} />
+      ) : (
+        <p class="dim">
+          {isAllowed ? (
+            <>Follow the writes of {keys}. The cluster then keeps their history for a while.</>
+          ) : (
+            "To watch, enter a prefix whose keys you may all read."
+          )}
+        </p>
+      )}
+    </Card>
+  );
+}
+
+function Feed(props: Props): JSX.Element {
+  const [seen, setSeen] = useState<Seen[]>([]);
+  const [state, setState] = useState("connecting");
+  const [hasMissed, setMissed] = useState(false);
+  const [error, setError] = useState<Error>();
+  const latest = useRef(props);
+  latest.current = props;
+  useEffect(() => {
+    const stop = new AbortController();
+    let [kept, total] = [[] as Seen[], 0];
+    const onChanges = (changes: KeyChange[]): void => {
+      const numbered = changes.map((change) => ({ ...change, time: Date.now(), number: ++total }));
+      if (changes.length > 0) kept = [...numbered.reverse(), ...kept].slice(0, ROWS_MAX);
+      latest.current.onChanges(changes);
+    };
+    const onState = (next: string): void => (next === "missed" ? setMissed(true) : setState(next));
+    watch(props.prefix, { onChanges, onState }, stop.signal).catch(setError);
+    const timer = setInterval(() => setSeen(kept), DRAW_MS);
+    return () => {
+      stop.abort();
+      clearInterval(timer);
+    };
+  }, []);
+  const opener = ({ key }: Seen): JSX.Element => (
+    <button type="button" class="link" onClick={() => navigate({ key })}>
+      <Key bytes={key} />
+    </button>
+  );
+  if (error) return <Failure error={error} />;
+  return (
+    <>
+      <p class="actions start">
+        <Badge
+          state={state === "open" ? "live" : state}
+          tone={state === "open" ? "good" : "warn"}
+        />
+        <small>
+          {count(seen[0]?.number ?? 0, "change")}
+          {hasMissed && "; others came too fast, and were skipped"}
+        </small>
+      </p>
+      {seen.length === 0 ? (
+        <Empty title="Nothing has changed yet" />
+      ) : (
+        <Table
+          label="Changes"
+          rows={seen}
+          id={(change) => change.number}
+          columns={[
+            { title: "Time", cell: (change) => clock(change.time) },
+            { title: "Change", cell: (change) => <Badge state={change.type} /> },
+            { title: "Key", cell: opener },
+            { title: "Version", kind: "number", cell: (change) => change.version },
+          ]}
+        />
+      )}
+    </>
+  );
+}

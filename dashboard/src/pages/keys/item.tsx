@@ -1,0 +1,82 @@
+import type { JSX } from "preact";
+import { useEffect, useReducer, useState } from "preact/hooks";
+import { expire, type Item, remove } from "../../api/keys";
+import { Field, type Fields, Form, Opens } from "../../components/forms";
+import { Card, Facts, Key } from "../../components/layout";
+import { Value } from "../../components/value";
+import { size, span } from "../../format";
+import { may } from "../../rights";
+import { Editor, explainConflict, ttlOf } from "./editor";
+
+interface Props {
+  item: Item;
+  reload(): void;
+}
+
+export function ItemCard({ item, reload }: Props): JSX.Element {
+  const actions = may("write", item.key) && (
+    <>
+      <Opens label="Edit" title="Edit the value">
+        {(close) => <Editor item={item} onSaved={reload} onConflict={reload} close={close} />}
+      </Opens>
+      <Opens label="Time to live" title="Set the time to live">
+        {(close) => <Write item={item} reload={reload} close={close} />}
+      </Opens>
+      <Opens label="Delete" title="Delete the key">
+        {(close) => <Write item={item} reload={reload} close={close} isDelete />}
+      </Opens>
+    </>
+  );
+  return (
+    <Card title={<Key bytes={item.key} />} actions={actions}>
+      <Facts
+        of={{
+          Version: item.version,
+          Size: size(item.value.length),
+          Expires: item.expiresAt === undefined ? "never" : <Countdown until={item.expiresAt} />,
+        }}
+      />
+      <Value value={item.value} />
+    </Card>
+  );
+}
+
+function Countdown({ until }: { until: number }): JSX.Element {
+  const [, tick] = useReducer((count: number, _: null) => count + 1, 0);
+  useEffect(() => {
+    const timer = setInterval(() => tick(null), 1000);
+    return () => clearInterval(timer);
+  }, []);
+  return <>{until > Date.now() ? `in ${span(until - Date.now())}` : "has expired"}</>;
+}
+
+/** Deletes a key or sets its time to live, if it is still at the version that was shown. */
+function Write(props: Props & { close(): void; isDelete?: boolean }): JSX.Element {
+  const [item] = useState(props.item);
+  const { isDelete, close, reload } = props;
+  const write = async ({ text }: Fields): Promise<void> => {
+    const written = isDelete ? remove(item) : expire(item, ttlOf(text("ttl")) ?? "none");
+    await written.catch(explainConflict).finally(reload);
+    close();
+  };
+  return (
+    <Form
+      submit={isDelete ? "Delete" : "Save"}
+      isDangerous={isDelete}
+      onSubmit={write}
+      onCancel={close}
+    >
+      {isDelete ? (
+        <p>
+          This deletes <Key bytes={item.key} /> at version {item.version}. It cannot be undone.
+        </p>
+      ) : (
+        <Field
+          label="Time to live"
+          name="ttl"
+          hint="From now, such as 30s or 7d. Empty: it stays."
+        />
+      )}
+    </Form>
+  );
+}

@@ -1,0 +1,147 @@
+import type { JSX } from "preact";
+import { useOverview } from "../../api/cluster";
+import type { Node, Overview, Room } from "../../api/documents";
+import { Field } from "../../components/forms";
+import { Badge, Facts, PageHead, Swatch } from "../../components/layout";
+import { Loaded, Prose } from "../../components/states";
+import { ago, compact, count, number, sentence, size } from "../../format";
+import { ClusterChange, changed } from "./change";
+import { SettingsCard } from "./settings";
+import { Tasks } from "./tasks";
+
+export function NodesPage(): JSX.Element {
+  const polled = useOverview();
+  return (
+    <>
+      <PageHead title="Nodes" />
+      <Loaded from={polled}>
+        {(overview) => (
+          <>
+            <Tasks tasks={overview.cluster.tasks} />
+            <Zones overview={overview} onDone={polled.reload} />
+            <SettingsCard settings={overview.cluster.settings} onDone={polled.reload} />
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function Zones(props: { overview: Overview; onDone(): void }): JSX.Element {
+  const { nodes } = props.overview.cluster;
+  const zones = [...new Set(nodes.map((node) => node.zone))].sort();
+  return (
+    <div class="zones">
+      {zones.map((zone) => {
+        const within = nodes.filter((node) => node.zone === zone);
+        return (
+          <section key={zone} class="zone" style={{ flexGrow: within.length }}>
+            <h2>
+              Zone {zone} <small>{count(within.length, "node")}</small>
+            </h2>
+            <div class="nodes">
+              {within.map((node) => (
+                <NodeCard key={node.id} node={node} {...props} />
+              ))}
+            </div>
+          </section>
+        );
+      })}
+    </div>
+  );
+}
+
+/** What puts may still use. */
+function room(of: Room | undefined): JSX.Element | string {
+  if (!of) return "–";
+  if (of.full) return <Badge state="full" tone="bad" />;
+  return size(Math.max(0, of.free_bytes - of.reserve_bytes));
+}
+
+function NodeCard(props: { node: Node; overview: Overview; onDone(): void }): JSX.Element {
+  const { node, overview } = props;
+  const { nodes, conditions, engines } = overview.cluster;
+  const condition = conditions?.find((one) => one.node === node.id);
+  const resources = overview.resources[node.id];
+  const rate = condition?.requests_per_second;
+  const notes = condition?.problems.map((problem) => problem.detail) ?? [];
+  if (condition && node.state !== "active") {
+    const since = condition.since_unix_ms ? ` (${ago(condition.since_unix_ms)})` : "";
+    notes.unshift(condition.reason + since);
+  }
+  const position = nodes.filter((other) => other.id < node.id).length;
+  return (
+    <article class="card" aria-label={node.id}>
+      <div class="head">
+        <div>
+          <h3>
+            <Swatch position={position} />
+            {node.id}
+          </h3>
+          <small>{node.client}</small>
+        </div>
+        <Badge state={node.state} />
+      </div>
+      {notes.map((note) => (
+        <p key={note} class="notice warn">
+          <span>
+            <Prose text={sentence(note, [node.id])} />
+          </span>
+        </p>
+      ))}
+      <Facts
+        of={{
+          Requests: rate === undefined ? "–" : `${compact(rate)}/s`,
+          Replicas: number(node.replicas),
+          Leaders: number(node.leaders),
+          "Disk room": room(resources?.disk),
+          "Memory room": room(resources?.memory),
+          Capacity: node.capacity,
+          Version: node.version || "–",
+          Engine: engines[node.id] ?? "–",
+        }}
+      />
+      <NodeActions node={node} onDone={props.onDone} />
+    </article>
+  );
+}
+
+function NodeActions({ node, onDone }: { node: Node; onDone(): void }): JSX.Element {
+  const path = `v1/cluster/nodes/${encodeURIComponent(node.id)}`;
+  const shared = { subject: node.id, onDone };
+  const drain =
+    node.state === "draining"
+      ? { label: "Cancel drain", title: `Cancel the drain of ${node.id}`, method: "DELETE" }
+      : { label: "Drain", title: `Drain ${node.id}`, method: "POST" };
+  return (
+    <div class="actions foot">
+      <ClusterChange
+        {...shared}
+        label="Edit"
+        title={`Edit ${node.id}`}
+        method="PATCH"
+        path={path}
+        body={({ text }) => changed(node, { zone: text("zone"), capacity: Number(text("weight")) })}
+      >
+        <Field label="Zone" name="zone" initial={node.zone} required />
+        <Field
+          label="Capacity"
+          name="weight"
+          type="number"
+          initial={node.capacity}
+          hint="Its weight when replicas are placed."
+          required
+        />
+      </ClusterChange>
+      <ClusterChange {...shared} {...drain} path={`${path}/drain`} />
+      <ClusterChange
+        {...shared}
+        label="Remove"
+        title={`Remove ${node.id}`}
+        method="DELETE"
+        path={path}
+        isDangerous
+      />
+    </div>
+  );
+}

@@ -1,0 +1,98 @@
+import type { JSX } from "preact";
+import { readiness, useOverview } from "../../api/cluster";
+import type { Overview } from "../../api/documents";
+import { Checks, Findings } from "../../components/findings";
+import { Grants } from "../../components/grants";
+import { Icon } from "../../components/icons";
+import { Card, Facts, PageHead, type Tone, toneOf } from "../../components/layout";
+import { Loaded, Prose } from "../../components/states";
+import { ago, count, number, sentence, size } from "../../format";
+import { usePolled } from "../../polling";
+import { may } from "../../rights";
+import { session } from "../../session";
+import { Tasks } from "../nodes/tasks";
+import { Charts } from "./charts";
+
+export function OverviewPage(): JSX.Element {
+  return (
+    <>
+      <PageHead title="Overview" />
+      {may("cluster") ? <OfCluster /> : <OfUser />}
+      {may("metrics") && <Charts />}
+    </>
+  );
+}
+
+function Verdict(props: { tone: Tone; title: string; text: string }): JSX.Element {
+  return (
+    <div class={`verdict ${props.tone}`}>
+      <Icon name={props.tone === "good" ? "good" : "bad"} />
+      <div>
+        <h2 aria-live="polite">{props.title}</h2>
+        <p>
+          <Prose text={props.text} />
+        </p>
+      </div>
+    </div>
+  );
+}
+
+function OfCluster(): JSX.Element {
+  return <Loaded from={useOverview()}>{(overview) => <State overview={overview} />}</Loaded>;
+}
+
+function State({ overview }: { overview: Overview }): JSX.Element {
+  const { state, summary, findings, totals, cluster } = overview;
+  const names = cluster.nodes.map((node) => node.id);
+  const backup = cluster.backups?.last_good;
+  const verdict = findings.length === 0 ? " The doctor finds nothing." : "";
+  return (
+    <>
+      <section class="card summary">
+        <Verdict
+          tone={toneOf(state)}
+          title={`The cluster is ${state}`}
+          text={sentence(summary, names) + verdict}
+        />
+        <Facts
+          big
+          of={{
+            Keys: number(totals.keys),
+            Data: size(totals.bytes),
+            Copies: cluster.replication_factor,
+            "Last backup": backup ? ago(backup.unix_ms) : "none",
+          }}
+        />
+      </section>
+      {findings.length > 0 && (
+        <Card title={`The doctor has ${count(findings.length, "finding")}`}>
+          <Findings findings={findings} names={names} />
+        </Card>
+      )}
+      <Tasks tasks={cluster.tasks} />
+    </>
+  );
+}
+
+function OfUser(): JSX.Element {
+  const identity = session.value.state === "signed in" ? session.value.identity : undefined;
+  return (
+    <Loaded from={usePolled("ready", readiness, 5000)}>
+      {(checked) => (
+        <>
+          <section class="card">
+            <Verdict
+              tone={checked.ready ? "good" : "bad"}
+              title={`${location.host} ${checked.ready ? "is ready" : "cannot serve"}`}
+              text="The state of the whole cluster needs the permission `cluster`."
+            />
+            {!checked.ready && <Checks readiness={checked} />}
+          </section>
+          <Card title="Your permissions">
+            <Grants grants={identity?.grants ?? []} />
+          </Card>
+        </>
+      )}
+    </Loaded>
+  );
+}

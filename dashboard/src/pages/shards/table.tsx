@@ -1,0 +1,87 @@
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Shard } from "../../api/documents";
+import { Badge, Card, Choice, Table } from "../../components/layout";
+import { compact, number, size } from "../../format";
+
+const PAGE_ROWS = 16;
+const ORDERS = ["Number", "Load", "Size", "Trouble"] as const;
+
+export function ShardState({ shard }: { shard: Shard }): JSX.Element {
+  const isShort = shard.state === "serving" && shard.under_replicated;
+  return isShort ? <Badge state="lacks copies" tone="warn" /> : <Badge state={shard.state} />;
+}
+
+export function replicasOf(shard: Shard): string {
+  const named = shard.replicas.map(({ node, role }) =>
+    role === "leader" || role === "follower" ? node : `${node} (${role})`,
+  );
+  return named.join(", ");
+}
+
+export function ShardTable(props: {
+  shards: Shard[];
+  load(shard: Shard): number;
+  onSelect(shard: number): void;
+}): JSX.Element {
+  const [order, setOrder] = useState<(typeof ORDERS)[number]>("Number");
+  const [first, setFirst] = useState(0);
+  const weight = {
+    Number: (shard: Shard) => -shard.shard,
+    Load: props.load,
+    Size: (shard: Shard) => shard.bytes ?? 0,
+    Trouble: (shard: Shard) =>
+      Number(shard.state !== "serving") * 2 + Number(shard.under_replicated),
+  }[order];
+  const rows = props.shards.toSorted((a, b) => weight(b) - weight(a));
+  const end = Math.min(first + PAGE_ROWS, rows.length);
+  const sort = (chosen: typeof order): void => {
+    setOrder(chosen);
+    setFirst(0);
+  };
+  const opener = ({ shard }: Shard): JSX.Element => (
+    <button type="button" class="link" onClick={() => props.onSelect(shard)}>
+      Shard {shard}
+    </button>
+  );
+  return (
+    <Card
+      title="All shards"
+      actions={<Choice label="Order" options={ORDERS} value={order} onChoose={sort} />}
+    >
+      <Table
+        label="Shards"
+        rows={rows.slice(first, end)}
+        id={(shard) => shard.shard}
+        columns={[
+          { title: "Shard", cell: opener },
+          { title: "State", cell: (shard) => <ShardState shard={shard} /> },
+          { title: "Leader", cell: (shard) => shard.leader ?? "–" },
+          { title: "Replicas", cell: replicasOf },
+          {
+            title: "Keys",
+            kind: "number",
+            cell: ({ keys }) => (keys === null ? "–" : number(keys)),
+          },
+          {
+            title: "Size",
+            kind: "number",
+            cell: ({ bytes }) => (bytes === null ? "–" : size(bytes)),
+          },
+          { title: "Load", kind: "number", cell: (shard) => `${compact(props.load(shard))}/s` },
+        ]}
+      />
+      <div class="actions">
+        <small>
+          {number(first + 1)} to {number(end)} of {number(rows.length)}
+        </small>
+        <button type="button" disabled={first === 0} onClick={() => setFirst(first - PAGE_ROWS)}>
+          Previous
+        </button>
+        <button type="button" disabled={end === rows.length} onClick={() => setFirst(end)}>
+          Next
+        </button>
+      </div>
+    </Card>
+  );
+}

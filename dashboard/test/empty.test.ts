@@ -1,0 +1,94 @@
+// One new node, and what other sites can do to it.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { before, test } from "node:test";
+import { fixture, PAGES } from "./support/browser";
+
+const { cluster, open } = fixture();
+
+before(() => cluster.start({ zones: ["default"] }));
+
+test("each page of an empty cluster says what to do", async () => {
+  const tab = await open(`${cluster.url}/ui`);
+  const texts = [
+    "The cluster is healthy",
+    "Zone default",
+    "No key stands out",
+    "There are no keys yet",
+    "There are no streams",
+    "Open one to see",
+    "There is no backup yet",
+    "Users and roles take effect",
+  ];
+  for (const [at, title] of PAGES.entries()) {
+    await tab.go(title);
+    await tab.sees(texts[at] ?? "");
+    await tab.inspect(`empty ${title}`);
+  }
+  await tab.page.goto(`${cluster.url}/ui/#/nothing?%=%ff`);
+  await tab.sees("No such page");
+});
+
+test("a chosen theme stays after a reload", async () => {
+  const tab = await open(`${cluster.url}/ui/?from=proxy`);
+  await tab.click("Use the dark theme");
+  await tab.page.reload();
+  await tab.page.locator("html[data-theme=dark]").waitFor();
+});
+
+test("a schedule makes a backup, and shows its age", async () => {
+  const tab = await open(`${cluster.url}/ui/#/backups`);
+  tab.expect(400);
+  await tab.click("Change schedule");
+  await tab.fill({ Every: "12h", "Start (UTC)": "03:30", "Backups to keep": "0" });
+  await tab.click("Save");
+  await tab.sees("1 to 10,000 backups are kept");
+  await tab.fill({ "Backups to keep": "3" });
+  await tab.finish("Save");
+  await tab.sees("succeeded");
+  await tab.sees("Its name is");
+  await tab.inspect("backups");
+  const { schedule } = await cluster.call("GET", "/v1/backup/schedule");
+  const expected = { enabled: true, every_ms: 43_200_000, start_ms: 12_600_000, keep: 3 };
+  assert.deepEqual(schedule, { ...expected, continuous: false });
+});
+
+test("the page runs no other script", async () => {
+  const tab = await open(`${cluster.url}/ui/`);
+  await cluster.put([["script", "window.hasRun = true"]]);
+  const other = await tab.page.context().newPage();
+  await other.goto(`${cluster.url}/ui/`);
+  await assert.rejects(other.addScriptTag({ url: "/v1/kv/script" }));
+  await assert.rejects(other.evaluate('document.body.innerHTML = "<b>"'), /TrustedHTML/);
+});
+
+test("another site can neither frame it, nor write through the browser", async () => {
+  const site = createServer((_, response) => response.end("another site")).listen(0, "127.0.0.1");
+  await once(site, "listening");
+  const tab = await open(`${cluster.url}/ui/`);
+  const other = await tab.page.context().newPage();
+  await other.goto(`http://127.0.0.1:${(site.address() as AddressInfo).port}/`);
+  site.close();
+  const posts = {
+    batch: '{"ops":[{"op":"put","key":"foreign","value":""}]}',
+    "increment/foreign": undefined,
+    "streams/foreign": "message",
+    "cluster/nodes/a/drain": undefined,
+  };
+  for (const [path, body] of Object.entries(posts)) {
+    const url = `${cluster.url}/v1/${path}`;
+    const send = (it: { url: string; body?: string }) =>
+      fetch(it.url, { method: "POST", mode: "no-cors", body: it.body }).then(() => {});
+    const [answer] = await Promise.all([
+      other.waitForResponse(url),
+      other.evaluate(send, { url, body }),
+    ]);
+    assert.equal(answer.status(), 415, path);
+  }
+  const refused = other.waitForEvent("console", (line) => line.text().includes("frame-ancestors"));
+  await other.setContent(`<iframe src="${cluster.url}/ui/"></iframe>`);
+  await refused;
+});

@@ -1,0 +1,100 @@
+// Changes of a cluster, and the loss of its nodes. Each test continues from the one before.
+
+import assert from "node:assert/strict";
+import { before, test } from "node:test";
+import { fixture, PAGES } from "./support/browser";
+
+const { cluster, open } = fixture();
+
+before(async () => {
+  const settings = () => ["cluster.shards=16"];
+  await cluster.start({ zones: ["rack-1", "rack-2", "rack-3", "rack-3"], settings });
+  await cluster.put(Array.from({ length: 200 }, (_, at) => [`key/${at}`, "x".repeat(1000)]));
+});
+
+test("settings and nodes change only after their dry run", async () => {
+  const tab = await open(`${cluster.url}/ui/#/nodes`);
+  tab.expect(400, 409);
+  await tab.click("Change settings");
+  await tab.click("Review");
+  await tab.sees("Nothing is changed");
+  await tab.fill({ "Copies of each key": "9" });
+  await tab.click("Review");
+  await tab.dialog.getByRole("alert").filter({ visible: true }).waitFor();
+  assert.equal(await tab.dialog.getByRole("button", { name: "Confirm" }).count(), 0);
+  await tab.click("Cancel");
+  await tab.fill({ "Copies of each key": "3", "The balancer is on": false, "Repair after": "2h" });
+  await tab.click("Review");
+  await tab.sees("This is a dry run");
+  assert.equal((await cluster.call("GET", "/v1/cluster/settings")).balancer, "on");
+  await tab.finish("Confirm");
+  const { balancer, repair_after_ms } = await cluster.call("GET", "/v1/cluster/settings");
+  assert.deepEqual([balancer, repair_after_ms], ["paused", 7_200_000]);
+  await tab.click("Edit d");
+  await tab.fill({ Zone: "rack-4" });
+  await tab.click("Review");
+  await tab.finish("Confirm");
+  await tab.sees("Zone rack-4");
+});
+
+test("a node is drained with its progress shown, and removed", async () => {
+  const tab = await open(`${cluster.url}/ui/#/nodes`);
+  tab.expect(409);
+  await tab.click("Remove d");
+  await tab.dialog.getByRole("alert").waitFor();
+  await tab.page.keyboard.press("Escape");
+  await tab.dialog.waitFor({ state: "detached" });
+  assert.equal(await tab.page.evaluate(() => document.activeElement?.ariaLabel), "Remove d");
+  for (const action of ["Drain d", "Cancel drain d", "Drain d"]) {
+    await tab.click(action);
+    await tab.sees("This is a dry run");
+    if (action === "Cancel drain d") await tab.inspect("dry run");
+    await tab.finish("Confirm");
+  }
+  await tab.sees("d is drained");
+  await tab.sees(/balancer is paused/);
+  await tab.inspect("draining Nodes");
+  await cluster.call("PATCH", "/v1/cluster/settings", { balancer: "on" });
+  await tab.sees(/^done$/);
+  await tab.click("Remove d");
+  await tab.finish("Confirm");
+  await tab.misses("Zone rack-4");
+});
+
+test("a lost node degrades the cluster, and the doctor has the remedy", async () => {
+  const tab = await open(`${cluster.url}/ui/`);
+  await tab.sees("The cluster is healthy");
+  await cluster.kill("c");
+  await tab.sees("The cluster is degraded");
+  await tab.sees("c: the node is down");
+  await tab.sees("ringfort cluster remove c");
+  await tab.inspect("degraded Overview");
+  await tab.go("Nodes");
+  await tab.page.getByRole("article", { name: "c" }).getByText("down", { exact: true }).waitFor();
+  await tab.inspect("degraded Nodes");
+  await tab.go("Shards");
+  await tab.sees("lacks copies");
+  await tab.inspect("degraded Shards");
+});
+
+test("without a majority each page loads, also through a router", async () => {
+  const router = await cluster.router();
+  await cluster.kill("b");
+  const tab = await open(`${router}/ui/`);
+  tab.expect(503, 504, "net::ERR_");
+  await tab.sees("The cluster is unavailable");
+  await tab.sees(/nodes b, c are down/);
+  await tab.inspect("unavailable Overview");
+  for (const title of PAGES) {
+    await tab.go(title);
+    if (title === "Keys" || title === "Streams") await tab.page.getByRole("alert").waitFor();
+    if (title === "Keys") await tab.inspect("unavailable Keys");
+  }
+  await tab.go("Slow requests");
+  await tab.click("Failed");
+  await tab.sees(/^50[34]$/);
+  await tab.go("Nodes");
+  await cluster.kill("router");
+  await tab.sees("What follows is from before that");
+  await tab.inspect("no answer");
+});

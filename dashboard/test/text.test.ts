@@ -1,0 +1,53 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import {
+  type Bytes,
+  fromPercent,
+  fromText,
+  parseHex,
+  parseKey,
+  showKey,
+  toPercent,
+} from "../src/bytes";
+import { exactSpan, parseDuration, size, span } from "../src/format";
+import { indented } from "../src/json";
+
+test("every key is shown so that it can be typed again, and put into a link", () => {
+  const parts = ["\\", "x", "4", "%", "\xff", "\xc3", "\xa4", "\0", "\xef\xbb\xbf", "\xed\xa0\x80"];
+  let keys = [""];
+  for (let length = 0; length < 4; length++) {
+    keys = keys.flatMap((key) => parts.map((part) => key + part));
+    for (const key of keys as Bytes[]) {
+      assert.equal(parseKey(showKey(key)), key);
+      assert.equal(fromPercent(toPercent(key)), key);
+    }
+  }
+  assert.equal(showKey(fromText("C:\\new/ä\n\u202e")), "C:\\new/ä\\x0a\\xe2\\x80\\xae");
+});
+
+test("indenting JSON changes no token", () => {
+  const json = '{"a":18446744073709551615,"a" : [ ],"b\\"{, :":[1.0]}';
+  const lines = [
+    "{",
+    '  "a": 18446744073709551615,',
+    '  "a": [],',
+    '  "b\\"{, :": [',
+    "    1.0",
+    "  ]",
+    "}",
+  ];
+  assert.equal(indented(json), lines.join("\n"));
+});
+
+test("durations and hex are read as people type them, or refused", () => {
+  assert.deepEqual(
+    ["1h30m", " 1.5 S ", "1h 5ms"].map((text) => exactSpan(parseDuration(text, ""))),
+    ["1h30m", "1s500ms", "1h5ms"],
+  );
+  for (const text of ["", "30", "0s", "-1s", "1 week", "1,5s"]) {
+    assert.throws(() => parseDuration(text, "It"), /It looks like/);
+  }
+  assert.equal(parseHex("00 fF\n41"), "\0\xffA");
+  assert.throws(() => parseHex("0"), /pairs/);
+  assert.deepEqual([size(0), size(8 << 20), span(3_599_900)], ["0 B", "8 MiB", "1h"]);
+});

@@ -11,6 +11,7 @@ import {
 import {
   decode,
   decodeOptional,
+  defined,
   encode,
   fromEffect,
   fromError,
@@ -54,7 +55,7 @@ const COMMANDS: Record<string, Command> = {
   },
   close: (client) => client.close(),
   async call(client, command) {
-    const options = { idempotencyKey: command.idempotency_key, stale: command.stale };
+    const options = defined({ idempotencyKey: command.idempotency_key, stale: command.stale });
     traceparent = command.traceparent;
     const effect = call(client, toOperation(command.op), options);
     traceparent = undefined;
@@ -121,22 +122,23 @@ const COMMANDS: Record<string, Command> = {
 };
 
 function call(client: Client, operation: Operation, common: WriteOptions): Promise<Effect> {
-  const { key } = operation;
-  switch (operation.op) {
+  const { op, key, value, ttlMs, ...settings } = operation as Json & Pick<Operation, "op">;
+  const options = defined({ ...settings, ttlMs, ...common });
+  switch (op) {
     case "get":
-      return client.get(key, common);
+      return client.get(key, options);
     case "put":
-      return client.put(key, operation.value, { ...operation, ...common });
+      return client.put(key, value, options);
     case "delete":
-      return client.delete(key, { ...operation, ...common });
+      return client.delete(key, options);
     case "increment":
-      return client.increment(key, { ...operation, ...common });
+      return client.increment(key, options);
     case "expire":
-      return client.expire(key, operation.ttlMs, { ...operation, ...common });
+      return client.expire(key, ttlMs, { ...settings, ...common });
     case "publish":
-      return client.publish(key, operation.value, common);
+      return client.publish(key, value, options);
     case "append":
-      return client.stream(key).append(operation.value, { ...operation, ...common });
+      return client.stream(key).append(value, options);
   }
 }
 

@@ -35,7 +35,7 @@ export function toOperation(op: Json): Operation {
   const [by, min, max] = [op.by, op.min, op.max].map((text) => text && BigInt(text));
   const ttlMs = op.ttl_ms ?? (op.op === "expire" ? null : undefined);
   const value = decodeOptional(op.value);
-  return {
+  return defined({
     op: op.op,
     ...toCheck(op),
     value,
@@ -44,7 +44,12 @@ export function toOperation(op: Json): Operation {
     by,
     min,
     max,
-  } as Operation;
+  }) as Operation;
+}
+
+/** The client refuses a member that a call does not take, also without a value. */
+export function defined(members: Json): Json {
+  return Object.fromEntries(Object.entries(members).filter(([, value]) => value !== undefined));
 }
 
 export function fromItem({ key, value, version, ttlMs }: Item): Json {

@@ -8,6 +8,7 @@ import { LocalCopy } from "./local-copy.js";
 import { acquire, type LockOptions } from "./lock/acquire.js";
 import { candidateOf } from "./lock/holder.js";
 import type { Lock } from "./lock/lock.js";
+import { CALL, checkMembers, WRITE } from "./members.js";
 import {
   type Check,
   type Condition,
@@ -16,8 +17,8 @@ import {
   type Item,
   type Operation,
   type PutSettings,
-  prepare,
   prepareCheck,
+  prepareGiven,
 } from "./operations.js";
 import { getStale } from "./stale.js";
 import { Stream } from "./stream.js";
@@ -59,7 +60,7 @@ export class Client implements Disposable {
 
   /** Returns nothing if the key is absent. */
   get(key: Data, options: GetOptions = {}): Promise<Item | undefined> {
-    if (options.stale) return getStale(this.#core, key, options);
+    if (options?.stale) return getStale(this.#core, key, options);
     return this.#core.operate({ op: "get", key }, options);
   }
 
@@ -112,7 +113,8 @@ export class Client implements Disposable {
   ): Promise<Effects<Ops, RingfortError>>;
   batch(operations: Operation[], options: WriteOptions & { atomic?: boolean } = {}) {
     return writing<unknown>(() => {
-      const prepared = operations.map(prepare);
+      checkMembers(options, [...WRITE, "atomic"]);
+      const prepared = operations.map(prepareGiven);
       if (options.atomic) return atomic(this.#core, undefined, prepared, options);
       return batch(this.#core, prepared, options);
     }, operations);
@@ -120,11 +122,16 @@ export class Client implements Disposable {
 
   /** Applies all operations at one moment if all checks and conditions hold, and otherwise none. */
   txn<const Ops extends readonly Operation[]>(
-    { checks = [], ops }: { checks?: readonly Check[]; ops: Ops },
+    transaction: { checks?: readonly Check[]; ops: Ops },
     options: WriteOptions = {},
   ): Promise<Effects<Ops>> {
-    const send = () => atomic(this.#core, checks.map(prepareCheck), ops.map(prepare), options);
-    return writing(send, ops) as Promise<Effects<Ops>>;
+    const send = () => {
+      checkMembers(transaction, ["checks", "ops"], "a transaction");
+      checkMembers(options, WRITE);
+      const { checks = [], ops } = transaction;
+      return atomic(this.#core, checks.map(prepareCheck), ops.map(prepareGiven), options);
+    };
+    return writing(send, transaction?.ops) as Promise<Effects<Ops>>;
   }
 
   /**
@@ -149,6 +156,8 @@ export class Client implements Disposable {
     target: { key: Data } | { prefix: Data },
     options: WatchOptions = {},
   ): Promise<Watch> {
+    checkMembers(target, ["key", "prefix"], "the target");
+    checkMembers(options, [...CALL, "from", "keysOnly"]);
     return Watch.open(this.#core, keyTarget(target, options.keysOnly), options);
   }
 
@@ -167,6 +176,8 @@ export class Client implements Disposable {
     target: { channel: Data } | { prefix: Data },
     options: SubscribeOptions = {},
   ): Promise<Watch> {
+    checkMembers(target, ["channel", "prefix"], "the target");
+    checkMembers(options, [...CALL, "from"]);
     return Watch.open(this.#core, channelTarget(target), options);
   }
 
@@ -190,6 +201,7 @@ export class Client implements Disposable {
 
   /** Returns the value of the present leader, or nothing if there is none. */
   async leader(key: Data, options: CallOptions = {}): Promise<Bytes | undefined> {
+    checkMembers(options, CALL);
     const item = await this.#core.operate({ op: "get", key }, options);
     return item && candidateOf(item.value);
   }
@@ -209,6 +221,6 @@ async function writing<T>(send: () => Promise<T>, operations?: readonly Operatio
   try {
     return await send();
   } catch (error) {
-    throw operations?.every(({ op }) => op === "get") ? error : unsent(error);
+    throw operations?.every((it) => it?.op === "get") ? error : unsent(error);
   }
 }

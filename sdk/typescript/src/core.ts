@@ -6,8 +6,16 @@ import { Credentials, type TokenFunction } from "./credentials.js";
 import { invalid, unsent } from "./errors.js";
 import { Flight, type FlightContext, LARGE_BYTES, type Plan, type Safety } from "./flight.js";
 import { Queue } from "./gathering.js";
+import { checkMembers } from "./members.js";
 import { nodeFetch } from "./node-fetch.js";
-import { type Effect, type Operation, type Prepared, prepare, readResults } from "./operations.js";
+import {
+  type Effect,
+  type Operation,
+  type Prepared,
+  prepare,
+  readResults,
+  SETTINGS,
+} from "./operations.js";
 import { Sessions } from "./sessions.js";
 import { readSettings, TIMEOUT_MAX_MS } from "./settings.js";
 import { duration } from "./time.js";
@@ -49,7 +57,9 @@ export class Core implements CallContext, FlightContext {
   readonly #gets = this.#queue();
   readonly #writes = this.#queue();
 
-  constructor(url: string | undefined, { timeoutMs, token, trace, fetch }: ClientOptions) {
+  constructor(url: string | undefined, options: ClientOptions) {
+    checkMembers(options, ["timeoutMs", "token", "trace", "fetch"]);
+    const { timeoutMs, token, trace, fetch } = options;
     const settings = readSettings(url, token !== undefined);
     this.timeoutMs = duration(timeoutMs ?? settings.timeoutMs, "timeoutMs", 1, TIMEOUT_MAX_MS);
     this.trace = trace;
@@ -93,6 +103,7 @@ export class Core implements CallContext, FlightContext {
   ): Promise<Effect<O>> {
     const writes = operation.op !== "get";
     try {
+      checkMembers(options, SETTINGS[operation.op].options);
       const prepared = prepare(operation);
       const call = this.call(options, writes);
       const part = call.add(prepared, writes);

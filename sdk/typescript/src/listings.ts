@@ -5,6 +5,7 @@ import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { invalid, RingfortError } from "./errors.js";
 import * as json from "./json.js";
+import { CALL, checkMembers } from "./members.js";
 import { type Item, readItem } from "./operations.js";
 
 export interface RangeOptions extends CallOptions {
@@ -24,7 +25,10 @@ export interface ScanOptions extends RangeOptions {
   pageSize?: number;
 }
 
+const RANGE = [...CALL, "prefix", "start", "end", "stale"];
+
 export async function* scan(core: Core, options: ScanOptions): AsyncGenerator<Item, void> {
+  checkMembers(options, [...RANGE, "reverse", "keysOnly", "pageSize"]);
   const { reverse, keysOnly, pageSize = 1000 } = options;
   let path = `/v1/kv?${rangeQuery(options)}encoding=base64&limit=${Number(pageSize)}&`;
   if (reverse) path += "reverse=true&";
@@ -34,6 +38,7 @@ export async function* scan(core: Core, options: ScanOptions): AsyncGenerator<It
 }
 
 export async function count(core: Core, options: RangeOptions): Promise<number> {
+  checkMembers(options, RANGE);
   const path = `/v1/count?${rangeQuery(options)}`;
   let sum = 0;
   for await (const part of pages(core, path, options, (page) => json.number(page.count))) {
@@ -47,6 +52,7 @@ export async function deletePrefix(
   prefix: Data,
   options: CallOptions,
 ): Promise<number> {
+  checkMembers(options, CALL);
   const prefix_b64 = toBase64(toBytes(prefix, "prefix"));
   if (prefix_b64 === "") throw invalid("an empty prefix would delete all keys");
   const { signal, timeoutMs } = options;

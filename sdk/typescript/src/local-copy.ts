@@ -2,6 +2,7 @@ import { type Bytes, type Data, toBinary, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import type { RingfortError } from "./errors.js";
+import { CALL, checkMembers } from "./members.js";
 import type { Item } from "./operations.js";
 import { cancelled, onAbort } from "./signals.js";
 import { now } from "./time.js";
@@ -28,6 +29,7 @@ export class LocalCopy implements Disposable {
 
   /** @internal */
   static async open(core: Core, prefix: Data, options: CallOptions): Promise<LocalCopy> {
+    checkMembers(options, CALL);
     const copy = new LocalCopy();
     const onRefusal = (error: unknown) => {
       if (!copy.#isComplete) throw error;
@@ -66,7 +68,9 @@ export class LocalCopy implements Disposable {
    * Waits for the next change of the items or the error, so call it before you read them.
    * Throws when the copy has ended.
    */
-  async changed({ signal }: { signal?: AbortSignal } = {}): Promise<void> {
+  async changed(options: { signal?: AbortSignal } = {}): Promise<void> {
+    checkMembers(options, ["signal"]);
+    const { signal } = options;
     if (!this.#hasEnded) {
       let wake = () => {};
       const woken = new Promise<void>((resolve) => {

@@ -4,6 +4,7 @@ import { Bytes, type Data, fromBase64, toBase64, toBytes } from "./bytes.js";
 import { invalid, RingfortError } from "./errors.js";
 import { fromProblem, type Result } from "./failure.js";
 import * as json from "./json.js";
+import { CALL, CONDITION, checkMembers, WRITE } from "./members.js";
 import { duration } from "./time.js";
 
 const KEY_BYTES_MAX = 4096;
@@ -83,9 +84,32 @@ export interface Prepared {
 
 type Members = Check & PutSettings & IncrementSettings & { value: Data };
 
+/** `own` are arguments of the single call, and `optional` are among its options. */
+function settings(own: string[], optional: string[], call = WRITE) {
+  return { members: ["op", "key", ...own, ...optional], options: [...optional, ...call] };
+}
+
+export const SETTINGS: Record<Operation["op"], { members: string[]; options: string[] }> = {
+  get: settings([], [], [...CALL, "stale"]),
+  put: settings(["value"], [...CONDITION, "ttlMs", "keepTtl"]),
+  delete: settings([], CONDITION),
+  increment: settings([], [...CONDITION, "ttlMs", "by", "min", "max"]),
+  expire: settings(["ttlMs"], CONDITION),
+  publish: settings(["value"], []),
+  append: settings(["value"], ["ttlMs"]),
+};
+
+/** As `prepare`, for an object of the caller. */
+export function prepareGiven(operation: Operation): Prepared {
+  if (!Object.hasOwn(SETTINGS, operation?.op)) {
+    throw invalid(`the op of an operation must be one of ${Object.keys(SETTINGS).join(", ")}`);
+  }
+  checkMembers(operation, SETTINGS[operation.op].members, "an operation");
+  return prepare(operation);
+}
+
 export function prepare(operation: Operation): Prepared {
   const { op } = operation;
-  if (!Object.hasOwn(EFFECTS, op)) throw invalid(`there is no operation ${op}`);
   const members = operation as Members;
   const key = toBase64(keyBytes(members.key));
   let text = `{"op":"${op}","key_b64":"${key}"${condition(members)}`;
@@ -101,6 +125,7 @@ export function prepare(operation: Operation): Prepared {
 
 /** Returns the JSON of a check. */
 export function prepareCheck(check: Check): string {
+  checkMembers(check, ["key", ...CONDITION], "a check");
   const text = condition(check);
   if (text === "") throw invalid("a check needs ifVersion, ifExists or ifValue");
   return `{"key_b64":"${toBase64(keyBytes(check.key))}"${text}}`;

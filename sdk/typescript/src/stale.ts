@@ -3,7 +3,8 @@ import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { absent } from "./errors.js";
 import * as json from "./json.js";
-import { type Item, keyBytes } from "./operations.js";
+import { checkMembers } from "./members.js";
+import { type Item, keyBytes, SETTINGS } from "./operations.js";
 
 /** A get that any replica may answer. A batch has no such operation. */
 export async function getStale(
@@ -11,6 +12,7 @@ export async function getStale(
   name: Data,
   options: CallOptions,
 ): Promise<Item | undefined> {
+  checkMembers(options, SETTINGS.get.options);
   const key = new Bytes(keyBytes(name));
   const segment = percentEncode(key);
   if (isDotSegment(segment)) return core.operate({ op: "get", key }, options);

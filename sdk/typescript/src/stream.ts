@@ -3,6 +3,7 @@ import type { CallOptions, WriteOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { absent, invalid, isTransient, unsent } from "./errors.js";
 import * as json from "./json.js";
+import { CALL, checkMembers } from "./members.js";
 import { type Expiry, keyBytes } from "./operations.js";
 import { Scope } from "./signals.js";
 import { duration, jittered, now, sleep } from "./time.js";
@@ -75,14 +76,12 @@ export class Stream {
 
   /** Returns the id of the message. The first append creates the stream. */
   append(value: Data, options: Expiry & WriteOptions = {}): Promise<number> {
-    return this.#core.operate(
-      { op: "append", key: this.#name, value, ttlMs: options.ttlMs },
-      options,
-    );
+    return this.#core.operate({ ...options, op: "append", key: this.#name, value }, options);
   }
 
   /** A stream that does not exist is empty. */
   async read(options: ReadOptions = {}): Promise<Page> {
+    checkMembers(options, [...CALL, "limit", "waitMs", "after"]);
     const read = async (response: Response) => {
       const page = await json.body(response);
       return {
@@ -107,7 +106,7 @@ export class Stream {
       const leaseMs = duration(options.leaseMs ?? 30_000, "leaseMs");
       const target = waiting(`${this.#path(group)}/claim?lease=${leaseMs}ms&`, options);
       return { method: "POST", ...target, read };
-    });
+    }, [...CALL, "limit", "waitMs", "leaseMs"]);
   }
 
   /** Returns for each receipt whether it was valid. It is not after an attempt whose answer was lost. */
@@ -126,6 +125,7 @@ export class Stream {
 
   /** Returns nothing if the stream does not exist. */
   async info(options: CallOptions = {}): Promise<StreamInfo | undefined> {
+    checkMembers(options, CALL);
     const read = async (response: Response) => {
       const info = await json.body(response);
       const groups = json.objects(info.groups).map((group) => ({
@@ -163,8 +163,10 @@ export class Stream {
   async consume(
     group: string,
     handler: (delivery: Delivery) => unknown,
-    { signal, timeoutMs, leaseMs, onError }: ConsumeOptions = {},
+    options: ConsumeOptions = {},
   ): Promise<void> {
+    checkMembers(options, [...CALL, "leaseMs", "onError"]);
+    const { signal, timeoutMs, leaseMs, onError } = options;
     const scope = new Scope(signal, this.#core.closing);
     const claim = { signal: scope.signal, timeoutMs, leaseMs, waitMs: CONSUMER_WAIT_MS };
     try {
@@ -187,8 +189,9 @@ export class Stream {
   }
 
   /** A claim or an acknowledgement can be repeated. A repeated delete could hit a new stream. */
-  async #write<T>(options: CallOptions, build: () => Request<T>): Promise<T> {
+  async #write<T>(options: CallOptions, build: () => Request<T>, names = CALL): Promise<T> {
     try {
+      checkMembers(options, names);
       const request = build();
       const safety = request.method === "DELETE" ? "once" : "idempotent";
       return await this.#core.request(request, options, safety);

@@ -5,6 +5,7 @@ import { Bytes, type Data, fromBase64, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { hasCode, invalid, RingfortError, unsent } from "./errors.js";
+import { CALL, checkMembers } from "./members.js";
 import {
   type Check,
   type Expiry,
@@ -81,9 +82,15 @@ export async function update(
 /** Repeats `run` while it returns a conflict. */
 async function untilCommitted<T>(
   core: Core,
-  { signal, timeoutMs }: CallOptions,
+  options: CallOptions,
   run: (limits: CallOptions) => Promise<{ value: T } | RingfortError>,
 ): Promise<T> {
+  try {
+    checkMembers(options, CALL);
+  } catch (error) {
+    throw unsent(error);
+  }
+  const { signal, timeoutMs } = options;
   const end = now() + PATIENCE_MS;
   for (let pauseMs = PAUSE_MIN_MS; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MAX_MS)) {
     const result = await run({ signal, timeoutMs });
@@ -120,8 +127,9 @@ class Run implements Transaction {
     return value && new Bytes(value);
   }
 
-  put(key: Data, value: Data, { ttlMs, keepTtl }: PutSettings = {}): void {
-    const operation = this.#prepare({ op: "put", key, value, ttlMs, keepTtl });
+  put(key: Data, value: Data, settings: PutSettings = {}): void {
+    checkMembers(settings, ["ttlMs", "keepTtl"]);
+    const operation = this.#prepare({ ...settings, op: "put", key, value });
     this.#writes.set(operation.key, { operation, value: new Bytes(toBytes(value, "value")) });
   }
 
@@ -134,8 +142,9 @@ class Run implements Transaction {
     this.#messages.push(this.#prepare({ op: "publish", key, value }));
   }
 
-  append(key: Data, value: Data, { ttlMs }: Expiry = {}): void {
-    this.#messages.push(this.#prepare({ op: "append", key, value, ttlMs }));
+  append(key: Data, value: Data, settings: Expiry = {}): void {
+    checkMembers(settings, ["ttlMs"]);
+    this.#messages.push(this.#prepare({ ...settings, op: "append", key, value }));
   }
 
   require(check: Check): void {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { test } from "node:test";
+import { runInNewContext } from "node:vm";
 import { Budget } from "../src/budget.js";
 import { Client, type RingfortError } from "../src/index.js";
 import { mock, OK, refusal, refuse, results, type Seen, succeed, until } from "./mock.js";
@@ -232,4 +233,60 @@ test("the longest wait stays within the limit if the clock is coarse, as in brow
     await client.stream("s").read({ waitMs: 60_000 });
   }
   assert.deepEqual([...new Set(seen.map(({ url }) => url.searchParams.get("wait")))], ["60000ms"]);
+});
+
+test("options that are no plain object or have an unknown member are refused", async () => {
+  const { client, seen } = mock(succeed);
+  const stream = client.stream("s");
+  const calls: ((wrong: never) => Promise<unknown>)[] = [
+    async (it) => new Client("a", it),
+    (it) => client.get("k", it),
+    (it) => client.put("k", "v", it),
+    (it) => client.delete("k", it),
+    (it) => client.increment("k", it),
+    (it) => client.expire("k", 1, it),
+    (it) => client.publish("k", "v", it),
+    (it) => client.scan(it).next(),
+    (it) => client.count(it),
+    (it) => client.deletePrefix("k", it),
+    (it) => client.batch([], it),
+    (it) => client.txn(it),
+    (it) => client.txn({ ops: [] }, it),
+    (it) => client.txn({ checks: [it], ops: [] }),
+    (it) => client.transact(() => {}, it),
+    (it) => client.transact((txn) => txn.put("k", "v", it)),
+    (it) => client.transact((txn) => txn.append("k", "v", it)),
+    (it) => client.update("k", () => "", it),
+    (it) => client.watch(it),
+    (it) => client.watch({ key: "k" }, it),
+    (it) => client.subscribe(it),
+    (it) => client.subscribe({ channel: "k" }, it),
+    (it) => client.localCopy("k", it),
+    (it) => client.lock("k", it),
+    (it) => client.leader("k", it),
+    (it) => stream.append("v", it),
+    (it) => stream.read(it),
+    (it) => stream.claim("g", it),
+    (it) => stream.ack("g", ["r"], it),
+    (it) => stream.info(it),
+    (it) => stream.delete(it),
+    (it) => stream.deleteGroup("g", it),
+    (it) => stream.consume("g", () => {}, it),
+  ];
+  const code = "invalid_argument";
+  for (const call of calls) {
+    for (const wrong of ["tmp/", -5, null, [], new Uint8Array(0), AbortSignal.abort()]) {
+      await assert.rejects(call(wrong as never), { code, message: /plain object/ }, `${call}`);
+    }
+    await assert.rejects(call({ ttl: 1 } as never), { code, message: /"ttl"/ }, `${call}`);
+  }
+  await assert.rejects(client.get("k", { stale: true, ttl: 1 } as never), { code });
+  const ops = [{ op: "put", key: "k", value: "v", if_exists: false }] as const;
+  const refused = { code, message: /"if_exists"/, outcome: "not_applied" };
+  await assert.rejects(client.batch(ops), refused);
+  await assert.rejects(client.txn({ ops }), refused);
+  await assert.rejects(client.put("k", "v", { if_exists: false } as never), refused);
+  await assert.rejects(client.batch([null as never]), { code });
+  assert.equal(seen.length, 0);
+  for (const plain of [Object.create(null), runInNewContext("({})")]) await client.get("k", plain);
 });

@@ -3,6 +3,7 @@
 import { Bytes, type Data, toBytes } from "../bytes.js";
 import type { Core } from "../core.js";
 import { hasCode, isTransient, RingfortError } from "../errors.js";
+import { checkMembers } from "../members.js";
 import { keyBytes } from "../operations.js";
 import { Scope } from "../signals.js";
 import { duration, jittered, now, sleep } from "../time.js";
@@ -31,8 +32,10 @@ export async function acquire(
   core: Core,
   key: Data,
   candidate: Data | undefined,
-  { ttlMs = 30_000, waitMs = Number.POSITIVE_INFINITY, signal }: LockOptions,
+  options: LockOptions,
 ): Promise<Lock> {
+  checkMembers(options, ["ttlMs", "waitMs", "signal"]);
+  const { ttlMs = 30_000, waitMs = Number.POSITIVE_INFINITY, signal } = options;
   const name = new Bytes(keyBytes(key));
   const value = candidate === undefined ? undefined : new Bytes(toBytes(candidate, "value"));
   const ttl = duration(ttlMs, "the ttlMs of a lock", 1000, 86_400_000);

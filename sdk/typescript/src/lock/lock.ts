@@ -6,6 +6,7 @@
 
 import { Bytes } from "../bytes.js";
 import { hasCode, RingfortError } from "../errors.js";
+import { checkMembers } from "../members.js";
 import type { Check } from "../operations.js";
 import { onAbort, Scope } from "../signals.js";
 import { jittered, now, sleep, sleepUntil } from "../time.js";
@@ -64,10 +65,11 @@ export class Lock implements AsyncDisposable {
    * Ends the renewal, and deletes the key if it is still this holder's. Throws `lock_lost` if the
    * lock was lost before. After another error, the key may stay until it expires.
    */
-  release({ signal }: { signal?: AbortSignal } = {}): Promise<void> {
+  async release(options: { signal?: AbortSignal } = {}): Promise<void> {
+    checkMembers(options, ["signal"]);
     if (!this.#release) {
       this.#release = this.#isHeld()
-        ? this.#delete(signal)
+        ? this.#delete(options.signal)
         : Promise.reject(this.#lost.signal.reason);
       this.#renewing.close();
     }

@@ -1,0 +1,22 @@
+// Plain JavaScript has no compiler that finds a misplaced argument or a misspelled option.
+
+import { invalid } from "./errors.js";
+
+export const CALL = ["signal", "timeoutMs"];
+export const WRITE = [...CALL, "idempotencyKey"];
+export const CONDITION = ["ifVersion", "ifExists", "ifValue"];
+
+/** Throws `invalid_argument` unless this is a plain object that has no members but these. */
+export function checkMembers(given: unknown, names: readonly string[], what = "the options"): void {
+  const isObject = typeof given === "object" && given !== null;
+  // A comparison with `Object.prototype` would refuse the objects of another realm.
+  const prototype = isObject && Object.getPrototypeOf(given);
+  if (!isObject || (prototype && Object.getPrototypeOf(prototype))) {
+    throw invalid(`${what} must be a plain object; its members can be ${names.join(", ")}`);
+  }
+  for (const name of Object.keys(given)) {
+    if (!names.includes(name)) {
+      throw invalid(`unknown member "${name}" in ${what}; known are ${names.join(", ")}`);
+    }
+  }
+}

@@ -14,6 +14,7 @@ import (
 // Client talks to a cluster. It is safe for concurrent use. Concurrent calls have no order among each other.
 type Client struct {
 	endpoints   []*endpoint
+	hasPath     bool          // the URL has a path
 	turn        atomic.Uint64 // selects the endpoint; it only rises
 	timeout     time.Duration
 	credentials *credentials
@@ -77,7 +78,7 @@ func New(url string, options ...ClientOption) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{timeout: s.timeout, trace: o.trace}
+	c := &Client{timeout: s.timeout, trace: o.trace, hasPath: s.path != ""}
 	if c.credentials, err = s.credentials(o.token); err != nil {
 		return nil, err
 	}

@@ -262,3 +262,28 @@ func TestADeleteOfAGroupIsNotRepeatedInDoubt(t *testing.T) {
 	second.drop()
 	expect(t, within(t, done), "unavailable unknown")
 }
+
+func TestANameThatAProxyWouldNormaliseStaysOutOfThePath(t *testing.T) {
+	direct, next := scripted(t)
+	proxied, _ := New(direct.endpoints[0].base + "/rf?timeout=30s")
+	defer proxied.Close()
+	expectTarget := func(want string, call func(context.Context)) {
+		t.Helper()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go call(ctx)
+		if got := next().RequestURI; !strings.HasPrefix(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	for _, name := range []string{"tmp/../other", "a/./b", "a//b", "/a", "a/"} {
+		_, err := proxied.Stream(name).Delete(ctx)
+		expect(t, err, "invalid_argument not_applied")
+		_, err = proxied.Stream("s").DeleteGroup(ctx, name)
+		expect(t, err, "invalid_argument not_applied")
+		expectTarget("/rf/v1/batch", func(ctx context.Context) { proxied.Get(ctx, name, Stale()) })
+		expectTarget("/v1/channels?prefix=", func(ctx context.Context) { direct.Subscribe(ctx, name, WatchOptions{}) })
+		expectTarget("/v1/streams/", func(ctx context.Context) { direct.Stream(name).Delete(ctx) })
+	}
+	expectTarget("/rf/v1/streams/a%2F...%2Fb.", func(ctx context.Context) { proxied.Stream("a/.../b.").Delete(ctx) })
+}

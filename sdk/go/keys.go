@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +18,7 @@ func (c *Client) Get(ctx context.Context, key string, options ...Option) (item I
 		return Item{}, false, refused
 	}
 	op := OpGet(key)
-	if chosen.kinds&takesStale != 0 && op.err == nil && !isDotSegment(key) {
+	if chosen.kinds&takesStale != 0 && op.err == nil && !changesInPath(key, c.hasPath) {
 		return c.getStale(ctx, key)
 	}
 	result := c.do(ctx, op)
@@ -102,5 +103,9 @@ func (c *Client) getStale(ctx context.Context, key string) (Item, bool, error) {
 	return Item{Key: key}, false, err
 }
 
-// isDotSegment reports whether a proxy would remove this name from a path.
-func isDotSegment(name string) bool { return name == "." || name == ".." }
+// changesInPath reports whether a proxy may change this name in a path. Any may remove "." and "..". One that strips its own path may
+// also decode "/", and then remove such segments and empty ones.
+func changesInPath(name string, hasPath bool) bool {
+	isRemoved := func(segment string) bool { return segment == "" || segment == "." || segment == ".." }
+	return isRemoved(name) || hasPath && slices.ContainsFunc(strings.Split(name, "/"), isRemoved)
+}

@@ -186,9 +186,9 @@ func (s *Stream) execute(ctx context.Context, r *request, wait time.Duration, gr
 	for i, name := range append([]string{s.name}, group...) {
 		if refused := checkKey(name); refused != nil {
 			err = refused
-		} else if isDotSegment(name) {
+		} else if changesInPath(name, s.client.hasPath) {
 			// Through a proxy, the delete of the group ".." could delete the stream.
-			err = invalid("a stream or group named %q cannot be a part of a path", name)
+			err = invalid("a stream or group named %q cannot be a part of a path: a segment is empty, . or ..", name)
 		}
 		path += [...]string{"/streams/", "/groups/"}[i] + url.PathEscape(name)
 	}

@@ -97,7 +97,7 @@ func (c *Client) Watch(ctx context.Context, key string, options WatchOptions) (*
 // Subscribe opens a watch of a channel, or of all channels with a prefix. Otherwise it is like [Client.Watch].
 func (c *Client) Subscribe(ctx context.Context, channel string, options WatchOptions) (*Watch, error) {
 	w := &Watch{target: "/v1/channels?prefix=" + url.QueryEscape(channel) + "&"}
-	if !options.Prefix && isDotSegment(channel) {
+	if !options.Prefix && changesInPath(channel, true) {
 		w.only = channel
 	} else if !options.Prefix {
 		w.target = "/v1/channels/" + url.PathEscape(channel) + "?"

@@ -49,6 +49,28 @@ def test_a_name_that_would_change_the_route_is_refused(
     assert not server.requests
 
 
+@pytest.mark.parametrize("name", ["tmp/../other", "a/./b", "a//b", "/a", "a/"])
+def test_a_name_that_a_proxy_would_normalise_stays_out_of_the_path(
+    server: Server, client: Client, name: str
+) -> None:
+    deleted = (200, {"deleted": True})
+    message = {"type": "message", "value": "", "version": 1, "token": "t"}
+    messages = [message | {"channel": name + "x"}, message | {"channel": name}]
+    server.others = [results(ABSENT), deleted, deleted, (200, messages)]
+    with Client(server.url + "/rf") as proxied:
+        with pytest.raises(InvalidArgumentError):
+            proxied.stream(name).delete()
+        with pytest.raises(InvalidArgumentError):
+            proxied.stream("s").delete_group(name)
+        assert proxied.get(name, stale=True) is None
+        assert proxied.stream("a/.../b.").delete()
+    assert [it.path for it in server.requests] == ["/rf/v1/batch", "/rf/v1/streams/a%2F...%2Fb."]
+    assert client.stream(name).delete()
+    with client.subscribe(name) as watch:
+        assert next(iter(watch)).key == name.encode()
+    assert server.requests[-1].query["prefix"] == name
+
+
 def test_a_missing_group_does_not_stand_for_the_stream(server: Server, client: Client) -> None:
     with pytest.raises(TypeError):
         client.stream("s").delete_group(None)  # type: ignore[arg-type]

@@ -57,7 +57,10 @@ export function percentEncode(bytes: Uint8Array): string {
   return toBinary(bytes).replace(/[^\w.~-]/g, (byte) => escaped(byte).toUpperCase());
 }
 
-/** `fetch` removes the segments `.` and `..` from a path, also if they are encoded. */
-export function isDotSegment(segment: string): boolean {
-  return segment === "." || segment === "..";
+/**
+ * Whether an encoded name may be changed in a path. `fetch` removes `.` and `..`. A proxy that strips
+ * its own path may also decode `/`, and then remove such segments and empty ones.
+ */
+export function changesInPath(name: string, hasPath: boolean): boolean {
+  return (hasPath ? /(^|%2F)\.{0,2}(%2F|$)/ : /^\.\.?$/).test(name);
 }

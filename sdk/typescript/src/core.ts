@@ -49,6 +49,8 @@ export class Core implements CallContext, FlightContext {
   readonly #closer = new AbortController();
   readonly closing: AbortSignal = this.#closer.signal;
   readonly timeoutMs: number;
+  /** Whether the URL has a path. */
+  readonly hasPath: boolean;
   readonly trace?: () => TraceContext | undefined;
   readonly transport: Transport;
   readonly credentials: Credentials;
@@ -62,6 +64,7 @@ export class Core implements CallContext, FlightContext {
     const { timeoutMs, token, trace, fetch } = options;
     const settings = readSettings(url, token !== undefined);
     this.timeoutMs = duration(timeoutMs ?? settings.timeoutMs, "timeoutMs", 1, TIMEOUT_MAX_MS);
+    this.hasPath = settings.endpoints.some((endpoint) => endpoint.split("/").length > 3);
     this.trace = trace;
     if (fetch && (settings.ca ?? settings.cert)) {
       throw invalid(

@@ -1,4 +1,4 @@
-import { Bytes, type Data, isDotSegment, percentEncode } from "./bytes.js";
+import { Bytes, changesInPath, type Data, percentEncode } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { absent } from "./errors.js";
@@ -15,7 +15,7 @@ export async function getStale(
   checkMembers(options, SETTINGS.get.options);
   const key = new Bytes(keyBytes(name));
   const segment = percentEncode(key);
-  if (isDotSegment(segment)) return core.operate({ op: "get", key }, options);
+  if (changesInPath(segment, core.hasPath)) return core.operate({ op: "get", key }, options);
   const read = async (response: Response): Promise<Item> => {
     const value = new Bytes(await response.arrayBuffer());
     // A proxy that compresses makes the tag weak.

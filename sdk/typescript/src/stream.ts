@@ -1,4 +1,4 @@
-import { Bytes, type Data, isDotSegment, percentEncode, toBytes } from "./bytes.js";
+import { Bytes, changesInPath, type Data, percentEncode, toBytes } from "./bytes.js";
 import type { CallOptions, WriteOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { absent, invalid, isTransient, unsent } from "./errors.js";
@@ -201,8 +201,10 @@ export class Stream {
   }
 
   #path(group?: string): string {
-    const stream = `/v1/streams/${segment(keyBytes(this.#name))}`;
-    return group === undefined ? stream : `${stream}/groups/${segment(toBytes(group, "group"))}`;
+    const { hasPath } = this.#core;
+    const stream = `/v1/streams/${segment(keyBytes(this.#name), hasPath)}`;
+    if (group === undefined) return stream;
+    return `${stream}/groups/${segment(toBytes(group, "group"), hasPath)}`;
   }
 }
 
@@ -219,11 +221,13 @@ async function outlast<T>(call: () => Promise<T>, signal: AbortSignal): Promise<
   return undefined;
 }
 
-function segment(name: Uint8Array): string {
+function segment(name: Uint8Array, hasPath: boolean): string {
   const encoded = percentEncode(name);
   if (encoded === "") throw invalid("the name of the group is empty");
-  if (!isDotSegment(encoded)) return encoded;
-  throw invalid(`fetch cannot address a stream or group named "${encoded}"; choose another name`);
+  if (!changesInPath(encoded, hasPath)) return encoded;
+  throw invalid(
+    `a path cannot address the stream or group "${encoded}": a segment is empty, . or ..`,
+  );
 }
 
 function waiting(path: string, { limit, waitMs = 0 }: WaitOptions) {

@@ -1,6 +1,6 @@
 // A watch that reconnects by itself, and drops the changes that it has returned before.
 
-import { type Data, isDotSegment, percentEncode, toBytes } from "./bytes.js";
+import { changesInPath, type Data, percentEncode, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { hasCode, invalid, isTransient, RingfortError } from "./errors.js";
@@ -56,7 +56,8 @@ export function channelTarget({ channel, prefix }: { channel?: Data; prefix?: Da
   const isChannel = true;
   if (channel === undefined) return { path: `/v1/channels?${prefixQuery(prefix)}&`, isChannel };
   const name = exactName(channel, prefix);
-  if (isDotSegment(name)) return { path: `/v1/channels?prefix=${name}&`, isChannel, only: name };
+  if (changesInPath(name, true))
+    return { path: `/v1/channels?prefix=${name}&`, isChannel, only: name };
   return { path: `/v1/channels/${name}?`, isChannel };
 }
 

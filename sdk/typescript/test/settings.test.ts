@@ -7,7 +7,7 @@ import { inspect } from "node:util";
 import { Bytes, Client } from "../src/index.js";
 import { readSecret } from "../src/runtime.js";
 import { readSettings } from "../src/settings.js";
-import { mock, succeed } from "./mock.js";
+import { mock, type Seen, succeed } from "./mock.js";
 
 test("a URL names endpoints, a user and a timeout", () => {
   for (const [url, endpoints] of Object.entries({
@@ -67,4 +67,27 @@ test("text is never changed silently", async () => {
   await assert.rejects(client.stream("..").read(), /cannot address/);
   await assert.rejects(client.stream("s").deleteGroup("."), /cannot address/);
   assert.equal(seen.length, 0);
+});
+
+test("a name that a proxy would normalise stays out of the path", async () => {
+  const answer = (request: Seen) =>
+    request.ops
+      ? succeed(request)
+      : new Response('{"type":"current","token":"t","deleted":true}\n');
+  for (const name of ["tmp/../other", "a/./b", "a//b", "/a", "a/"]) {
+    const { client, seen } = mock(answer, {}, "http://a/rf");
+    const refused = { code: "invalid_argument", outcome: "not_applied" };
+    await assert.rejects(client.stream(name).delete(), refused);
+    await assert.rejects(client.stream("s").deleteGroup(name), refused);
+    await client.get(name, { stale: true });
+    await client.stream("a/.../b.").delete();
+    assert.deepEqual(
+      seen.map(({ url }) => url.pathname),
+      ["/rf/v1/batch", "/rf/v1/streams/a%2F...%2Fb."],
+    );
+    const direct = mock(answer);
+    (await direct.client.subscribe({ channel: name })).close();
+    assert.equal(direct.seen[0]?.url.searchParams.get("prefix"), name);
+    assert.ok(await direct.client.stream(name).delete());
+  }
 });

@@ -2,30 +2,21 @@
 
 import json
 
-from ringfort._arguments import as_key
-from ringfort._wire import Answer, Request, binary, member, segment, target
+from ringfort._wire import Answer, Request, binary, member, target
 from ringfort.results import Claim, Delivery, GroupInfo, Message, Messages, StreamInfo
 
 
-def path(stream: bytes) -> str:
-    return f"/v1/streams/{segment(stream)}"
-
-
-def group_path(stream: bytes, group: str) -> str:
-    return f"{path(stream)}/groups/{segment(as_key(group))}"
-
-
-def read(stream: bytes, after: int, limit: int, wait: float) -> Request[Messages]:
+def read(route: str, after: int, limit: int, wait: float) -> Request[Messages]:
     def decode(answer: Answer) -> Messages:
         page = answer.json()
         items = [Message(id=member(i, "id", int), value=binary(i, "value")) for i in page["items"]]
         return Messages(items, page["first_id"], page["last_id"], page["generation"])
 
-    query = target(path(stream), {"after": after, "limit": limit, "encoding": "base64"})
+    query = target(route, {"after": after, "limit": limit, "encoding": "base64"})
     return Request("GET", query, decode, wait=wait)
 
 
-def claim(stream: bytes, group: str, limit: int, lease: str, wait: float) -> Request[Claim]:
+def claim(route: str, limit: int, lease: str, wait: float) -> Request[Claim]:
     def decode(answer: Answer) -> Claim:
         page = answer.json()
         items = [
@@ -39,27 +30,26 @@ def claim(stream: bytes, group: str, limit: int, lease: str, wait: float) -> Req
         ]
         return Claim(items, page.get("expired", []))
 
-    route = group_path(stream, group) + "/claim"
-    query = target(route, {"limit": limit, "lease": lease, "encoding": "base64"})
+    query = target(route + "/claim", {"limit": limit, "lease": lease, "encoding": "base64"})
     return Request("POST", query, decode, writes=True, wait=wait)
 
 
-def ack(stream: bytes, group: str, receipts: list[str]) -> Request[list[bool]]:
+def ack(route: str, receipts: list[str]) -> Request[list[bool]]:
     def decode(answer: Answer) -> list[bool]:
         pairs = zip(receipts, answer.json()["results"], strict=True)
         return [result["status"] == 200 for _, result in pairs]
 
     body = json.dumps({"receipts": receipts}).encode()
-    return Request("POST", group_path(stream, group) + "/ack", decode, body, writes=True)
+    return Request("POST", route + "/ack", decode, body, writes=True)
 
 
-def info(stream: bytes) -> Request[StreamInfo]:
+def info(route: str) -> Request[StreamInfo]:
     def decode(answer: Answer) -> StreamInfo:
         it = answer.json()
         groups = [GroupInfo(g["name"], g["pending"], g["backlog"]) for g in it["groups"]]
         return StreamInfo(it["first_id"], it["last_id"], it["messages"], it["bytes"], groups)
 
-    return Request("GET", path(stream) + "/info", decode)
+    return Request("GET", route + "/info", decode)
 
 
 def delete(route: str) -> Request[bool]:

@@ -20,8 +20,6 @@ T = TypeVar("T")
 Document = dict[str, Any]
 
 MALFORMED = (LookupError, TypeError, ValueError, AttributeError, OverflowError, RecursionError)
-DOT_SEGMENTS = (b".", b"..")
-"""Proxies remove these names from a path."""
 
 _CLASSES = {
     kind.code: kind
@@ -70,9 +68,14 @@ def target(path: str, parameters: Mapping[str, str | bytes | int | None]) -> str
     return f"{path}?{urlencode(given)}"
 
 
-def segment(name: bytes) -> str:
-    if name in DOT_SEGMENTS:
-        raise invalid("the names . and .. cannot be a part of a path")
+def changes_in_path(name: bytes, *, has_path: bool) -> bool:
+    """Proxies remove `.`, `..` and empty segments. One with a path may decode `/` before that."""
+    return not {b"", b".", b".."}.isdisjoint(name.split(b"/") if has_path else [name])
+
+
+def segment(name: bytes, *, has_path: bool = False) -> str:
+    if changes_in_path(name, has_path=has_path):
+        raise invalid(f"the name {name!r} cannot be a part of a path: a segment is empty, . or ..")
     return quote(name, safe="")
 
 

@@ -31,7 +31,7 @@ class Selector:
         if not self.is_channel:
             query |= {"key" if self.is_exact else "prefix": self.name}
             return _wire.target("/v1/watch", query | {"keys_only": str(self.keys_only).lower()})
-        if self.is_exact and self.name not in _wire.DOT_SEGMENTS:
+        if self.is_exact and not _wire.changes_in_path(self.name, has_path=True):
             return _wire.target(f"/v1/channels/{_wire.segment(self.name)}", query)
         return _wire.target("/v1/channels", query | {"prefix": self.name})
 

@@ -7,7 +7,7 @@ from typing import TypeVar, Unpack
 
 from ringfort import _requests
 from ringfort._arguments import Data, Duration, as_bytes, as_key, invalid
-from ringfort._wire import DOT_SEGMENTS
+from ringfort._wire import changes_in_path
 from ringfort.errors import KeyNotFoundError, RingfortError
 from ringfort.generated.core import Core
 from ringfort.operations import Check, Condition, Delete, Expire, Get, Increment, Operation, Put
@@ -24,7 +24,7 @@ class Keys:
         self, key: Data, *, stale: bool = False, timeout: Duration | None = None
     ) -> Item | None:
         """Returns an item, or None. With `stale`, any replica may answer from its own state."""
-        if not stale or as_key(key) in DOT_SEGMENTS:
+        if not stale or changes_in_path(as_key(key), has_path=bool(self._core.settings.path)):
             return self._core.call(Get(key), timeout)
         try:
             return self._core.send(_requests.stale_get(as_key(key)), timeout)

@@ -15,6 +15,7 @@ from ringfort._arguments import (
 )
 from ringfort._engine import consumer
 from ringfort._engine.scope import Scope
+from ringfort._wire import segment
 from ringfort.errors import KeyNotFoundError
 from ringfort.generated.core import Core
 from ringfort.operations import Append
@@ -53,7 +54,7 @@ class Stream:
         timeout: Duration | None = None,
     ) -> Messages:
         """Returns the messages behind an id, and waits if there is none."""
-        request = _stream_requests.read(self.name, after, limit, _wait(wait))
+        request = _stream_requests.read(self._route(), after, limit, _wait(wait))
         return self._core.send(request, timeout)
 
     def claim(
@@ -67,7 +68,7 @@ class Stream:
     ) -> Claim:
         """Takes messages for one consumer. Without an `ack`, they come again after the lease."""
         lease_text = as_milliseconds("lease", lease)
-        request = _stream_requests.claim(self.name, group, limit, lease_text, _wait(wait))
+        request = _stream_requests.claim(self._group_route(group), limit, lease_text, _wait(wait))
         return self._core.send(request, timeout)
 
     def ack(
@@ -77,23 +78,23 @@ class Stream:
         receipts = [delivery.receipt for delivery in deliveries]
         if not receipts:
             return []
-        return self._core.send(_stream_requests.ack(self.name, group, receipts), timeout)
+        return self._core.send(_stream_requests.ack(self._group_route(group), receipts), timeout)
 
     def info(self, *, timeout: Duration | None = None) -> StreamInfo | None:
         """Returns its state, or None if it does not exist."""
         try:
-            return self._core.send(_stream_requests.info(self.name), timeout)
+            return self._core.send(_stream_requests.info(self._route()), timeout)
         except KeyNotFoundError:
             return None
 
     def delete(self, *, timeout: Duration | None = None) -> bool:
         """Deletes its messages and groups. Returns whether it existed."""
-        route = _stream_requests.path(self.name)
+        route = self._route()
         return self._core.send(_stream_requests.delete(route), timeout)
 
     def delete_group(self, group: str, *, timeout: Duration | None = None) -> bool:
         """Deletes a group. Returns whether it existed."""
-        route = _stream_requests.group_path(self.name, group)
+        route = self._group_route(group)
         return self._core.send(_stream_requests.delete(route), timeout)
 
     def consume(
@@ -110,7 +111,7 @@ class Stream:
         again after its lease. The error ends the loop, unless there is an `on_error`.
         """
         lease_text = as_milliseconds("lease", lease)
-        claim = _stream_requests.claim(self.name, group, 1, lease_text, _CONSUMER_WAIT)
+        claim = _stream_requests.claim(self._group_route(group), 1, lease_text, _CONSUMER_WAIT)
         runtime, options = self._core.runtime(), self._core.options(None)
         while delivery := runtime.run(
             consumer.next_delivery, runtime.engine, claim, options, self._consuming
@@ -122,12 +123,21 @@ class Stream:
                     raise
                 on_error(delivery, error)
             else:
-                ack = _stream_requests.ack(self.name, group, [delivery.receipt])
+                ack = _stream_requests.ack(self._group_route(group), [delivery.receipt])
                 runtime.run(consumer.acknowledge, runtime.engine, ack, options)
 
     def stop_consuming(self) -> None:
         """Ends each `consume` of this object after its present message, also a later one."""
         self._core.runtime().end(self._consuming.close)
+
+    def _route(self) -> str:
+        return f"/v1/streams/{self._segment(self.name)}"
+
+    def _group_route(self, group: str) -> str:
+        return f"{self._route()}/groups/{self._segment(as_key(group))}"
+
+    def _segment(self, name: bytes) -> str:
+        return segment(name, has_path=bool(self._core.settings.path))
 
 
 def _wait(wait: Duration) -> float:

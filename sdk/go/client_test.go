@@ -287,3 +287,23 @@ func TestANameThatAProxyWouldNormaliseStaysOutOfThePath(t *testing.T) {
 	}
 	expectTarget("/rf/v1/streams/a%2F...%2Fb.", func(ctx context.Context) { proxied.Stream("a/.../b.").Delete(ctx) })
 }
+
+func TestACancelledAcquisitionDeletesItsOwnValue(t *testing.T) {
+	client, next := scripted(t)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := start(func() error {
+		_, err := client.Elect(ctx, "lock", []byte("v"), LockOptions{})
+		return err
+	})
+	next().results(`{"status":404,"code":"key_not_found"}`)
+	_, value, _ := strings.Cut(next().body, `"value_b64":"`)
+	value, _, _ = strings.Cut(value, `"`)
+	cancel()
+	if err := within(t, done); codeOf(err) != ErrCancelled {
+		t.Errorf("the error is %v", err)
+	}
+	if body := next().body; !strings.Contains(body, `"delete"`) || !strings.Contains(body, `"if_value_b64":"`+value+`"`) {
+		t.Errorf("the put of %s is followed by %s", value, body)
+	}
+}

@@ -81,6 +81,9 @@ func (c *Client) lock(ctx context.Context, key, suffix string, options LockOptio
 	contender := &contender{client: c, key: key, suffix: suffix, ttl: ttl}
 	l, err := contender.acquire(ctx, options.Wait)
 	if err != nil {
+		if ctx.Err() != nil && contender.unsettled != nil {
+			contender.unsettled.abandon(ctx)
+		}
 		return nil, err
 	}
 	if !c.enter() {

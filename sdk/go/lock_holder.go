@@ -11,6 +11,8 @@ import (
 // holderIDLength is the number of hexadecimal digits with which the value of a lock begins.
 const holderIDLength = 32
 
+const abandonTimeout = time.Second
+
 // holder makes the requests for one id. Each acquiring put has a new id, so a key with that id has had no other holder since.
 type holder struct {
 	client *Client
@@ -45,6 +47,19 @@ func (h *holder) put(ctx context.Context, version uint64) (tenure, error) {
 	sent := stampNow()
 	result := h.do(ctx, OpPut(h.key, h.value, TTL(h.ttl), IfVersion(version)))
 	return tenure{result.Version, sent, h.ttl}, result.Err
+}
+
+// abandon tries in the background to undo a put that may have been applied. Otherwise the key expires.
+func (h *holder) abandon(ctx context.Context) {
+	if !h.client.enter() {
+		return
+	}
+	go func() {
+		defer h.client.tasks.Done()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+		defer cancel()
+		h.client.doUngathered(ctx, OpDelete(h.key, IfValue(h.value)))
+	}()
 }
 
 // ownVersion returns the version of the key if it has this holder's value, and otherwise 0.

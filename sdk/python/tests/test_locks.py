@@ -1,11 +1,12 @@
-"""The clock of a lock."""
+"""The clock of a lock, and its cancellation."""
 
+import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
 
 import pytest
 
-from ringfort import Client, LockLostError, LockRefusedError
+from ringfort import AsyncClient, Client, LockLostError, LockRefusedError
 from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, nodes, results
 
 
@@ -52,3 +53,24 @@ def test_a_lock_is_given_up_when_a_node_begins_to_evict(
         assert lock.wait_lost(PATIENCE)
     with pytest.raises(LockRefusedError), client.lock("a"):
         pass
+
+
+def test_a_cancelled_acquisition_deletes_its_own_value(server: Server) -> None:
+    server.reply = lambda batch: (
+        results(ABSENT) if batch.ops[0]["op"] == "get" else server.store_after_gate(batch)
+    )
+
+    async def arrival() -> Batch:
+        return await asyncio.to_thread(server.arrivals.get, timeout=PATIENCE)
+
+    async def main() -> None:
+        async with AsyncClient(server.url, timeout=20) as client:
+            acquisition = asyncio.create_task(client.elect("a", "v").__aenter__())
+            _, put = await arrival(), await arrival()
+            acquisition.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await acquisition
+            own = {"key_b64": put.ops[0]["key_b64"], "if_value_b64": put.ops[0]["value_b64"]}
+            assert (await arrival()).ops == [{"op": "delete"} | own]
+
+    asyncio.run(main())

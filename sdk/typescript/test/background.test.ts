@@ -98,3 +98,20 @@ test("a lock is lost when a node begins to evict", async (t) => {
   await until(() => signal.aborted);
   assert.deepEqual([signal.reason.code, signal.reason.cause.code], ["lock_lost", "lock_refused"]);
 });
+
+test("a cancelled acquisition deletes its own value, and does not wait for that", async () => {
+  const { client, seen } = mock((request, count) => {
+    if (count === 1) return Response.json({ nodes: [{ id: "a", evicts: false }] });
+    return count === 2 ? results({ status: 404, code: "key_not_found" }) : request.hang();
+  });
+  const stopper = new AbortController();
+  const lock = client.elect("k", "v", { signal: stopper.signal });
+  await until(() => seen.length === 3);
+  stopper.abort();
+  await assert.rejects(lock, { code: "cancelled" });
+  assert.ok(seen.length <= 4);
+  await until(() => seen.length === 4);
+  const if_value_b64 = seen[2]?.ops[0]?.value_b64;
+  assert.deepEqual(seen[3]?.ops, [{ op: "delete", key_b64: btoa("k"), if_value_b64 }]);
+  client.close();
+});

@@ -82,6 +82,7 @@ class Contender {
       } else if ((this.#unsettled || isUnknown) && passes && extra++ < EXTRA_ATTEMPTS) {
         await sleep(pauseMs, this.signal);
       } else {
+        if (this.signal.aborted) this.#unsettled?.holder.abandon();
         throw error;
       }
     }

@@ -4,6 +4,7 @@ import type { Item, Operation } from "../operations.js";
 import { now } from "../time.js";
 
 const ID_DIGITS = 32;
+const ABANDON_MS = 1000;
 
 /** What a confirmed put gives its holder. The times count from before it was sent. */
 export interface Tenure {
@@ -43,6 +44,12 @@ export class Holder {
 
   async delete(ifVersion: number, signal?: AbortSignal): Promise<void> {
     await this.#operate({ op: "delete", key: this.key, ifVersion }, signal);
+  }
+
+  /** Tries in the background to undo a put that may have been applied. Otherwise the key expires. */
+  abandon(): void {
+    const operation = { op: "delete", key: this.key, ifValue: this.value } as const;
+    this.core.operate(operation, { timeoutMs: ABANDON_MS }, true).catch(() => {});
   }
 
   /** The version of the key, if it belongs to this holder. */

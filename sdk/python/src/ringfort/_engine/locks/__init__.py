@@ -7,4 +7,5 @@ Invariants:
 - Lost is lost. No renewal revives a lock whose deadline has passed.
 - Each acquiring put has a new id, so a key with that id has had no other holder since.
 - Each renewal and release requires a version at which the key had the holder's id.
+- The delete after a cancelled acquisition requires the holder's value.
 """

@@ -31,6 +31,14 @@ class Contender:
         self._can_watch = True
 
     async def acquire(self, wait: float | None) -> Holder:
+        try:
+            return await self._contend(wait)
+        except asyncio.CancelledError:
+            if self._unsettled and not self._engine.scope.is_closed:
+                self._engine.scope.spawn(self._unsettled.abandon)
+            raise
+
+    async def _contend(self, wait: float | None) -> Holder:
         end = math.inf if wait is None else clock.since_boot() + wait
         pause, extra, was_held = _PAUSE_MIN, 0, False
         while True:
@@ -71,6 +79,9 @@ class Contender:
             await holder.acquire(item.version if item else 0)
         except PreconditionFailedError:
             raise LockHeldError(_HELD) from None
+        except asyncio.CancelledError:
+            self._unsettled = holder
+            raise
         except RingfortError as error:
             if error.outcome == "unknown":
                 self._unsettled = holder

@@ -1,6 +1,7 @@
 """The requests of one holder, and what it knows about its lock."""
 
 import secrets
+from contextlib import suppress
 from dataclasses import dataclass
 
 from ringfort._engine import clock
@@ -11,6 +12,7 @@ from ringfort.operations import Delete, Get, Put
 
 _RETRY_PAUSE_MAX = 1
 _RELEASE_ATTEMPTS = 3
+_ABANDON_TIMEOUT = 1
 _REMOVED = "the key of the lock was deleted or overwritten"
 
 
@@ -104,6 +106,12 @@ class Holder:
                 raise LockLostError(_REMOVED)
             if not (attempts_left and self.remaining()):
                 raise failure
+
+    async def abandon(self) -> None:
+        """Tries to undo a put that may have been applied. Otherwise the key expires."""
+        delete = Delete(self._terms.key, if_value=self.value)
+        with suppress(RingfortError):
+            await self._engine.call(delete, Options(_ABANDON_TIMEOUT), alone=True)
 
     async def _put(self, version: int) -> tuple[int, float]:
         put = Put(self._terms.key, self.value, ttl=self._terms.ttl, if_version=version)

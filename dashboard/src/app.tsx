@@ -1,5 +1,6 @@
 import type { JSX } from "preact";
 import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
+import { DialogSlot } from "./components/dialog";
 import { Brand, Icon, type IconName } from "./components/icons";
 import { Empty, Failure, Loading } from "./components/states";
 import { ThemeSwitch } from "./components/theme";
@@ -40,7 +41,8 @@ export function App(): JSX.Element {
   const now = session.value;
   if (now.state === "signed in") {
     const { name, kind } = now.identity;
-    return <Shell key={name} user={kind === "none" ? undefined : name} />;
+    // With other rights, nothing stays that was read under the earlier ones.
+    return <Shell key={JSON.stringify(now.identity)} user={kind === "none" ? undefined : name} />;
   }
   return (
     <main class="alone">
@@ -59,7 +61,7 @@ function Shell({ user }: { user?: string }): JSX.Element {
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
     document.title = page ? `${page.title} · Ringfort` : "Ringfort";
-    document.querySelector("[aria-current=page]")?.scrollIntoView({ inline: "center" });
+
     scrollTo(0, 0);
   }, [page]);
   return (
@@ -91,6 +93,7 @@ function Shell({ user }: { user?: string }): JSX.Element {
       </header>
       <main ref={main} tabIndex={-1}>
         {page ? <Guarded key={name} page={page} /> : <Missing />}
+        <DialogSlot key={`dialog ${name}`} />
       </main>
     </div>
   );

@@ -68,9 +68,9 @@ export function clock(unixMs: number): string {
 }
 
 /** A text of a server as a sentence. It may begin with a name, whose letter case must stay. */
-export function sentence(text: string, names: string[] = []): string {
+export function sentence(text: string, names = ["a"]): string {
   const first = text.split(/[ :,]/, 1)[0] ?? "";
-  const isWord = /^[a-z]+$/.test(first) && first.length > 1 && !names.includes(first);
+  const isWord = /^[a-z]+$/.test(first) && !names.includes(first);
   const start = isWord ? text.charAt(0).toUpperCase() + text.slice(1) : text;
   return /[.!?]$/.test(start) ? start : `${start}.`;
 }

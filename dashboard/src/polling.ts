@@ -1,11 +1,14 @@
 // Data that is read again and again, while the page is visible.
 
 import { useCallback, useEffect, useState } from "preact/hooks";
+import { ApiError } from "./api/http";
 
 const PAUSE_AFTER_ERROR_MS = 3000;
+/** The same request would be refused again. */
+const FINAL_STATUSES = [400, 403, 404, 409, 413];
 
 export interface Polled<T> {
-  /** The latest answer. It stays after an error. */
+  /** The latest answer. It stays after an error that may pass. */
   data?: T;
   error?: Error;
   reload(): void;
@@ -51,9 +54,11 @@ export function usePolled<T>(
         if (isCurrent) setState({ key, data });
         return typeof pause === "number" ? pause : pause(data);
       } catch (error) {
-        const keep = (old: typeof state): T | undefined => (old.key === key ? old.data : undefined);
+        const isFinal = error instanceof ApiError && FINAL_STATUSES.includes(error.status);
+        const keep = (old: typeof state): T | undefined =>
+          old.key === key && !isFinal ? old.data : undefined;
         if (isCurrent) setState((old) => ({ key, data: keep(old), error: error as Error }));
-        return PAUSE_AFTER_ERROR_MS;
+        return isFinal ? Infinity : PAUSE_AFTER_ERROR_MS;
       }
     });
     return () => {

@@ -9,6 +9,9 @@ import { repeat } from "./polling";
 import { load, store } from "./storage";
 
 const PAUSE_MS = 4000;
+const ASK_MS = 8000;
+/** After so many in a row, the rights of a user are too old for a page to stay. */
+const FAILURES_MAX = 3;
 
 export type Session =
   | { state: "loading" }
@@ -23,6 +26,7 @@ let token = load("sessionStorage", "token");
 let renewal: { basic: string; due: number } | undefined;
 /** Counts sign-ins and sign-outs, so that an answer for earlier credentials is dropped. */
 let generation = 0;
+let failures = 0;
 
 function keep(text: string | undefined): void {
   token = text;
@@ -42,8 +46,12 @@ async function issue(basic: string): Promise<void> {
 async function outage(error: Error): Promise<Session | undefined> {
   const checked = await readiness().catch(() => undefined);
   // After a short failure, the open page stays, and shows its own error.
-  const passes = session.value.state !== "loading" && checked?.ready !== false;
-  return passes ? undefined : { state: "outage", error, readiness: checked };
+  const now = session.value;
+  const isOpen =
+    now.state === "signed in" && (now.identity.kind === "none" || failures < FAILURES_MAX);
+  return isOpen && checked?.ready !== false
+    ? undefined
+    : { state: "outage", error, readiness: checked };
 }
 
 async function refresh(): Promise<void> {
@@ -51,8 +59,13 @@ async function refresh(): Promise<void> {
   let next: Session | undefined;
   try {
     if (renewal && Date.now() > renewal.due) await issue(renewal.basic);
-    next = { state: "signed in", identity: await call<Identity>("v1/auth/whoami") };
+    next = {
+      state: "signed in",
+      identity: await call<Identity>("v1/auth/whoami", { signal: AbortSignal.timeout(ASK_MS) }),
+    };
+    failures = 0;
   } catch (error) {
+    failures++;
     const { code } = error instanceof ApiError ? error.problem : {};
     // A conflict means that authentication was turned off.
     if (asked === generation && code === "conflict" && token) return signOut();
@@ -73,7 +86,7 @@ export function followSession(): void {
     // Each refusal would be a line in the audit log.
     if (session.value.state !== "signed out") await refresh();
     return PAUSE_MS;
-  });
+  }, true);
 }
 
 export async function signInWithPassword(user: string, password: string): Promise<void> {

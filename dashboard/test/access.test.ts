@@ -53,10 +53,14 @@ test("root signs in, sees each page, and manages users and roles", async () => {
   await tab.click("New user");
   await tab.fill({ Name: "root", Password: PASSWORD, app: true });
   await tab.click("Save");
-  await tab.sees("This name is in use");
+  await tab.sees("It exists already");
   await tab.fill({ Name: "ada" });
   await tab.finish("Save");
   await tab.click("Edit user ada");
+  await cluster.call("PUT", "/v1/auth/users/ada", { roles: [] });
+  await tab.click("Save");
+  await tab.sees("has been changed since you opened it");
+  await cluster.call("PUT", "/v1/auth/users/ada", { roles: ["app"] });
   await tab.finish("Save");
   await tab.inspect("Users and roles");
   await cluster.call("PUT", "/v1/auth/roles/old", { grants: [] });
@@ -86,6 +90,12 @@ test("a user of few rights is offered only what succeeds", async () => {
   await tab.row("a").click();
   await tab.sees("value of logs/a");
   assert.equal(await tab.page.getByRole("button", { name: /^(Edit|Delete|Watch)$/ }).count(), 0);
+  await cluster.call("PUT", "/v1/auth/roles/app", {
+    grants: [{ prefix: "app/", allow: ["read", "write"] }],
+  });
+  tab.expect(403);
+  await tab.misses("value of logs/a");
+  await tab.row("app/").waitFor();
   await tab.fill({ Prefix: "app/" });
   await tab.click("List");
   await tab.click("Watch");

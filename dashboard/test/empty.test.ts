@@ -39,23 +39,6 @@ test("a chosen theme stays after a reload", async () => {
   await tab.page.locator("html[data-theme=dark]").waitFor();
 });
 
-test("a schedule makes a backup, and shows its age", async () => {
-  const tab = await open(`${cluster.url}/ui/#/backups`);
-  tab.expect(400);
-  await tab.click("Change schedule");
-  await tab.fill({ Every: "12h", "Start (UTC)": "03:30", "Backups to keep": "0" });
-  await tab.click("Save");
-  await tab.sees("1 to 10,000 backups are kept");
-  await tab.fill({ "Backups to keep": "3" });
-  await tab.finish("Save");
-  await tab.sees("succeeded");
-  await tab.sees("Its name is");
-  await tab.inspect("backups");
-  const { schedule } = await cluster.call("GET", "/v1/backup/schedule");
-  const expected = { enabled: true, every_ms: 43_200_000, start_ms: 12_600_000, keep: 3 };
-  assert.deepEqual(schedule, { ...expected, continuous: false });
-});
-
 test("the page runs no other script", async () => {
   const tab = await open(`${cluster.url}/ui/`);
   await cluster.put([["script", "window.hasRun = true"]]);

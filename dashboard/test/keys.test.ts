@@ -141,12 +141,21 @@ test("an edit keeps line ends and bytes", async () => {
   assert.equal(String(await cluster.get("config/motd")), "one\r\nthree\r\n");
   await tab.click("Edit");
   await tab.click("Hex");
+  assert.match(await tab.page.getByLabel("Value as hex").inputValue(), /^6f 6e 65 0d 0a/);
   await tab.fill({ "Value as hex": "00 ff 0d" });
+  await tab.click("Text");
+  await tab.sees("not plain text");
   await tab.finish("Save");
   await tab.sees("000000  00 ff 0d");
   await tab.click("Edit");
   await tab.finish("Save");
   assert.deepEqual(await cluster.get("config/motd"), Buffer.from([0, 255, 13]));
+  await tab.sees("Version");
+  await tab.click("Edit");
+  await cluster.call("DELETE", "/v1/kv/config/motd");
+  await tab.click("Save");
+  await tab.sees("This key does not exist");
+  assert.match(await tab.dialog.innerText(), /has been deleted since you opened it/);
 });
 
 test("markup, control characters and 8 MiB are harmless", async () => {

@@ -17,7 +17,7 @@ export function Findings(props: { findings: Finding[]; names: string[] }): JSX.E
             </strong>
             {evidence && (
               <p class="dim">
-                <Prose text={sentence(evidence, props.names)} />
+                Evidence: <Prose text={evidence} />
               </p>
             )}
             <p>
@@ -30,15 +30,15 @@ export function Findings(props: { findings: Finding[]; names: string[] }): JSX.E
   );
 }
 
+/** The health checks that fail. */
 export function Checks({ readiness }: { readiness: Readiness }): JSX.Element {
-  const checks = readiness.checks.toSorted((a, b) => Number(a.ok) - Number(b.ok));
+  const failed = readiness.checks.filter((check) => !check.ok);
   return (
     <ul class="findings">
-      {checks.map(({ name, ok, detail }) => (
+      {failed.map(({ name, detail }) => (
         <li key={name}>
-          <Badge state={name} tone={ok ? "good" : "bad"} />
+          <Badge state={name} tone="bad" />
           <p>
-            <span class="unseen">{ok ? "Passes: " : "Fails: "}</span>
             <Prose text={sentence(detail)} />
           </p>
         </li>

@@ -1,7 +1,5 @@
-// Forms, and dialogs that hold them.
-
 import type { ComponentChildren, JSX } from "preact";
-import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useId, useState } from "preact/hooks";
 import { Failure } from "./states";
 
 export interface Fields {
@@ -10,7 +8,7 @@ export interface Fields {
   has(name: string): boolean;
 }
 
-interface FormProps {
+export interface FormProps {
   submit: string;
   isDangerous?: boolean;
   onSubmit(fields: Fields): Promise<void>;
@@ -18,7 +16,7 @@ interface FormProps {
   children?: ComponentChildren;
 }
 
-export function fieldsOf(form: HTMLFormElement): Fields {
+function fieldsOf(form: HTMLFormElement): Fields {
   const data = new FormData(form);
   return {
     text: (name) => String(data.get(name) ?? ""),
@@ -50,7 +48,7 @@ export function Form(props: FormProps): JSX.Element {
       {error && <Failure error={error} />}
       <div class="actions">
         {props.onCancel && (
-          <button type="button" onClick={props.onCancel}>
+          <button type="button" disabled={isBusy} onClick={props.onCancel}>
             Cancel
           </button>
         )}
@@ -59,71 +57,6 @@ export function Form(props: FormProps): JSX.Element {
         </button>
       </div>
     </form>
-  );
-}
-
-export function Dialog(props: {
-  title: ComponentChildren;
-  onClose(): void;
-  children: ComponentChildren;
-}): JSX.Element {
-  const dialog = useRef<HTMLDialogElement>(null);
-  const id = useId();
-  useLayoutEffect(() => {
-    const element = dialog.current;
-    element?.showModal();
-    // This returns the focus to where it was.
-    return () => element?.close();
-  }, []);
-  return (
-    <dialog ref={dialog} aria-labelledby={id} onClose={props.onClose}>
-      <h2 id={id}>{props.title}</h2>
-      {props.children}
-    </dialog>
-  );
-}
-
-/** A button that opens a dialog. */
-export function Opens(props: {
-  label: string;
-  /** For screen readers, where many buttons have the same label. */
-  subject?: string;
-  title: ComponentChildren;
-  class?: string;
-  children(close: () => void): ComponentChildren;
-}): JSX.Element {
-  const [isOpen, setOpen] = useState(false);
-  const close = (): void => setOpen(false);
-  const name = props.subject && `${props.label} ${props.subject}`;
-  return (
-    <>
-      <button type="button" class={props.class} aria-label={name} onClick={() => setOpen(true)}>
-        {props.label}
-      </button>
-      {isOpen && (
-        <Dialog title={props.title} onClose={close}>
-          {props.children(close)}
-        </Dialog>
-      )}
-    </>
-  );
-}
-
-/** A button that opens a form, which closes after its success. */
-export function Action(
-  props: Omit<FormProps, "onCancel"> & {
-    label: string;
-    subject?: string;
-    title: ComponentChildren;
-    class?: string;
-  },
-): JSX.Element {
-  return (
-    <Opens {...props}>
-      {(close) => (
-        <Form {...props} onCancel={close} onSubmit={(it) => props.onSubmit(it).then(close)} />
-      )}
-    </Opens>
   );
 }
 
@@ -137,8 +70,7 @@ export function Field(props: {
   autocomplete?: string;
 }): JSX.Element {
   const id = useId();
-  // Newer data of the page must not change what is being typed.
-  const [initial] = useState(props.initial);
+
   return (
     <div class="field">
       <label for={id}>{props.label}</label>
@@ -147,7 +79,7 @@ export function Field(props: {
         name={props.name}
         type={props.type as "password"}
         step={props.type === "number" ? "any" : undefined}
-        defaultValue={initial}
+        defaultValue={props.initial}
         required={props.required}
         autocomplete={props.autocomplete ?? "off"}
         autocapitalize="off"
@@ -165,10 +97,9 @@ export function Check(props: {
   value?: string;
   initial?: boolean;
 }): JSX.Element {
-  const [initial] = useState(props.initial);
   return (
     <label class="check">
-      <input type="checkbox" name={props.name} value={props.value} defaultChecked={initial} />
+      <input type="checkbox" name={props.name} value={props.value} defaultChecked={props.initial} />
       {props.label}
     </label>
   );

@@ -6,7 +6,7 @@ import { Key } from "./layout";
 export function Grants({ grants }: { grants: Grant[] }): JSX.Element {
   if (grants.length === 0) return <span class="dim">none</span>;
   return (
-    <ul class="bare">
+    <ul class="grants">
       {grants.map((grant) => {
         const prefix = prefixOf(grant);
         return (

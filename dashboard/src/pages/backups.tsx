@@ -2,8 +2,10 @@ import type { JSX } from "preact";
 import { useOverview } from "../api/cluster";
 import type { Backups, Overview, Schedule } from "../api/documents";
 import { call } from "../api/http";
+import { refuseStale } from "../api/stale";
+import { Action } from "../components/dialog";
 import { Findings } from "../components/findings";
-import { Action, Check, Field, type Fields } from "../components/forms";
+import { Check, Field, type Fields } from "../components/forms";
 import { Badge, Card, Facts, PageHead } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
 import { ago, exactSpan, parseDuration, span } from "../format";
@@ -96,10 +98,15 @@ function ScheduleCard({ overview, reload }: { overview: Overview; reload(): void
     const body: Schedule = {
       enabled: has("enabled"),
       every_ms: parseDuration(text("every"), "The time between backups"),
-      start_ms: Date.parse(`1970-01-01T${text("start")}Z`),
+      // The field has no seconds.
+      start_ms:
+        text("start") === timeOfDay(shown.start_ms)
+          ? shown.start_ms
+          : Date.parse(`1970-01-01T${text("start")}Z`),
       keep: Number(text("keep")),
       continuous: has("continuous"),
     };
+    refuseStale(schedule, (await call<Backups>("v1/backup/schedule")).schedule);
     await call("v1/backup/schedule", { method: "PUT", body }).finally(reload);
   };
   const edit = (

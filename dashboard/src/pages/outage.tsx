@@ -4,17 +4,27 @@ import type { JSX } from "preact";
 import type { Readiness } from "../api/documents";
 import { Checks } from "../components/findings";
 import { Failure } from "../components/states";
+import { hasToken, signOut } from "../session";
 
 export function OutagePage(props: { error: Error; readiness?: Readiness }): JSX.Element {
   return (
     <section class="card">
       <h1>{location.host} cannot serve</h1>
-      <Failure error={props.error} />
-      {props.readiness && <Checks readiness={props.readiness} />}
+      {props.readiness?.ready === false ? (
+        <Checks readiness={props.readiness} />
+      ) : (
+        <Failure error={props.error} />
+      )}
       <p class="dim">
-        Until that is mended, only these health checks are available. This page returns by itself.
-        If nodes are lost for good, see <code>ringfort cluster recover --help</code>.
+        Until that is mended, nothing else is available here. The dashboard returns by itself.
       </p>
+      {hasToken() && (
+        <div class="actions">
+          <button type="button" onClick={signOut}>
+            Sign out
+          </button>
+        </div>
+      )}
     </section>
   );
 }

@@ -70,7 +70,7 @@ export function RequestsPage(): JSX.Element {
 }
 
 function Request({ request }: { request: RequestRecord }): JSX.Element {
-  const { operation, batch_size, blame, failure } = request;
+  const { operation, batch_size = 1, blame, failure } = request;
   const key = member(request.key, request.key_b64);
   const meaning = MEANINGS[blame.stage];
   return (
@@ -78,8 +78,10 @@ function Request({ request }: { request: RequestRecord }): JSX.Element {
       <summary>
         <strong>{latency(request.duration_us)}</strong>
         <span class="what">
-          {operation} {batch_size !== undefined && `of ${batch_size} `}
-          {key && <Key bytes={key} />}
+          {operation} {key && <Key bytes={key} />}
+          {batch_size > 1 && (
+            <span class="dim"> {key ? `and ${batch_size - 1} more` : `of ${batch_size}`}</span>
+          )}
         </span>
         <span class="dim blame">
           {blame.stage} at {blame.node}

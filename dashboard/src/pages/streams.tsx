@@ -3,7 +3,8 @@ import { useState } from "preact/hooks";
 import type { StreamInfo } from "../api/documents";
 import { call, segment } from "../api/http";
 import { type Bytes, EMPTY, fromBase64, fromText, parseKey, showKey, toPercent } from "../bytes";
-import { Action, Field, type Fields, Form, Opens } from "../components/forms";
+import { Action, Opens } from "../components/dialog";
+import { Field, type Fields, Form } from "../components/forms";
 import { Card, Facts, Key, PageHead, Table } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
 import { Value } from "../components/value";
@@ -54,36 +55,39 @@ function Streams({ prefix }: { prefix: Bytes }): JSX.Element {
   const range = `prefix=${toPercent(prefix)}&cursor=${cursors.at(-1) ?? ""}`;
   const path = `v1/streams?${range}&limit=${PAGE_STREAMS}&encoding=base64`;
   const polled = usePolled(path, () => call<Listing>(path), 5000);
+  const next = polled.data?.next_cursor;
   return (
-    <Loaded from={polled}>
-      {({ streams, next_cursor }) => (
-        <>
-          {streams.length === 0 && (
-            <div class="card">
-              <Empty title={prefix === "" ? "There are no streams" : "No stream has this prefix"}>
-                The first message creates one: <code>ringfort stream add jobs hello</code>
-              </Empty>
-            </div>
-          )}
-          {streams.map((info) => {
-            const name = fromBase64(info.name_b64);
-            return <Stream key={name} name={name} info={info} reload={polled.reload} />;
-          })}
-          <div class="actions">
-            {cursors.length > 0 && (
-              <button type="button" onClick={() => setCursors(cursors.slice(0, -1))}>
-                Previous
-              </button>
+    <>
+      <Loaded from={polled}>
+        {({ streams }) => (
+          <>
+            {streams.length === 0 && (
+              <div class="card">
+                <Empty title={prefix === "" ? "There are no streams" : "No stream has this prefix"}>
+                  The first message creates one: <code>ringfort stream add jobs hello</code>
+                </Empty>
+              </div>
             )}
-            {next_cursor && (
-              <button type="button" onClick={() => setCursors([...cursors, next_cursor])}>
-                Next
-              </button>
-            )}
-          </div>
-        </>
-      )}
-    </Loaded>
+            {streams.map((info) => {
+              const name = fromBase64(info.name_b64);
+              return <Stream key={name} name={name} info={info} reload={polled.reload} />;
+            })}
+          </>
+        )}
+      </Loaded>{" "}
+      <div class="actions">
+        {cursors.length > 0 && (
+          <button type="button" onClick={() => setCursors(cursors.slice(0, -1))}>
+            Previous
+          </button>
+        )}
+        {next && (
+          <button type="button" onClick={() => setCursors([...cursors, next])}>
+            Next
+          </button>
+        )}
+      </div>
+    </>
   );
 }
 

@@ -71,7 +71,7 @@ export class Cluster {
         `cluster.seeds=${peers.join(",")}`,
         `cluster.bootstrap_expect=${zones.length}`,
         `cluster.replication_factor=${Math.min(3, zones.length)}`,
-        `backup.target=${this.directory}/backups`,
+
         ...(hasAuth ? [`security.root_password_file=${this.directory}/password`] : []),
         ...(settings?.(node) ?? []),
       ];

@@ -32,17 +32,15 @@ impl Replica {
         self.restoring().is_some() && operations.iter().any(is_closed)
     }
 
-    /// Whether a listing of keys can have a closed one.
+    /// Whether a listing of keys or streams can have a closed one.
     #[inline]
     #[must_use]
     pub fn is_range_restoring(&self, query: &ListQuery) -> bool {
-        self.restoring().filter(|_| query.namespace == NamespaceId::default()).is_some_and(
-            |prefix| {
-                let (start, end) = read::bounds(query);
-                let data_key = |key: &[u8]| layout::data_key(query.namespace, key);
-                data_key(prefix) < end
-                    && end_of_prefix(prefix).is_none_or(|last| start < data_key(&last))
-            },
-        )
+        self.restoring().filter(|_| query.namespace != Operation::CHANNELS).is_some_and(|prefix| {
+            let (start, end) = read::bounds(query);
+            let data_key = |key: &[u8]| layout::data_key(query.namespace, key);
+            data_key(prefix) < end
+                && end_of_prefix(prefix).is_none_or(|last| start < data_key(&last))
+        })
     }
 }

@@ -42,6 +42,7 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
         ("PUT", "kv/r/x"),
         ("DELETE", "kv/r/000001"),
         ("POST", "streams/r%2Fjobs"),
+        ("GET", "streams"),
     ] {
         for port in nodes.ports() {
             // A node may not know the leader yet.

@@ -1,8 +1,8 @@
 //! The list of streams.
 
 use anyhow::{Result, ensure};
-use ringfort_testkit::Router;
 use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::{Router, ServerOptions};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
@@ -53,6 +53,15 @@ fn streams_of_all_shards_are_listed_in_order_and_apart_from_keys() -> Result<()>
         );
         assert_eq!(client.get("/v1/streams?limit=101")?.status, 400);
     }
+    Ok(())
+}
+
+#[test]
+fn the_stream_with_the_marks_of_watches_is_not_listed() -> Result<()> {
+    let server = ServerOptions::new().set("cluster.shards", "300").start()?;
+    let lines = server.client().with_timeout(PATIENCE).lines("/v1/watch")?;
+    assert!(lines.map_while(Result::ok).any(|line| line.contains("token")));
+    assert_eq!(names(&mut server.client(), "")?, [""; 0]);
     Ok(())
 }
 

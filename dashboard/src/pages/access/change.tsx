@@ -3,16 +3,32 @@
 import type { JSX } from "preact";
 import type { Receipt } from "../../api/documents";
 import { call, segment } from "../../api/http";
+import { refuseStale } from "../../api/stale";
 import { visible } from "../../bytes";
-import { Action } from "../../components/forms";
+import { Action } from "../../components/dialog";
 
 export type Kind = "user" | "role";
 
-/** Stores a user or role, or deletes it if there is no body. */
-export type Save = (kind: Kind, name: string, body?: object) => Promise<void>;
+/** The deletion of a user or role, or with a body its new content. */
+export interface Edit {
+  kind: Kind;
+  name: string;
+  body?: object;
+  /** What the user saw of it. */
+  seen?: object;
+}
 
-export function change(kind: Kind, name: string, body?: object): Promise<Receipt> {
+export type Save = (edit: Edit) => Promise<void>;
+
+export async function change({ kind, name, body, seen }: Edit): Promise<Receipt> {
   const path = `v1/auth/${kind}s/${segment(encodeURIComponent(name))}`;
+  if (body) {
+    const all = await call<Record<string, { name: string }[]>>(`v1/auth/${kind}s`);
+    refuseStale(
+      seen,
+      all[`${kind}s`]?.find((one) => one.name === name),
+    );
+  }
   return call(path, { method: body ? "PUT" : "DELETE", body });
 }
 
@@ -30,7 +46,7 @@ export function Removal(props: { kind: Kind; name: string; save: Save }): JSX.El
       class="quiet"
       submit="Delete"
       isDangerous
-      onSubmit={() => save(kind, name)}
+      onSubmit={() => save({ kind, name })}
     >
       <p>
         This deletes <Name name={name} />
@@ -38,10 +54,4 @@ export function Removal(props: { kind: Kind; name: string; save: Save }): JSX.El
       </p>
     </Action>
   );
-}
-
-/** A put would silently replace an existing one. */
-export function refuseKnown(name: string, known: { name: string }[]): string {
-  if (known.some((one) => one.name === name)) throw new Error("This name is in use.");
-  return name;
 }

@@ -22,8 +22,8 @@ async function read(): Promise<{ users: User[]; roles: Role[] }> {
 export function AccessPage(): JSX.Element {
   const polled = usePolled("accounts", read, 10_000);
   const [receipt, setReceipt] = useState<Receipt>();
-  const save: Save = async (kind, name, body) => {
-    setReceipt(await change(kind, name, body).finally(polled.reload));
+  const save: Save = async (edit) => {
+    setReceipt(await change(edit).finally(polled.reload));
   };
   const isOff = session.value.state === "signed in" && session.value.identity.kind === "none";
   return (

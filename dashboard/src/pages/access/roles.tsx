@@ -2,11 +2,12 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { Grant, Role } from "../../api/documents";
 import { EMPTY, parseKey, showKey, visible } from "../../bytes";
-import { Action, Check, Field, type Fields } from "../../components/forms";
+import { Action } from "../../components/dialog";
+import { Check, Field, type Fields } from "../../components/forms";
 import { Grants } from "../../components/grants";
 import { Card, Table } from "../../components/layout";
 import { CLUSTER_VERBS, KEY_VERBS, prefixOf } from "../../rights";
-import { Name, Removal, refuseKnown, type Save } from "./change";
+import { Name, Removal, type Save } from "./change";
 
 interface Props {
   roles: Role[];
@@ -45,10 +46,10 @@ function grantsOf({ all }: Fields): Grant[] {
   return [...ofKeys, { allow: all("allow") }].filter((grant) => grant.allow.length > 0);
 }
 
-function RoleEditor({ role, roles, save }: Props & { role?: Role }): JSX.Element {
+function RoleEditor({ role, save }: Props & { role?: Role }): JSX.Element {
   const submit = async (fields: Fields): Promise<void> => {
-    const name = role?.name ?? refuseKnown(fields.text("name"), roles);
-    await save("role", name, { grants: grantsOf(fields) });
+    const name = role?.name ?? fields.text("name");
+    await save({ kind: "role", name, body: { grants: grantsOf(fields) }, seen: role });
   };
   return (
     <Action

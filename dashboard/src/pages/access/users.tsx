@@ -1,10 +1,11 @@
 import type { JSX } from "preact";
 import type { Role, User } from "../../api/documents";
 import { visible } from "../../bytes";
-import { Action, Check, Field, type Fields } from "../../components/forms";
+import { Action } from "../../components/dialog";
+import { Check, Field, type Fields } from "../../components/forms";
 import { Card, Table } from "../../components/layout";
 import { Empty } from "../../components/states";
-import { Name, Removal, refuseKnown, type Save } from "./change";
+import { Name, Removal, type Save } from "./change";
 
 interface Props {
   users: User[];
@@ -40,13 +41,11 @@ export function Users(props: Props): JSX.Element {
   );
 }
 
-function UserEditor({ user, users, roles, save }: Props & { user?: User }): JSX.Element {
+function UserEditor({ user, roles, save }: Props & { user?: User }): JSX.Element {
   const submit = async ({ text, all, has }: Fields): Promise<void> => {
     const password = has("remove") ? null : text("password") || undefined;
-    await save("user", user?.name ?? refuseKnown(text("name"), users), {
-      password,
-      roles: all("role"),
-    });
+    const body = { password, roles: all("role") };
+    await save({ kind: "user", name: user?.name ?? text("name"), body, seen: user });
   };
   return (
     <Action

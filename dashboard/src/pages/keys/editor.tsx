@@ -18,13 +18,16 @@ import {
 } from "../../bytes";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Choice } from "../../components/layout";
+import { Failure } from "../../components/states";
 import { parseDuration, size } from "../../format";
 
 /** A longer value can only be replaced by a file. */
 const TYPED_BYTES_MAX = 128 << 10;
 const VALUE_BYTES_MAX = 8 << 20;
 
-type Mode = "Text" | "Hex" | "File";
+const MODES = ["Text", "Hex", "File"] as const;
+
+type Mode = (typeof MODES)[number];
 
 export function ttlOf(text: string): string | undefined {
   return text.trim() === "" ? undefined : `${parseDuration(text, "A time to live")}ms`;
@@ -47,9 +50,29 @@ function editable(value: Bytes): { text: string; lineEnd: string } | undefined {
   return text.replaceAll("\n", lineEnd) === whole ? { text, lineEnd } : undefined;
 }
 
-function modesFor(value: Bytes): [Mode, ...Mode[]] {
-  if (value.length > TYPED_BYTES_MAX) return ["File"];
-  return editable(value) ? ["Text", "Hex", "File"] : ["Hex", "File"];
+/** What is in the field for the value. */
+interface Draft {
+  mode: "Text" | "Hex";
+  text: string;
+  lineEnd: string;
+}
+
+function draftOf(value: Bytes, mode: Draft["mode"]): Draft | undefined {
+  if (mode === "Hex") return { mode, text: [...value].map(hex).join(" "), lineEnd: "\n" };
+  const plain = editable(value);
+  return plain && { mode, ...plain };
+}
+
+function bytesOf({ mode, text, lineEnd }: Draft): Bytes {
+  return mode === "Hex" ? parseHex(text) : fromText(text.replace(/\r?\n/g, lineEnd));
+}
+
+async function contentOf(file: File | undefined): Promise<Bytes> {
+  if (!file) throw new Error("Choose a file.");
+  if (file.size > VALUE_BYTES_MAX) {
+    throw new Error(`The file has ${size(file.size)}, and a value at most 8 MiB.`);
+  }
+  return fromArray(new Uint8Array(await file.arrayBuffer()));
 }
 
 export function Editor(props: {
@@ -59,35 +82,40 @@ export function Editor(props: {
   onConflict?(): void;
   close(): void;
 }): JSX.Element {
-  const [item] = useState(props.item);
-  const [{ original, modes, plain }] = useState(() => {
-    const original = item?.value ?? EMPTY;
-    const modes = modesFor(original);
-    return { original, modes, plain: modes[0] === "Text" ? editable(original) : undefined };
-  });
-  const [mode, setMode] = useState(modes[0]);
+  const { item } = props;
+  const original = item?.value ?? EMPTY;
+  const [draft, setDraft] = useState(() =>
+    original.length > TYPED_BYTES_MAX
+      ? undefined
+      : (draftOf(original, "Text") ?? draftOf(original, "Hex")),
+  );
+  const [isFile, setIsFile] = useState(!draft);
   const [file, setFile] = useState<File>();
-  const entered = async ({ text }: Fields): Promise<Bytes> => {
-    if (mode === "Hex") return parseHex(text("Hex"));
-    if (mode === "Text") return fromText(text("Text").replace(/\r?\n/g, plain?.lineEnd ?? "\n"));
-    if (!file) throw new Error("Choose a file.");
-    if (file.size > VALUE_BYTES_MAX) {
-      throw new Error(`The file has ${size(file.size)}, and a value at most 8 MiB.`);
+  const [refusal, setRefusal] = useState<Error>();
+  const choose = (mode: Mode): void => {
+    setRefusal(undefined);
+    try {
+      if (draft && mode !== "File" && mode !== draft.mode) {
+        const converted = draftOf(bytesOf(draft), mode);
+        if (!converted) throw new Error("These bytes are not plain text.");
+        setDraft(converted);
+      }
+      setIsFile(mode === "File");
+    } catch (error) {
+      setRefusal(error as Error);
     }
-    return fromArray(new Uint8Array(await file.arrayBuffer()));
   };
   const save = async (fields: Fields): Promise<void> => {
     const key = item?.key ?? parseKey(fields.text("key"));
     const ttl = item ? "keep" : ttlOf(fields.text("ttl"));
-    await put(key, await entered(fields), item?.version ?? 0, ttl).catch((error: unknown) => {
+    const value = draft && !isFile ? bytesOf(draft) : await contentOf(file);
+    await put(key, value, item?.version ?? 0, ttl).catch((error: unknown) => {
       props.onConflict?.();
       explainConflict(error, !item);
     });
     props.onSaved(key);
     props.close();
   };
-  const area = (name: Mode, initial: () => string | undefined): JSX.Element | false =>
-    modes.includes(name) && <Area name={name} initial={initial} isShown={mode === name} />;
   return (
     <Form submit={item ? "Save" : "Create"} onSubmit={save} onCancel={props.close}>
       {!item && (
@@ -100,13 +128,29 @@ export function Editor(props: {
         />
       )}
       <div class="stack tight">
-        <Choice label="Form of the value" options={modes} value={mode} onChoose={setMode} />
-        {area("Text", () => plain?.text)}
-        {area("Hex", () => [...original].map(hex).join(" "))}
+        {draft && (
+          <Choice
+            label="Form of the value"
+            options={MODES}
+            value={isFile ? "File" : draft.mode}
+            onChoose={choose}
+          />
+        )}
+        {refusal && <Failure error={refusal} />}
+        {draft && !isFile && (
+          <textarea
+            aria-label={`Value as ${draft.mode.toLowerCase()}`}
+            value={draft.text}
+            onInput={(event) => setDraft({ ...draft, text: event.currentTarget.value })}
+            rows={10}
+            spellcheck={false}
+            autocapitalize="off"
+          />
+        )}
         <input
           type="file"
           aria-label="Value from a file"
-          hidden={mode !== "File"}
+          hidden={!isFile}
           onChange={(event) => setFile(event.currentTarget.files?.[0])}
         />
       </div>
@@ -116,20 +160,5 @@ export function Editor(props: {
         <Field label="Time to live" name="ttl" hint="Such as 30s or 7d. Empty: it stays." />
       )}
     </Form>
-  );
-}
-
-function Area(props: { name: Mode; initial(): string | undefined; isShown: boolean }): JSX.Element {
-  const [initial] = useState(props.initial);
-  return (
-    <textarea
-      name={props.name}
-      aria-label={`Value as ${props.name.toLowerCase()}`}
-      hidden={!props.isShown}
-      defaultValue={initial}
-      rows={10}
-      spellcheck={false}
-      autocapitalize="off"
-    />
   );
 }

@@ -1,7 +1,8 @@
 import type { JSX } from "preact";
-import { useEffect, useReducer, useState } from "preact/hooks";
+import { useEffect, useReducer } from "preact/hooks";
 import { expire, type Item, remove } from "../../api/keys";
-import { Field, type Fields, Form, Opens } from "../../components/forms";
+import { Opens } from "../../components/dialog";
+import { Field, type Fields, Form } from "../../components/forms";
 import { Card, Facts, Key } from "../../components/layout";
 import { Value } from "../../components/value";
 import { size, span } from "../../format";
@@ -52,8 +53,7 @@ function Countdown({ until }: { until: number }): JSX.Element {
 
 /** Deletes a key or sets its time to live, if it is still at the version that was shown. */
 function Write(props: Props & { close(): void; isDelete?: boolean }): JSX.Element {
-  const [item] = useState(props.item);
-  const { isDelete, close, reload } = props;
+  const { item, isDelete, close, reload } = props;
   const write = async ({ text }: Fields): Promise<void> => {
     const written = isDelete ? remove(item) : expire(item, ttlOf(text("ttl")) ?? "none");
     await written.catch(explainConflict).finally(reload);

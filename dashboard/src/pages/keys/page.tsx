@@ -3,7 +3,8 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { get } from "../../api/keys";
 import type { KeyChange } from "../../api/watch";
 import { type Bytes, EMPTY, fromText, parseKey, showKey } from "../../bytes";
-import { Field, type Fields, Form, Opens } from "../../components/forms";
+import { Opens } from "../../components/dialog";
+import { Field, type Fields, Form } from "../../components/forms";
 import { Card, Key, PageHead } from "../../components/layout";
 import { Empty, Loaded } from "../../components/states";
 import { usePolled } from "../../polling";
@@ -39,12 +40,12 @@ export function KeysPage(): JSX.Element {
   const list = async ({ text }: Fields): Promise<void> => {
     navigate({ prefix: parseKey(text("prefix")), delimiter: parseKey(text("delimiter")) });
     folders.refresh();
-    setRound(round + 1);
+    setRound((old) => old + 1);
   };
   const saved = (created: Bytes): void => {
     setWritten(may("read", created) ? undefined : created);
     if (may("read", created)) navigate({ key: created });
-    setRound(round + 1);
+    setRound((old) => old + 1);
   };
   const create = may("write") && (
     <Opens label="New key" title="New key" class="primary">

@@ -4,7 +4,8 @@ import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { Change } from "../../api/documents";
 import { call } from "../../api/http";
-import { type Fields, Form, Opens } from "../../components/forms";
+import { Opens } from "../../components/dialog";
+import { type Fields, Form } from "../../components/forms";
 import { Loaded, Prose } from "../../components/states";
 import { count, sentence } from "../../format";
 import { usePolled } from "../../polling";
@@ -32,10 +33,8 @@ export function ClusterChange(props: Props): JSX.Element {
 
 function Steps({ change, close }: { change: Props; close(): void }): JSX.Element {
   const [body, setBody] = useState<object>();
-  // The fields keep the values, and the meaning, that they had when the dialog opened.
-  const [opened] = useState(change);
-  const { body: toBody } = opened;
-  if (!toBody) return <Review change={opened} back={close} close={close} />;
+  const { body: toBody } = change;
+  if (!toBody) return <Review change={change} back={close} close={close} />;
   const review = async (fields: Fields): Promise<void> => {
     const changed = toBody(fields);
     if (JSON.stringify(changed) === "{}") throw new Error("Nothing is changed.");
@@ -45,10 +44,10 @@ function Steps({ change, close }: { change: Props; close(): void }): JSX.Element
     <>
       <div hidden={body !== undefined}>
         <Form submit="Review" onSubmit={review} onCancel={close}>
-          {opened.children}
+          {change.children}
         </Form>
       </div>
-      {body && <Review change={opened} body={body} back={() => setBody(undefined)} close={close} />}
+      {body && <Review change={change} body={body} back={() => setBody(undefined)} close={close} />}
     </>
   );
 }

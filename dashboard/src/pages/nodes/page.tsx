@@ -9,6 +9,12 @@ import { ClusterChange, changed } from "./change";
 import { SettingsCard } from "./settings";
 import { Tasks } from "./tasks";
 
+interface NodeProps {
+  node: Node;
+  overview: Overview;
+  onDone(): void;
+}
+
 export function NodesPage(): JSX.Element {
   const polled = useOverview();
   return (
@@ -58,7 +64,7 @@ function room(of: Room | undefined): JSX.Element | string {
   return size(Math.max(0, of.free_bytes - of.reserve_bytes));
 }
 
-function NodeCard(props: { node: Node; overview: Overview; onDone(): void }): JSX.Element {
+function NodeCard(props: NodeProps): JSX.Element {
   const { node, overview } = props;
   const { nodes, conditions, engines } = overview.cluster;
   const condition = conditions?.find((one) => one.node === node.id);
@@ -101,16 +107,17 @@ function NodeCard(props: { node: Node; overview: Overview; onDone(): void }): JS
           Engine: engines[node.id] ?? "–",
         }}
       />
-      <NodeActions node={node} onDone={props.onDone} />
+      <NodeActions {...props} />
     </article>
   );
 }
 
-function NodeActions({ node, onDone }: { node: Node; onDone(): void }): JSX.Element {
+function NodeActions({ node, overview, onDone }: NodeProps): JSX.Element {
   const path = `v1/cluster/nodes/${encodeURIComponent(node.id)}`;
   const shared = { subject: node.id, onDone };
   const drain =
-    node.state === "draining"
+    node.state === "draining" ||
+    overview.cluster.tasks.some((it) => it.kind === "drain" && it.node === node.id)
       ? { label: "Cancel drain", title: `Cancel the drain of ${node.id}`, method: "DELETE" }
       : { label: "Drain", title: `Drain ${node.id}`, method: "POST" };
   return (

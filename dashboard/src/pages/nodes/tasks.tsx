@@ -5,12 +5,12 @@ import { Prose } from "../../components/states";
 import { number, sentence, size, span } from "../../format";
 
 const CAUSES: Record<string, string | undefined> = {
-  join: "joins",
-  drain: "is drained",
-  remove: "is removed",
-  replicate: "The number of copies changes",
-  repair: "Missing copies are rebuilt",
-  balance: "Replicas are balanced",
+  join: "Joining",
+  drain: "Draining",
+  remove: "Removing",
+  replicate: "Changing the number of copies",
+  repair: "Rebuilding missing copies",
+  balance: "Balancing replicas",
 };
 
 /** The moves of replicas, if there are any. */
@@ -29,7 +29,7 @@ export function Tasks({ tasks }: { tasks: Task[] }): JSX.Element | null {
 
 function Move({ task }: { task: Task }): JSX.Element {
   const cause = CAUSES[task.kind] ?? task.kind;
-  const title = /^[a-z]/.test(cause) && task.node ? `${task.node} ${cause}` : cause;
+  const title = task.node ? `${cause}: node ${task.node}` : cause;
   const replicas = `${number(task.replicas_done)} of ${number(task.replicas_total)} replicas`;
   const bytes =
     task.bytes_total > 0 ? `, ${size(task.bytes_done)} of ${size(task.bytes_total)}` : "";
@@ -42,7 +42,7 @@ function Move({ task }: { task: Task }): JSX.Element {
       <div>
         <strong>{title}</strong>
         <progress value={done} aria-label={title} />
-        <p class="dim">{replicas + bytes + left}</p>
+        {task.replicas_total > 0 && <p class="dim">{replicas + bytes + left}</p>}
         <p>
           <Prose text={why.map((text) => sentence(text)).join(" ")} />
         </p>

@@ -48,7 +48,8 @@ function options(element: HTMLElement, props: Props): uPlot.Options {
         size: 24,
         space: 80,
         grid: { show: false },
-        values: (_, times) => times.map((time) => clock(time * 1000).replace(/:00$/, "")),
+        values: (_, times, __, ___, step) =>
+          times.map((time) => clock(time * 1000).slice(0, step < 60 ? 8 : 5)),
       },
       {
         ...axis,

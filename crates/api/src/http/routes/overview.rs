@@ -55,8 +55,7 @@ pub(super) async fn overview<B: Administration>(
     let context = call.hand_over(backend, head).await?;
     let (answers, caller) = (backend.inquire(&context, inquiry).await?, call.access.caller()?);
     let cluster = backend.cluster(&context).await?;
-    let version =
-        |id: &str| cluster.nodes.iter().find(|node| node.id == id).map(|node| &node.version);
+
     let mut survey = Survey { is_of_node: true, ..Survey::default() };
     for (name, answer) in answers {
         match parse::<DiagnosticsReport>(answer) {
@@ -65,9 +64,10 @@ pub(super) async fn overview<B: Administration>(
                 survey.reports.push(report);
             }
             Err(refusal) => {
-                // An earlier version closes the connection.
-                let is_other = version(&name) != version(&cluster.answered_by);
-                let code = is_other.then_some(ringfort_types::Code::RouteNotFound);
+                // That version closes the connection.
+                let is_earlier =
+                    cluster.nodes.iter().any(|node| node.id == name && node.version == "0.1.0");
+                let code = is_earlier.then_some(ringfort_types::Code::RouteNotFound);
                 let error = refusal.detail.into_owned();
                 survey.missing.push(Missing { name, code, error, ..Missing::default() });
             }

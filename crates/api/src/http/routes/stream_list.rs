@@ -38,7 +38,8 @@ pub(super) async fn serve<B: Keys>(
         messages::number(&query, "limit", 1..=PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_MAX);
     let names = walks::counting(
         bound(&query, "prefix")?,
-        Bytes::new(),
+        // Names with a zero byte at their beginning are the nodes' own.
+        Bytes::from_static(&[1]),
         Bytes::new(),
         Consistency::Linearizable,
     );

@@ -12,6 +12,8 @@ import { now } from "./time.js";
 import { type Attempt, type Request, waitLeftMs } from "./transport.js";
 
 export const LARGE_BYTES = 64 << 10;
+/** A browser has six connections. In its queue, further attempts would spend their patience. */
+const FOLLOWERS_MAX = 6;
 const SESSION_MOVES_MAX = 2;
 /** A call that is about to time out does not shorten the attempts of the others below this. */
 const SHARED_TIME_MIN_MS = 500;
@@ -72,7 +74,11 @@ export class Flight<S> implements Carrier {
     do failure = await this.#attempt();
     while (failure && (await this.#pause(failure)));
     this.#ticket?.close();
-    await Promise.all(this.#conclude().map((flight) => flight.run()));
+    const followers = this.#conclude();
+    const follow = async () => {
+      for (let next = followers.shift(); next; next = followers.shift()) await next.run();
+    };
+    await Promise.all(followers.slice(0, FOLLOWERS_MAX).map(follow));
   }
 
   /** Returns the failure that decides about a further attempt, if there is one. */

@@ -290,3 +290,16 @@ test("options that are no plain object or have an unknown member are refused", a
   assert.equal(seen.length, 0);
   for (const plain of [Object.create(null), runInNewContext("({})")]) await client.get("k", plain);
 });
+
+test("the calls of a refused batch go alone, six at a time", async () => {
+  let [open, most] = [0, 0];
+  const { client } = mock(async (request) => {
+    if (request.ops.length > 1) return refuse("permission_denied", 403);
+    most = Math.max(most, ++open);
+    await new Promise(setImmediate);
+    open--;
+    return succeed(request);
+  });
+  await Promise.all(Array.from({ length: 50 }, (_, key) => client.put(`${key}`, "")));
+  assert.equal(most, 6);
+});

@@ -3,7 +3,7 @@
 import asyncio
 import re
 import ssl
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -29,20 +29,23 @@ _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|D
 _LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=60)
 
 
+_Body = tuple[httpx2.Response, AsyncGenerator[bytes, None]]
+
+
 class Lines:
     """The body of a watch. Its owner closes it, whatever becomes of the call that opens it."""
 
     def __init__(self) -> None:
         self.on_failure: Callable[[], None] = lambda: None
         """Leaves the endpoint of the connection."""
-        self._response: httpx2.Response | None = None
+        self._body: _Body | None = None
         self._buffer = bytearray()
 
     async def attach(self, response: httpx2.Response) -> None:
-        earlier, self._response, self._chunks = self._response, response, response.aiter_raw()
+        earlier, self._body = self._body, (response, response.aiter_raw())
+        self._chunks = self._body[1]
         self._buffer.clear()
-        if earlier is not None:
-            await earlier.aclose()
+        await _close(earlier)
 
     async def next(self) -> bytes:
         """Raises `UnavailableError` when the connection has ended."""
@@ -61,9 +64,18 @@ class Lines:
         return line
 
     async def close(self) -> None:
-        response, self._response = self._response, None
-        if response is not None:
-            await response.aclose()
+        body, self._body = self._body, None
+        await _close(body)
+
+
+async def _close(body: _Body | None) -> None:
+    if body is None:
+        return
+    response, chunks = body
+    await response.aclose()
+    # The garbage collector would close its nested generators in any order, and print errors.
+    if not chunks.ag_running:  # type: ignore[attr-defined]
+        await chunks.aclose()
 
 
 @dataclass(slots=True, repr=False)

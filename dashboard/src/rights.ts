@@ -2,7 +2,7 @@
 
 import type { Grant } from "./api/documents";
 import { type Bytes, EMPTY, member } from "./bytes";
-import { session } from "./session";
+import { identity } from "./session";
 
 export const KEY_VERBS = ["read", "write"];
 export const CLUSTER_VERBS = ["cluster", "metrics", "backup", "auth"];
@@ -13,7 +13,7 @@ export function prefixOf(grant: Grant): Bytes | undefined {
 
 /** The prefixes on which the user has a verb. */
 export function prefixes(verb: string): Bytes[] {
-  const grants = session.value.state === "signed in" ? session.value.identity.grants : [];
+  const grants = identity()?.grants ?? [];
   const having = grants.filter((grant) => grant.allow.includes(verb));
   return having.map((grant) => prefixOf(grant) ?? EMPTY);
 }

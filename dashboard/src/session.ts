@@ -9,7 +9,6 @@ import { repeat } from "./polling";
 import { load, store } from "./storage";
 
 const PAUSE_MS = 4000;
-const ASK_MS = 8000;
 /** After so many in a row, the rights of a user are too old for a page to stay. */
 const FAILURES_MAX = 3;
 
@@ -61,7 +60,7 @@ async function refresh(): Promise<void> {
     if (renewal && Date.now() > renewal.due) await issue(renewal.basic);
     next = {
       state: "signed in",
-      identity: await call<Identity>("v1/auth/whoami", { signal: AbortSignal.timeout(ASK_MS) }),
+      identity: await call<Identity>("v1/auth/whoami"),
     };
     failures = 0;
   } catch (error) {
@@ -98,10 +97,14 @@ export async function signInWithPassword(user: string, password: string): Promis
 export async function signInWithToken(text: string): Promise<void> {
   const bare = text.trim().replace(/^Bearer\s+/i, "");
   if (!/^[!-~]+$/.test(bare)) throw new Error("A token is one word of ASCII.");
-  const identity = await call<Identity>("v1/auth/whoami", { authorization: `Bearer ${bare}` });
+  const found = await call<Identity>("v1/auth/whoami", { authorization: `Bearer ${bare}` });
   generation++;
   keep(bare);
-  session.value = { state: "signed in", identity };
+  session.value = { state: "signed in", identity: found };
+}
+
+export function identity(): Identity | undefined {
+  return session.value.state === "signed in" ? session.value.identity : undefined;
 }
 
 export function hasToken(): boolean {

@@ -75,3 +75,13 @@ test("another site can neither frame it, nor write through the browser", async (
   await other.setContent(`<iframe src="${cluster.url}/ui/"></iframe>`);
   await refused;
 });
+
+test("a proxy's login page and a node that hangs are named as such", async () => {
+  const tab = await open(`${cluster.url}/ui/`);
+  await tab.sees("The cluster is healthy");
+  await tab.page.route("**/overview", (route) => route.fulfill({ body: "<html>" }), { times: 1 });
+  await tab.sees("comes from a proxy");
+  await tab.misses("comes from a proxy");
+  cluster.processes.get("a")?.kill("SIGSTOP");
+  await tab.sees(/does not answer. What follows is from before that/);
+});

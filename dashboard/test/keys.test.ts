@@ -125,6 +125,13 @@ test("a key is created, edited on a condition, given a time to live, and deleted
     await tab.finish("Cancel");
     assert.equal(String(await cluster.get("new/one")), `before ${action}`);
   }
+  await tab.click("Edit");
+  await tab.fill({ "Value as text": "a draft" });
+  await tab.finish("Cancel");
+  await tab.click("Edit");
+  await tab.click("Restore it");
+  await tab.finish("Save");
+  await tab.sees("a draft");
   await tab.click("Delete");
   await tab.finish("Delete");
   await tab.sees("This key does not exist");

@@ -17,7 +17,7 @@ export function useOverview(query = ""): Polled<Overview> {
 /** It needs neither credentials nor a majority. */
 export async function readiness(): Promise<Readiness> {
   try {
-    return await call<Readiness>("readyz", { signal: AbortSignal.timeout(5000) });
+    return await call<Readiness>("readyz");
   } catch (error) {
     if (error instanceof ApiError && "checks" in error.problem) return error.problem as Readiness;
     throw error;

@@ -2,8 +2,10 @@
 
 import { sentence } from "../format";
 
-/** The server answers within 5 s by itself. The rest is for large values on slow links. */
-const TIMEOUT_MS = 60_000;
+/** A server that runs answers within 5 s. */
+const ANSWER_MS = 10_000;
+/** Large values may have a slow link. */
+const TRANSFER_MS = 60_000;
 
 export interface Problem {
   code?: string;
@@ -41,28 +43,45 @@ export function setToken(token: string | undefined): void {
   authorization = token && `Bearer ${token}`;
 }
 
+/** What is known of a request that has no answer of Ringfort. */
+function doubtOf({ method = "GET", isRead }: Options): Problem {
+  return method === "GET" || isRead ? {} : { outcome: "unknown" };
+}
+
 /** Returns an answer that is a success. `path` is relative to the API's root. */
 export async function send(path: string, options: Options = {}): Promise<Response> {
-  const { method = "GET", body, signal = AbortSignal.timeout(TIMEOUT_MS) } = options;
+  const { method = "GET", body } = options;
+  const silence = new AbortController();
+  const signal = AbortSignal.any([
+    silence.signal,
+    options.signal ?? AbortSignal.timeout(TRANSFER_MS),
+  ]);
+  const timer = setTimeout(() => silence.abort(), body === undefined ? ANSWER_MS : TRANSFER_MS);
   // With this header, a 401 does not make the browser ask for a password.
   const headers = new Headers({ "X-Requested-With": "dashboard" });
   const credentials = options.authorization ?? authorization;
   if (credentials) headers.set("Authorization", credentials);
   if (method === "POST" || body !== undefined) headers.set("Content-Type", "application/json");
-  const doubt: Problem = method === "GET" || options.isRead ? {} : { outcome: "unknown" };
+  const doubt = doubtOf(options);
   const request: RequestInit = { method, headers, signal, body: JSON.stringify(body) };
   // A base may have a user and a password, which fetch refuses.
   const url = new URL(`../${path}`, location.origin + location.pathname);
-  const response = await fetch(url, { ...request, cache: "no-store" }).catch(() => {
-    throw new ApiError(0, { detail: `${location.host} does not answer`, ...doubt });
-  });
+  const response = await fetch(url, { ...request, cache: "no-store" })
+    .catch(() => {
+      throw new ApiError(0, { detail: `${location.host} does not answer`, ...doubt });
+    })
+    .finally(() => clearTimeout(timer));
   if (response.ok) return response;
   const ofProxy = response.status >= 500 ? doubt : {};
   throw new ApiError(response.status, await response.json().catch(() => ofProxy));
 }
 
 export async function call<T>(path: string, options: Options = {}): Promise<T> {
-  return (await send(path, options)).json();
+  const detail =
+    "the answer is cut off, or comes from a proxy. If that has a login, reload the page";
+  return (await send(path, options)).json().catch(() => {
+    throw new ApiError(0, { detail, ...doubtOf(options) });
+  });
 }
 
 /** A name as one segment of a path. */

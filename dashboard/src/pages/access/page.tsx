@@ -6,7 +6,7 @@ import { PageHead } from "../../components/layout";
 import { Loaded } from "../../components/states";
 import { span } from "../../format";
 import { usePolled } from "../../polling";
-import { session } from "../../session";
+import { identity } from "../../session";
 import { change, type Save } from "./change";
 import { Roles } from "./roles";
 import { Users } from "./users";
@@ -25,7 +25,7 @@ export function AccessPage(): JSX.Element {
   const save: Save = async (edit) => {
     setReceipt(await change(edit).finally(polled.reload));
   };
-  const isOff = session.value.state === "signed in" && session.value.identity.kind === "none";
+  const isOff = identity()?.kind === "none";
   return (
     <>
       <PageHead title="Users and roles" />

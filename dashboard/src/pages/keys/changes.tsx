@@ -1,5 +1,6 @@
 // The live view. It is off at first, because a watched write is stored twice.
 
+import { effect, signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type KeyChange, watch } from "../../api/watch";
@@ -8,7 +9,7 @@ import { Badge, Card, Key, Table } from "../../components/layout";
 import { Empty, Failure } from "../../components/states";
 import { clock, count } from "../../format";
 import { may } from "../../rights";
-import { navigate } from "../../route";
+import { navigate, route } from "../../route";
 
 const ROWS_MAX = 50;
 const DRAW_MS = 250;
@@ -20,11 +21,21 @@ interface Props {
 
 type Seen = KeyChange & { time: number; number: number };
 
+/** It stays on over an outage or a new sign-in, until the user goes to another page. */
+const watches = signal(false);
+
+effect(() => {
+  if (route.value.page !== "keys") watches.value = false;
+});
+
 export function Changes(props: Props): JSX.Element {
-  const [isOn, setOn] = useState(false);
+  const isOn = watches.value;
+  const flip = (): void => {
+    watches.value = !isOn;
+  };
   const isAllowed = may("read", props.prefix);
   const toggle = isAllowed && (
-    <button type="button" onClick={() => setOn(!isOn)}>
+    <button type="button" onClick={flip}>
       {isOn ? "Stop watching" : "Watch"}
     </button>
   );

@@ -20,6 +20,7 @@ import { Field, type Fields, Form } from "../../components/forms";
 import { Choice } from "../../components/layout";
 import { Failure } from "../../components/states";
 import { parseDuration, size } from "../../format";
+import { identity } from "../../session";
 
 /** A longer value can only be replaced by a file. */
 const TYPED_BYTES_MAX = 128 << 10;
@@ -38,7 +39,9 @@ export function explainConflict(error: unknown, isNew = false): never {
   if (!(error instanceof ApiError) || error.status !== 412) throw error;
   if (isNew) throw new Error("This key exists already. Open it to change it.");
   const what = error.problem.current_version === 0 ? "deleted" : "changed";
-  throw new Error(`The key has been ${what} since you opened it, so nothing was written.`);
+  throw new Error(
+    `The key has been ${what} since you opened it, so nothing was written. Cancel to see how it is now.`,
+  );
 }
 
 /** A text field turns each line end into a newline. So it takes only text with one kind of them. */
@@ -56,6 +59,9 @@ interface Draft {
   text: string;
   lineEnd: string;
 }
+
+/** The latest draft that was not saved. It outlasts its dialog, an outage and a new sign-in. */
+let unsaved: { owner: string; draft: Draft } | undefined;
 
 function draftOf(value: Bytes, mode: Draft["mode"]): Draft | undefined {
   if (mode === "Hex") return { mode, text: [...value].map(hex).join(" "), lineEnd: "\n" };
@@ -89,6 +95,13 @@ export function Editor(props: {
       ? undefined
       : (draftOf(original, "Text") ?? draftOf(original, "Hex")),
   );
+  const owner = JSON.stringify([identity()?.name, item?.key]);
+  const [earlier, setEarlier] = useState(unsaved?.owner === owner ? unsaved.draft : undefined);
+  const type = (typed: Draft): void => {
+    unsaved = { owner, draft: typed };
+    setEarlier(undefined);
+    setDraft(typed);
+  };
   const [isFile, setIsFile] = useState(!draft);
   const [file, setFile] = useState<File>();
   const [refusal, setRefusal] = useState<Error>();
@@ -113,6 +126,7 @@ export function Editor(props: {
       props.onConflict?.();
       explainConflict(error, !item);
     });
+    unsaved = undefined;
     props.onSaved(key);
     props.close();
   };
@@ -126,6 +140,14 @@ export function Editor(props: {
           hint="\xNN stands for any byte."
           required
         />
+      )}
+      {earlier && draft && (
+        <p class="notice">
+          You have typed a value that was not saved.
+          <button type="button" onClick={() => type(earlier)}>
+            Restore it
+          </button>
+        </p>
       )}
       <div class="stack tight">
         {draft && (
@@ -141,7 +163,8 @@ export function Editor(props: {
           <textarea
             aria-label={`Value as ${draft.mode.toLowerCase()}`}
             value={draft.text}
-            onInput={(event) => setDraft({ ...draft, text: event.currentTarget.value })}
+            autofocus={item !== undefined}
+            onInput={(event) => type({ ...draft, text: event.currentTarget.value })}
             rows={10}
             spellcheck={false}
             autocapitalize="off"
@@ -157,7 +180,11 @@ export function Editor(props: {
       {item ? (
         <small>It is saved only if the key is still at version {item.version}.</small>
       ) : (
-        <Field label="Time to live" name="ttl" hint="Such as 30s or 7d. Empty: it stays." />
+        <Field
+          label="Time to live"
+          name="ttl"
+          hint="Such as 30s or 7d. Empty: the key never expires."
+        />
       )}
     </Form>
   );

@@ -74,7 +74,7 @@ function Write(props: Props & { close(): void; isDelete?: boolean }): JSX.Elemen
         <Field
           label="Time to live"
           name="ttl"
-          hint="From now, such as 30s or 7d. Empty: it stays."
+          hint="From now, such as 30s or 7d. Empty: the key never expires."
         />
       )}
     </Form>

@@ -113,11 +113,14 @@ function OpenKey(props: { name: Bytes; folders: Folders; round: number }): JSX.E
   }, [round]);
   useEffect(() => {
     if (isLoaded) folders[item.data ? "insert" : "remove"](name);
+    // The button that had the focus is gone with the key.
+    if (item.data === null && document.activeElement === document.body)
+      document.querySelector<HTMLElement>(".tree")?.focus();
   }, [item.data]);
-  // On a phone, it is below the tree.
+  // On a phone, it is above the tree.
   useEffect(() => holder.current?.scrollIntoView({ block: "nearest" }), [isLoaded]);
   return (
-    <div ref={holder} class="stack">
+    <div ref={holder} class="stack open-key">
       <Loaded from={item}>
         {(found) =>
           found ? (

@@ -9,7 +9,7 @@ import { Loaded, Prose } from "../../components/states";
 import { ago, count, number, sentence, size } from "../../format";
 import { usePolled } from "../../polling";
 import { may } from "../../rights";
-import { session } from "../../session";
+import { identity } from "../../session";
 import { Tasks } from "../nodes/tasks";
 import { Charts } from "./charts";
 
@@ -75,7 +75,6 @@ function State({ overview }: { overview: Overview }): JSX.Element {
 }
 
 function OfUser(): JSX.Element {
-  const identity = session.value.state === "signed in" ? session.value.identity : undefined;
   return (
     <Loaded from={usePolled("ready", readiness, 5000)}>
       {(checked) => (
@@ -89,7 +88,7 @@ function OfUser(): JSX.Element {
             {!checked.ready && <Checks readiness={checked} />}
           </section>
           <Card title="Your permissions">
-            <Grants grants={identity?.grants ?? []} />
+            <Grants grants={identity()?.grants ?? []} />
           </Card>
         </>
       )}

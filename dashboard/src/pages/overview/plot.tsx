@@ -8,6 +8,8 @@ import { theme } from "../../components/theme";
 import { clock } from "../../format";
 
 const HEIGHT = 150;
+const AXIS_WIDTH = 58;
+const LABEL_WIDTH = 56;
 const SECONDS_MIN = 60;
 const POWERS_OF_TWO = Array.from({ length: 56 }, (_, power) => 2 ** power);
 
@@ -48,12 +50,15 @@ function options(element: HTMLElement, props: Props): uPlot.Options {
         size: 24,
         space: 80,
         grid: { show: false },
-        values: (_, times, __, ___, step) =>
-          times.map((time) => clock(time * 1000).slice(0, step < 60 ? 8 : 5)),
+        values: (plot, times, _, __, step) =>
+          times.map((time) => {
+            const fits = plot.valToPos(time, "x") < plot.width - AXIS_WIDTH - LABEL_WIDTH / 2;
+            return fits ? clock(time * 1000).slice(0, step < 60 ? 8 : 5) : "";
+          }),
       },
       {
         ...axis,
-        size: 58,
+        size: AXIS_WIDTH,
         grid: { stroke: borderColor, width: 1 },
         values: (_, values) => values.map(props.format),
         ...(props.isSize && { incrs: POWERS_OF_TWO }),

@@ -64,7 +64,8 @@ fn the_page_has_every_metric() {
 fn the_metrics_that_operators_are_told_about_exist() {
     let pages = std::fs::read_dir(workspace_dir().unwrap().join("docs/operate")).unwrap();
     let rules = workspace_dir().unwrap().join("deploy/chart/files/alerts.yaml");
-    let files = pages.map(|page| page.unwrap().path()).chain([rules]);
+    let paths = pages.map(|page| page.unwrap().path());
+    let files = paths.filter(|path| path.extension().is_some_and(|end| end == "md")).chain([rules]);
     let text: String = files.map(|file| std::fs::read_to_string(file).unwrap()).collect();
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let mut named: BTreeSet<_> = words

@@ -61,7 +61,7 @@ fn the_stream_with_the_marks_of_watches_is_not_listed() -> Result<()> {
     let server = ServerOptions::new().set("cluster.shards", "300").start()?;
     let lines = server.client().with_timeout(PATIENCE).lines("/v1/watch")?;
     assert!(lines.map_while(Result::ok).any(|line| line.contains("token")));
-    assert_eq!(names(&mut server.client(), "")?, [""; 0]);
+    assert_eq!(names(&mut server.client(), "limit=10")?, [""; 0]);
     Ok(())
 }
 

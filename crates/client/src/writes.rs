@@ -4,6 +4,7 @@
 //! sessions, so it sees neither `session_expired` nor a replay.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use ringfort_request::{Operation, OperationResult};
 use ringfort_types::request::Identity;
@@ -18,6 +19,8 @@ use crate::sessions::Ticket;
 
 /// How often a call replaces an expired session.
 const REPLACEMENTS_MAX: u32 = 2;
+/// The pauses before the repetitions of a batch. A transfer of leadership takes a moment.
+const BATCH_PAUSES_MS: [u64; 4] = [0, 50, 200, 500];
 
 impl Requester<'_> {
     /// Executes a write.
@@ -79,26 +82,25 @@ impl Requester<'_> {
         if !operations.iter().any(Operation::is_write) {
             return Ok(self.send_batch(operations, atomic, &Identity::None).await?.0);
         }
-        let (mut results, refused) = self.batch_in_session(operations, atomic, identity).await?;
-        // A repetition that runs out of time would turn a known outcome into an unknown one.
-        let left = self.bounds.deadline.saturating_duration_since(Instant::now());
-        if refused.is_empty() || left < self.bounds.timeout / 5 {
-            return Ok(results);
-        }
-        let rest: Vec<_> = refused.iter().map(|index| operations[*index].clone()).collect();
-        let repeated = match self.batch_in_session(&rest, atomic, identity).await {
-            Ok((repeated, _)) => repeated,
-            Err(error) => {
-                let refusal = Refusal::from(error);
-                let refuse = |operation: &Operation| {
-                    let outcome = refusal.outcome.filter(|_| operation.is_write());
-                    Err(Refusal { outcome, ..refusal.clone() })
-                };
-                rest.iter().map(refuse).collect()
+        let (mut results, mut refused) =
+            self.batch_in_session(operations, atomic, identity).await?;
+        // The caller of a gateway can repeat a batch itself.
+        let repeats = if self.client.is_gateway() { 1 } else { BATCH_PAUSES_MS.len() };
+        for pause in BATCH_PAUSES_MS.map(Duration::from_millis).into_iter().take(repeats) {
+            // A repetition that runs out of time would turn a known outcome into an unknown one.
+            let left = self.bounds.deadline.saturating_duration_since(Instant::now() + pause);
+            if refused.is_empty() || left < self.bounds.timeout / 5 {
+                break;
             }
-        };
-        for (index, result) in refused.into_iter().zip(repeated) {
-            results[index] = result;
+            tokio::time::sleep(pause).await;
+            let rest: Vec<_> = refused.iter().map(|index| operations[*index].clone()).collect();
+            let repeated = self.batch_in_session(&rest, atomic, identity).await;
+            let (repeated, again) =
+                repeated.unwrap_or_else(|error| (all_refused(&rest, error), Vec::new()));
+            for (index, result) in refused.iter().zip(repeated) {
+                results[*index] = result;
+            }
+            refused = again.into_iter().map(|index| refused[index]).collect();
         }
         Ok(results)
     }
@@ -177,31 +179,40 @@ fn handle_refusal(ticket: &Ticket, refusal: &mut Refusal) {
     }
 }
 
-/// The positions of all operations on keys whose writes were all refused for a cause that passes. Repeating them keeps the order.
+fn all_refused(operations: &[Operation], error: Error) -> BatchResults {
+    let refusal = Refusal::from(error);
+    let refuse = |operation: &Operation| {
+        let outcome = refusal.outcome.filter(|_| operation.is_write());
+        Err(Refusal { outcome, ..refusal.clone() })
+    };
+    operations.iter().map(refuse).collect()
+}
+
+/// The positions of the last operations on each key, as far as all their writes were refused for a cause that passes. Repeating them
+/// keeps the order, unless an earlier write of the key may still be applied.
 fn refused_positions(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
     let is_passing = |refusal: &Refusal| {
         matches!(refusal.code, Code::SessionExpired | Code::Unavailable)
             && refusal.outcome == Some(Outcome::NotApplied)
             && refusal.detail != ringfort_request::RESTORING
     };
-    let keys = |passing: bool| {
-        let pairs = operations.iter().zip(results);
-        pairs
-            .filter(move |(operation, result)| {
-                operation.is_write() && result.as_ref().is_err_and(is_passing) == passing
-            })
-            .map(|(operation, _)| operation.key().as_bytes())
-    };
-    let mut refused: HashSet<_> = keys(true).collect();
-    if refused.is_empty() {
+    if !results.iter().any(|result| result.as_ref().is_err_and(is_passing)) {
         return Vec::new();
     }
-    for key in keys(false) {
-        refused.remove(key);
+    let (mut last, mut in_doubt) = (HashMap::<&Key, Vec<usize>>::new(), HashSet::new());
+    for (index, (operation, result)) in operations.iter().zip(results).enumerate() {
+        let (key, refusal) = (operation.key(), result.as_ref().err());
+        in_doubt.extend(refusal.filter(|it| it.outcome == Some(Outcome::Unknown)).map(|_| key));
+        if operation.is_write() && !refusal.is_some_and(is_passing) || in_doubt.contains(key) {
+            last.remove(key);
+        } else {
+            last.entry(key).or_default().push(index);
+        }
     }
-    (0..operations.len())
-        .filter(|index| refused.contains(operations[*index].key().as_bytes()))
-        .collect()
+    let has_write = |of_key: &Vec<usize>| of_key.iter().any(|index| operations[*index].is_write());
+    let mut positions: Vec<_> = last.into_values().filter(has_write).flatten().collect();
+    positions.sort_unstable();
+    positions
 }
 
 /// A retry executes reads again. One that precedes a write of its key may then have seen that write.
@@ -272,9 +283,10 @@ mod tests {
         let delete =
             |key| Operation::Delete { key: Key::new(key).unwrap(), condition: Condition::Always };
         let refused = || Err(Refusal::not_applied(Code::Unavailable, ""));
-        let done = Ok(OperationResult { done: Done::Deleted(None), replayed: false });
-        let results =
-            vec![refused(), refused(), done, Err(Refusal::unknown(Code::Unavailable, ""))];
-        assert_eq!(refused_positions(&["a", "b", "b", "c"].map(delete), &results), [0]);
+        let done = || Ok(OperationResult { done: Done::Deleted(None), replayed: false });
+        let unknown = Err(Refusal::unknown(Code::Unavailable, ""));
+        let results = vec![refused(), refused(), done(), unknown, refused(), done(), refused()];
+        let keys = ["a", "b", "b", "c", "c", "d", "d"];
+        assert_eq!(refused_positions(&keys.map(delete), &results), [0, 6]);
     }
 }

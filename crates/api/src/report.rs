@@ -204,6 +204,9 @@ pub struct ClusterSettingsView {
     /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: a node of an earlier version has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair_after_ms: Option<u64>,
+    /// The zones in which leaders should be, the best first. Empty: all are equal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leader_zones: Vec<String>,
 }
 
 /// The condition of a node, as the responding node knows it.

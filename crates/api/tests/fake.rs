@@ -439,6 +439,7 @@ impl Administration for Fake {
                 move_bytes_per_second: 0,
                 moves_max: 4,
                 repair_after_ms: self.repair_after_ms.get(),
+                ..ClusterSettingsView::default()
             },
             conditions: self.conditions.borrow().iter().cloned().map(Into::into).collect(),
             engines: [("a".to_owned(), "lsm".to_owned())].into(),

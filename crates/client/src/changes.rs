@@ -144,6 +144,9 @@ pub struct ClusterSettings {
     /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: the server is too old to rebuild any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair_after_ms: Option<u64>,
+    /// The zones in which leaders should be, the best first. Empty: all are equal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leader_zones: Vec<String>,
 }
 
 impl Client {
@@ -283,6 +286,7 @@ fn body_of(update: &SettingsUpdate) -> String {
         ("move_bytes_per_second", settings.move_bytes_per_second.map(serde_json::Value::from)),
         ("moves_max", settings.moves_max.map(serde_json::Value::from)),
         ("repair_after_ms", update.repair_after_ms.map(serde_json::Value::from)),
+        ("leader_zones", update.leader_zones.clone().map(serde_json::Value::from)),
     ];
     let given = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     serde_json::Value::Object(given.collect()).to_string()

@@ -112,9 +112,13 @@ impl PeerDiskSpace {
         within: Duration,
         ignored: &BTreeSet<NodeNumber>,
     ) -> Option<Vec<u32>> {
-        let stays = |of: &Workers| of.of > 0 && !of.stops && now.since(of.heard) <= within;
         let counted = self.nodes.iter().filter(|(node, _)| !ignored.contains(node));
-        counted.map(|(_, workers)| stays(workers).then_some(workers.of)).collect()
+        counted.map(|(_, workers)| workers.stay(now, within).then_some(workers.of)).collect()
+    }
+
+    /// Whether a node has announced its space within this time, and is not stopping.
+    pub(crate) fn stays(&self, now: Monotonic, node: NodeNumber, within: Duration) -> bool {
+        self.nodes.get(&node).is_some_and(|workers| workers.stay(now, within))
     }
 
     /// Whether a node has announced that it is stopping.
@@ -176,6 +180,10 @@ impl PeerDiskSpace {
 }
 
 impl Workers {
+    fn stay(&self, now: Monotonic, within: Duration) -> bool {
+        self.of > 0 && !self.stops && now.since(self.heard) <= within
+    }
+
     /// The worker that owns a group.
     fn owner(&self, group: GroupId) -> u32 {
         group.shard().and_then(|shard| shard.0.checked_rem(self.of)).unwrap_or(0)

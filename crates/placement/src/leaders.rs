@@ -6,6 +6,8 @@
 //! necessary through a chain of other nodes. Below the bound nothing moves, because each transfer
 //! interrupts a shard briefly. A draining node should lead nothing.
 //!
+//! With zones for leaders, only the voters in the best zone that has one count as able to lead a shard.
+//!
 //! Shards without a known leader, and those whose leader's node is down, are left out: no node could
 //! carry out their transfer.
 
@@ -13,7 +15,7 @@ use std::collections::VecDeque;
 
 use ringfort_types::{NodeId, ReplicaId, ShardId};
 
-use crate::member::{MemberState, Members};
+use crate::member::{MemberState, Members, Zone};
 use crate::placement::ShardPlacement;
 use crate::share::{Bin, Share, WHOLE, fill};
 
@@ -30,6 +32,12 @@ pub struct LeaderTransfer {
     pub replica: ReplicaId,
 }
 
+/// The position of a zone among the zones for leaders; lower is better. All other zones share the position after the last one.
+#[must_use]
+pub fn zone_rank(leader_zones: &[Zone], zone: &Zone) -> usize {
+    leader_zones.iter().position(|listed| listed == zone).unwrap_or(leader_zones.len())
+}
+
 /// Returns the transfers that bring each node within its bound, as far as the placement of voters
 /// permits. The result is in the order of shards, and empty if the leaders are balanced.
 ///
@@ -40,8 +48,9 @@ pub fn leader_transfers(
     placements: &[ShardPlacement],
     leaders: &[Option<NodeId>],
     members: &Members,
+    leader_zones: &[Zone],
 ) -> Vec<LeaderTransfer> {
-    let mut draft = Draft::new(placements, leaders, members);
+    let mut draft = Draft::new(placements, leaders, members, leader_zones);
     let before = draft.shards.clone();
     for node in 0..draft.counts.len() {
         while draft.counts[node] > draft.shares[node].bound() && draft.relieve(node) {}
@@ -75,12 +84,17 @@ struct Draft {
 }
 
 impl Draft {
-    fn new(placements: &[ShardPlacement], leaders: &[Option<NodeId>], members: &Members) -> Self {
+    fn new(
+        placements: &[ShardPlacement],
+        leaders: &[Option<NodeId>],
+        members: &Members,
+        zones: &[Zone],
+    ) -> Self {
         let leaders = leaders.iter().map(Option::as_ref).chain(std::iter::repeat(None));
         let shards: Vec<_> = placements
             .iter()
             .zip(leaders)
-            .map(|(placement, leader)| shard(placement, leader, members))
+            .map(|(placement, leader)| shard(placement, leader, members, zones))
             .collect();
         let mut counts = vec![0; members.as_slice().len()];
         let mut electable = vec![0; counts.len()];
@@ -140,17 +154,25 @@ impl Draft {
     }
 }
 
-fn shard(placement: &ShardPlacement, leader: Option<&NodeId>, members: &Members) -> Shard {
+fn shard(
+    placement: &ShardPlacement,
+    leader: Option<&NodeId>,
+    members: &Members,
+    zones: &[Zone],
+) -> Shard {
     let is_up = |node: &&NodeId| !members.is_in_state(node, MemberState::Down);
     // A voter that is about to leave the shard gets no leadership.
     let desired = placement.desired();
     let stays = |node: &NodeId| desired.nodes().is_empty() || desired.contains(node);
-    let candidates = placement
+    let mut candidates: Vec<_> = placement
         .voters()
         .filter(|voter| !voter.quarantined && stays(&voter.node))
         .filter(|voter| members.is_in_state(&voter.node, MemberState::Active))
         .filter_map(|voter| Some((members.position(&voter.node)?, voter.id)))
         .collect();
+    let rank = |(node, _): &(usize, ReplicaId)| zone_rank(zones, &members.as_slice()[*node].zone);
+    let best = candidates.iter().map(rank).min();
+    candidates.retain(|candidate| Some(rank(candidate)) == best);
     let leader = leader.filter(is_up).and_then(|node| members.position(node));
     Shard { leader, candidates }
 }

@@ -78,7 +78,7 @@ mod room;
 mod share;
 mod step;
 
-pub use leaders::{LeaderTransfer, leader_transfers};
+pub use leaders::{LeaderTransfer, leader_transfers, zone_rank};
 pub use leave::{DrainProblem, RemovalReport, drain_problem, removal_report};
 pub use member::{
     Capacity, CapacityError, DuplicateMember, Member, MemberState, Members, ReplicationFactor,

@@ -43,7 +43,8 @@ impl Config {
 pub enum Priority {
     /// Becomes leader only by a transfer.
     Never,
-    /// Waits twice as long as others before it starts an election.
+    /// Waits twice as long as others before it starts an election, unless one with an older log
+    /// asks for its vote.
     Low,
     /// The default priority.
     #[default]

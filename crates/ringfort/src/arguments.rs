@@ -215,9 +215,12 @@ Examples:
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DevArguments {
-    /// Nodes, 1 to 10
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10))]
-    pub(crate) nodes: u16,
+    /// Nodes, 1 to 10 [default: 1, or one for each zone]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10))]
+    pub(crate) nodes: Option<u16>,
+    /// Put the nodes into so many zones in turn: a, b and so on
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10))]
+    pub(crate) zones: Option<u16>,
     /// Client port of the first node
     #[arg(long, default_value_t = 7400, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) base_port: u16,

@@ -67,6 +67,7 @@ pub(super) async fn update_settings<B: Administration>(
         move_bytes_per_second,
         moves_max,
         repair_after_ms,
+        leader_zones,
     } = settings.unwrap_or_default();
     let mut update = SettingsUpdate::from(ClusterSettingsChange {
         replication_factor,
@@ -75,6 +76,7 @@ pub(super) async fn update_settings<B: Administration>(
         moves_max,
     });
     update.repair_after_ms = repair_after_ms;
+    update.leader_zones = leader_zones.map(|zones| zones.names);
     if update == SettingsUpdate::default() {
         return Err(invalid("the request sets no field of settings"));
     }

@@ -21,6 +21,7 @@ pub(super) fn status(cluster: &ClusterReport) -> v1::GetStatusResponse {
             move_bytes_per_second: Some(cluster.settings.move_bytes_per_second),
             moves_max: Some(cluster.settings.moves_max),
             repair_after_ms: cluster.settings.repair_after_ms,
+            leader_zones: Some(v1::Zones { names: cluster.settings.leader_zones.clone() }),
         }),
         conditions: cluster.conditions.iter().map(condition).collect(),
     }

@@ -88,6 +88,7 @@ fn action_of_settings(update: &SettingsUpdate) -> String {
         new.move_bytes_per_second.map(|value| format!("move_bytes_per_second {value}")),
         new.moves_max.map(|value| format!("moves_max {value}")),
         update.repair_after_ms.map(|value| format!("repair_after_ms {value}")),
+        update.leader_zones.as_ref().map(|zones| format!("leader_zones {zones:?}")),
     ];
     format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_placement::{MemberState, Members, Replica, ShardPlacement};
+use ringfort_placement::{MemberState, Members, Replica, ShardPlacement, Zone, zone_rank};
 use ringfort_types::{
     ClusterId, Epoch, GroupId, NodeId, NodeNumber, ReplicaId, ShardId, Token, shard_of_token,
 };
 
 use super::formation_record::{Addresses, NodeInfo, NodeName};
 use super::settings::ClusterSettings;
+use super::sites::SiteSettings;
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +35,7 @@ pub struct ClusterMap {
     epoch: Epoch,
     cluster_id: ClusterId,
     settings: ClusterSettings,
+    sites: SiteSettings,
     needs_identity: bool,
     members: BTreeMap<NodeNumber, MapMember>,
     /// Removed nodes.
@@ -94,6 +96,7 @@ impl ClusterMap {
             epoch,
             cluster_id,
             settings,
+            sites: SiteSettings::default(),
             needs_identity: false,
             members,
             left,
@@ -147,6 +150,10 @@ impl ClusterMap {
         self
     }
 
+    pub(super) fn with_sites(self, sites: SiteSettings) -> Self {
+        Self { sites, ..self }
+    }
+
     /// Sets whether authentication is on.
     pub(super) fn with_identities(self, needs_identity: bool) -> Self {
         Self { needs_identity, ..self }
@@ -174,6 +181,25 @@ impl ClusterMap {
     #[must_use]
     pub fn settings(&self) -> &ClusterSettings {
         &self.settings
+    }
+
+    /// The settings for several sites.
+    #[must_use]
+    pub fn sites(&self) -> &SiteSettings {
+        &self.sites
+    }
+
+    /// The zones of all nodes.
+    #[must_use]
+    pub fn zones(&self) -> BTreeSet<&Zone> {
+        self.members().map(|member| &member.info.zone).collect()
+    }
+
+    /// The [rank](zone_rank) of a node's zone for leaders; lower is better. A removed node counts as one in a zone that is not listed.
+    #[must_use]
+    pub fn leader_rank(&self, node: NodeNumber) -> usize {
+        let zones = &self.sites.leader_zones;
+        self.member(node).map_or(zones.len(), |member| zone_rank(zones, &member.info.zone))
     }
 
     /// All nodes, sorted by number.

@@ -22,6 +22,7 @@ use super::formation::{
 };
 use super::formation_record::{FormationRecord, NodeInfo, NodeName};
 use super::settings::{BalancerSettings, ClusterSettings, ReadsBy};
+use super::sites::SiteSettings;
 
 /// A message or record is malformed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +51,7 @@ impl RecordValue {
     pub fn encode(&self) -> Bytes {
         let bytes = match self {
             Self::Settings(settings) => put_settings(settings).encode_to_vec(),
+            Self::Sites(sites) => sites.to_wire().encode_to_vec(),
             Self::Counter(next) => pb::CounterRecord { next: *next }.encode_to_vec(),
             Self::Node(node) => {
                 let state = put_state(node.state).into();
@@ -72,6 +74,7 @@ impl RecordValue {
     pub fn decode(key: RecordKey, bytes: &[u8]) -> Result<Self, WireError> {
         Ok(match key {
             RecordKey::Settings => Self::Settings(get_settings(&decode(bytes, "settings")?)?),
+            RecordKey::Sites => Self::Sites(SiteSettings::from_wire(decode(bytes, "sites")?)),
             RecordKey::Counter => {
                 Self::Counter(decode::<pb::CounterRecord>(bytes, "counter")?.next)
             }

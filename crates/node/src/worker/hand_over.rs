@@ -7,6 +7,7 @@ use ringfort_raft::{Change, Guards, PeerStatus, ReplicationState};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::Worker;
+use super::zones::leader_rank;
 
 impl<W> Worker<W> {
     /// Announces that this node is about to stop. Other nodes then transfer no leadership to it while it answers the requests in flight.
@@ -15,8 +16,9 @@ impl<W> Worker<W> {
     }
 
     /// Transfers every group that this node leads to a voter on a reachable node: to the one with most of the log, and among equals to a
-    /// node that received few. A slow or full node is the last choice among those that have all that is committed. The host calls this in
-    /// each turn until nothing is left, because a transfer may fail and this node may win a group meanwhile.
+    /// node that received few. A slow or full node is the last choice among those that have all that is committed, and of the others one in
+    /// the best zone for leaders is the first. The host calls this in each turn until nothing is left, because a transfer may fail and this
+    /// node may win a group meanwhile.
     ///
     /// Returns how many groups this node still leads that another node could lead.
     pub fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
@@ -61,7 +63,8 @@ impl<W> Worker<W> {
                 && raft.configuration.is_voter(peer.id)
                 && !self.disk.peers.is_silent(peer.id.node())
         };
-        raft.peers.iter().filter(follows).max_by_key(|peer| peer.matched).map(|peer| peer.id)
+        let rank = |peer: &&PeerStatus| (Reverse(leader_rank(self, peer.id.node())), peer.matched);
+        raft.peers.iter().filter(follows).max_by_key(rank).map(|peer| peer.id)
     }
 
     /// Transfers a group to another voter. Returns whether the transfer has started.
@@ -95,7 +98,8 @@ impl<W> Worker<W> {
             let node = peer.id.node();
             let is_well = !self.leaders.shedding.nodes.slow.contains(&node)
                 && self.has_disk_space(node, group);
-            (is_well && peer.matched >= status.commit, peer.matched, Reverse(got(node)))
+            let is_ready = is_well && peer.matched >= status.commit;
+            (is_ready.then(|| Reverse(leader_rank(self, node))), peer.matched, Reverse(got(node)))
         };
         voters.max_by_key(rank).map(|peer| peer.id)
     }

@@ -16,6 +16,7 @@ use super::Worker;
 use super::replicas::OpenReplica;
 use super::shed::Shedding;
 use super::spread::Spread;
+use super::zones::Zones;
 
 /// How often this worker announces the shards that it leads. Changes are announced at once. Repeating reaches nodes that missed an
 /// announcement or have restarted.
@@ -45,6 +46,7 @@ pub(super) struct Leaders {
     pub(super) all_led: Option<Monotonic>,
     pub(super) spread: Spread,
     pub(super) shedding: Shedding,
+    pub(super) zones: Zones,
 }
 
 impl Leaders {

@@ -86,6 +86,7 @@ mod submissions;
 mod tick;
 mod transactions;
 mod turn;
+mod zones;
 
 /// A shard without a leader for this many election timeouts has no quorum: an election takes about one and a half.
 const LEADERLESS_TIMEOUTS: u32 = 3;

@@ -126,6 +126,7 @@ impl<W> Worker<W> {
 
     /// Handles the loss of the connection for consensus to a node.
     pub fn handle_consensus_down(&mut self, node: NodeNumber) {
+        self.leaders.zones.calm_since.remove(&node);
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
             let members = open.replica.configuration().members();

@@ -42,6 +42,11 @@ impl Placement {
         self.map.as_deref()
     }
 
+    /// The map, for a caller that changes the worker meanwhile.
+    pub(super) fn shared_map(&self) -> Option<Arc<ClusterMap>> {
+        self.map.clone()
+    }
+
     pub(super) fn nodes(&self) -> &BTreeSet<NodeNumber> {
         &self.nodes
     }

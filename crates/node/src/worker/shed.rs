@@ -16,6 +16,7 @@ use ringfort_cluster::SlowNodes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::Worker;
+use super::zones::leader_rank;
 
 /// A tick begins at most this many transfers.
 const TRANSFERS_PER_TICK: usize = 64;
@@ -84,7 +85,12 @@ impl<W> Worker<W> {
                 .filter(|voter| self.follows((group, *voter)));
             let drawbacks = |node: NodeNumber| {
                 let is_slow = shedding.nodes.slow.contains(&node);
-                (!self.has_disk_space(node, group), is_slow, received.get(&node).copied())
+                (
+                    !self.has_disk_space(node, group),
+                    is_slow,
+                    leader_rank(self, node),
+                    received.get(&node).copied(),
+                )
             };
             if let Some(voter) = able.min_by_key(|voter| drawbacks(voter.node()))
                 && self.transfer(now, group, voter)

@@ -18,7 +18,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringfort_placement::{LeaderTransfer, MemberState, Members, ShardPlacement, leader_transfers};
+use ringfort_placement::{
+    LeaderTransfer, MemberState, Members, ShardPlacement, Zone, leader_transfers,
+};
 use ringfort_raft::ReplicationState;
 use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
@@ -27,9 +29,9 @@ use super::Worker;
 /// Time between two looks, and so between two transfers of a worker: each transfer delays the shard's writers for a moment.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The cluster must have been healthy for this long, so that nodes that fail again and again lead little.
-const CALM_FOR: Duration = Duration::from_secs(5);
+pub(super) const CALM_FOR: Duration = Duration::from_secs(5);
 /// Nodes must have announced their free space within this time. They do so once a second.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the transfers are computed from.
 #[derive(Debug, PartialEq, Eq)]
@@ -113,7 +115,7 @@ impl<W> Worker<W> {
             true => MemberState::Down,
             false => member.state,
         });
-        let transfers = transfers(map.shards(), &members, known);
+        let transfers = transfers(map.shards(), &members, &map.sites().leader_zones, known);
         let own = map.member(self.config.node).map(|member| &member.info.name.id);
         let mine = transfers.into_iter().filter(|transfer| Some(&transfer.from) == own);
         mine.map(|transfer| (GroupId::of_shard(transfer.shard), transfer.replica)).collect()
@@ -140,7 +142,12 @@ fn classes(shards: u32, workers: &[u32]) -> u32 {
 }
 
 /// The transfers of all nodes, computed for each class separately.
-fn transfers(shards: &[ShardPlacement], members: &Members, known: &Known) -> Vec<LeaderTransfer> {
+fn transfers(
+    shards: &[ShardPlacement],
+    members: &Members,
+    zones: &[Zone],
+    known: &Known,
+) -> Vec<LeaderTransfer> {
     let mut classes = BTreeMap::<u32, (Vec<_>, Vec<_>, Vec<_>)>::new();
     for (shard, leader) in &known.leaders {
         let Some(placed) = shards.get(shard.0 as usize) else { continue };
@@ -151,7 +158,7 @@ fn transfers(shards: &[ShardPlacement], members: &Members, known: &Known) -> Vec
     }
     let mut all = Vec::new();
     for (ids, placements, nodes) in classes.into_values() {
-        let transfers = leader_transfers(&placements, &nodes, members).into_iter();
+        let transfers = leader_transfers(&placements, &nodes, members, zones).into_iter();
         all.extend(transfers.map(|due| LeaderTransfer { shard: ids[due.shard.0 as usize], ..due }));
     }
     all
@@ -159,7 +166,7 @@ fn transfers(shards: &[ShardPlacement], members: &Members, known: &Known) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use ringfort_placement::{Capacity, DesiredNodes, Member, Replica, Role, Zone};
+    use ringfort_placement::{Capacity, DesiredNodes, Member, Replica, Role};
     use ringfort_types::NodeId;
 
     use super::*;
@@ -192,7 +199,7 @@ mod tests {
                         leaders: leaders_known,
                         excluded: BTreeSet::new(),
                     };
-                    let mut due = transfers(&placements, &members, &known).into_iter();
+                    let mut due = transfers(&placements, &members, &[], &known).into_iter();
                     if let Some(due) = due.find(|due| due.from == name(node)) {
                         leaders[due.shard.0 as usize] = due.replica.node().0.into();
                         given += 1;

@@ -4,7 +4,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::replicas::Quiet;
 use super::status::is_led;
-use super::{Worker, follows, retention};
+use super::{Worker, follows, retention, zones};
 use crate::guard::NodeGuard;
 
 impl<W> Worker<W> {
@@ -19,6 +19,7 @@ impl<W> Worker<W> {
         self.tick_compactions(now);
         self.tick_spread(now);
         self.tick_shed(now);
+        zones::tick(self, now);
         self.tick_map();
         self.tick_removal(now);
         follows::tick(self, now);

@@ -7,7 +7,7 @@ use prost::Message as _;
 use ringfort_cluster::control::{
     BalancerSettings, CacheError, CatalogCopy, CatalogDelta, ControlEffect, ControlPlane,
     DeltaError, FormationRecord, Gossip, InitialGroup, NodeRecord, NodeState, PendingLearner,
-    Record, RecordKey, RecordValue, ReplicaRecord, SettingsError,
+    Record, RecordKey, RecordValue, ReplicaRecord, SettingsError, SiteSettings,
 };
 use ringfort_log::{ReopenedGroup, ReopenedLog};
 use ringfort_node::expected_groups;
@@ -391,6 +391,16 @@ fn the_records_of_repairs_never_change() {
     let fixture: &[u8] = include_bytes!("../../fixtures/catalog-v2-level4.bin");
     assert_eq!(CatalogCopy::decode(fixture).unwrap(), repairing());
     assert_eq!(repairing().encode(), fixture);
+}
+
+#[test]
+fn the_record_of_sites_never_changes() {
+    let sites = RecordValue::Sites(SiteSettings {
+        leader_zones: ["a", "b"].map(|zone| ringfort_placement::Zone(zone.into())).into(),
+    });
+    let fixture: &[u8] = include_bytes!("../../fixtures/catalog-sites.bin");
+    assert_eq!(RecordValue::decode(RecordKey::parse("sites").unwrap(), fixture).unwrap(), sites);
+    assert_eq!(sites.encode(), fixture);
 }
 
 #[test]

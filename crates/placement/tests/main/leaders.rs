@@ -1,7 +1,7 @@
 //! Leader balancing.
 
 use ringfort_placement::{
-    DesiredNodes, Member, MemberState, Members, Placement, Replica, Role, ShardPlacement,
+    DesiredNodes, Member, MemberState, Members, Placement, Replica, Role, ShardPlacement, Zone,
     leader_transfers,
 };
 use ringfort_types::{NodeId, ReplicaId};
@@ -16,7 +16,7 @@ fn leader_counts(leaders: &[Option<NodeId>], members: &Members) -> Vec<u64> {
 }
 
 fn carry_out(world: &World, leaders: &mut [Option<NodeId>]) -> usize {
-    let transfers = leader_transfers(world.placement.shards(), leaders, &world.members);
+    let transfers = leader_transfers(world.placement.shards(), leaders, &world.members, &[]);
     for transfer in &transfers {
         let shard = usize::try_from(transfer.shard.0).unwrap();
         assert_eq!(leaders[shard].as_ref(), Some(&transfer.from));
@@ -25,7 +25,7 @@ fn carry_out(world: &World, leaders: &mut [Option<NodeId>]) -> usize {
         assert_eq!(world.members.get(&transfer.to).unwrap().state, MemberState::Active);
         leaders[shard] = Some(transfer.to.clone());
     }
-    assert_eq!(leader_transfers(world.placement.shards(), leaders, &world.members), []);
+    assert_eq!(leader_transfers(world.placement.shards(), leaders, &world.members, &[]), []);
     transfers.len()
 }
 
@@ -116,7 +116,38 @@ fn leadership_passes_over_a_third_where_two_share_no_shard() {
 #[test]
 fn unknown_leaders_are_left_alone() {
     let world = World::new(members("a b c"), 3, 8);
-    assert_eq!(leader_transfers(world.placement.shards(), &[], &world.members), []);
+    assert_eq!(leader_transfers(world.placement.shards(), &[], &world.members, &[]), []);
     let unknown = vec![None; 8];
-    assert_eq!(leader_transfers(world.placement.shards(), &unknown, &world.members), []);
+    assert_eq!(leader_transfers(world.placement.shards(), &unknown, &world.members, &[]), []);
+}
+
+#[test]
+fn leaders_are_balanced_within_the_best_zone_that_has_a_voter() {
+    let names = ["a1", "a2", "b1", "b2", "c1"];
+    let node = |name: &str| NodeId::parse(name).unwrap();
+    let voter = |(number, name)| Replica {
+        id: ReplicaId(number),
+        node: node(name),
+        role: Role::Voter,
+        quarantined: false,
+    };
+    let shard = ShardPlacement::new((1..).zip(names).map(voter).collect(), DesiredNodes::default());
+    let counts_without = |down: &str| {
+        let member = |name: &str| Member {
+            id: node(name),
+            zone: Zone(name[..1].into()),
+            capacity: ringfort_placement::Capacity::ONE,
+            state: if name.starts_with(down) { MemberState::Down } else { MemberState::Active },
+        };
+        let members = Members::new(names.map(member)).unwrap();
+        let (shards, mut leaders) = (vec![shard.clone(); 8], vec![Some(node("c1")); 8]);
+        let zones = ["a", "b"].map(|zone| Zone(zone.into()));
+        for transfer in leader_transfers(&shards, &leaders, &members, &zones) {
+            leaders[transfer.shard.0 as usize] = Some(transfer.to);
+        }
+        leader_counts(&leaders, &members)
+    };
+    assert_eq!(counts_without("none"), [4, 4, 0, 0, 0]);
+    assert_eq!(counts_without("a1"), [0, 8, 0, 0, 0]);
+    assert_eq!(counts_without("a"), [0, 0, 4, 4, 0]);
 }

@@ -29,6 +29,18 @@ pub struct Settings {
     #[prost(uint64, optional, tag = "10")]
     pub repair_after_ms: ::core::option::Option<u64>,
 }
+/// The settings of a cluster over several sites. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SitesRecord {
+    /// The zones in which leaders should be, the best first.
+    #[prost(string, repeated, tag = "1")]
+    pub leader_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Zones {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// A node, as a founder or in the catalog.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeRecord {
@@ -403,7 +415,7 @@ pub struct JoinCommand {
     pub request: ::core::option::Option<JoinRequest>,
 }
 /// Absent settings do not change.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettingsChange {
     #[prost(uint32, optional, tag = "1")]
     pub replication_factor: ::core::option::Option<u32>,
@@ -416,6 +428,9 @@ pub struct SettingsChange {
     /// 0: never. Feature level 4.
     #[prost(uint64, optional, tag = "5")]
     pub repair_after_ms: ::core::option::Option<u64>,
+    /// Feature level 5, as are the following ones.
+    #[prost(message, optional, tag = "6")]
+    pub leader_zones: ::core::option::Option<Zones>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandAnswer {

@@ -227,7 +227,7 @@ fn frame_of_level_2() -> Frame {
         balancer_paused: Some(true),
         move_bytes_per_second: Some(300),
         moves_max: Some(8),
-        repair_after_ms: None,
+        ..cluster::SettingsChange::default()
     };
     let join = cluster::JoinCommand { node: Some(node()), request: Some(join_request()) };
     let commands = [

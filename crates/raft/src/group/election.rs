@@ -237,7 +237,13 @@ impl Group {
             }
             return;
         }
-        let granted = self.may_vote(false) && !self.is_sticky() && self.is_up_to_date(last);
+        let is_free = self.may_vote(false) && !self.is_sticky();
+        let granted = is_free && self.is_up_to_date(last);
+        let follows = matches!(self.state, State::Follower(_));
+        if is_free && !granted && follows && self.config.priority == Priority::Low {
+            // The replica that this one waits for cannot get its vote.
+            self.election_due = self.election_due.min(self.now);
+        }
         // A refusal has the term in which the sender is, so that it is counted.
         let term = if granted { term } else { Term(term.0 - 1) };
         self.send_in_term(from, term, Body::PreVoteAnswer { granted });

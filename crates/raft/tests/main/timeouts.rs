@@ -74,6 +74,24 @@ fn usually_one_replica_starts_an_election_first() {
     }
 }
 
+#[test]
+fn a_replica_of_low_priority_stops_waiting_for_one_with_an_older_log() {
+    let mut cluster = crate::support::cluster(3);
+    let leader = crate::support::elect(&mut cluster);
+    let (to, from) = (ReplicaId(leader.0 % 3 + 1), ReplicaId((leader.0 + 1) % 3 + 1));
+    let mut witness = cluster.with(to, |node, _| node.group.clone()).flatten().unwrap();
+    witness.set_priority(ringfort_raft::Priority::Low);
+    let (now, term) = (cluster.now, witness.leader().term);
+    let body = Body::Heartbeat { commit: Index(0), round: Round(1), lease: Duration::ZERO };
+    witness.handle_message(now, Message { from: leader, to, term, body });
+    let asked = now + Duration::from_millis(1_500);
+    for (last, waits) in [(witness.last(), true), (ringfort_raft::Position::default(), false)] {
+        let (term, body) = (Term(term.0 + 1), Body::PreVote { last });
+        witness.handle_message(asked, Message { from, to, term, body });
+        assert_eq!(witness.deadline() > Some(asked), waits);
+    }
+}
+
 /// A follower that heard its leader long after its start.
 fn follower_of(leader: u64, heard: Monotonic, seed: u64) -> Group {
     let mut group = follower(1, 3, seed);

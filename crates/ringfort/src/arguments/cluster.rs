@@ -27,6 +27,7 @@ Settings:
   moves_max=8                replicas that each node receives at the same time at most
   repair_after=30m           how long a node may be down before other nodes rebuild its replicas;
                              `off`: for ever
+  leader_zones=a,b           the zones in which leaders should be, the best first; empty: any
 
 Without a setting, it shows the present values.
 

@@ -46,6 +46,13 @@ const OWN: [(&str, &str); 7] = [
 
 pub(crate) fn run(arguments: &DevArguments) -> Result<Exit, Failure> {
     check_settings(&Sources::with_environment(None, arguments.settings.set.clone()))?;
+    if let Some((nodes, zones)) = arguments.nodes.zip(arguments.zones)
+        && nodes < zones
+    {
+        return Err(Failure::usage(format_args!(
+            "{zones} zones need at least {zones} nodes; got --nodes {nodes}"
+        )));
+    }
     let data = DataDir::of(arguments.data_dir.as_deref())?;
     let nodes = nodes(arguments, data.path());
     check_count(data.path(), &nodes)?;
@@ -115,10 +122,15 @@ impl DataDir {
 
 /// The nodes. All of them are founders, and each has all of them as seeds.
 fn nodes(arguments: &DevArguments, data_dir: &Path) -> Vec<NodeOptions> {
+    let count = arguments.nodes.or(arguments.zones).unwrap_or(1);
+    let zone = |position: u16| {
+        let name = ('a'..).nth((position % arguments.zones?).into())?;
+        Some(format!("node.zone={name}"))
+    };
     let client_port = |position: u16| arguments.base_port + 10 * position;
     let peer_port = |position| client_port(position) + 1;
     let seeds: Vec<_> =
-        (0..arguments.nodes).map(|position| node_process::peer(peer_port(position))).collect();
+        (0..count).map(|position| node_process::peer(peer_port(position))).collect();
     let node = |position: u16| NodeOptions {
         id: format!("n{position}"),
         client_port: client_port(position),
@@ -126,10 +138,10 @@ fn nodes(arguments: &DevArguments, data_dir: &Path) -> Vec<NodeOptions> {
         seeds: seeds.clone(),
         data_dir: data_dir.join(format!("n{position}")),
         engine: arguments.engine.clone(),
-        replication_factor: arguments.nodes.min(REPLICAS),
-        settings: arguments.settings.set.clone(),
+        replication_factor: count.min(REPLICAS),
+        settings: zone(position).into_iter().chain(arguments.settings.set.clone()).collect(),
     };
-    (0..arguments.nodes).map(node).collect()
+    (0..count).map(node).collect()
 }
 
 /// Refuses settings that cannot be those of every node.

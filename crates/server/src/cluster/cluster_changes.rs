@@ -152,12 +152,14 @@ fn settings(update: &SettingsUpdate) -> Result<SettingsChange, Refusal> {
         ReplicationFactor::new(u8::try_from(factor).unwrap_or(u8::MAX))
             .map_err(|error| Refusal::not_applied(Code::InvalidArgument, error.to_string()))
     };
+    let zones = |names: &[String]| names.iter().map(|name| Zone(name.as_str().into())).collect();
     Ok(SettingsChange {
         replication_factor: change.replication_factor.map(factor).transpose()?,
         is_balancer_paused: change.balancer_paused,
         bytes_per_second: change.move_bytes_per_second,
         moves_max: change.moves_max,
         repair_after_ms: update.repair_after_ms,
+        leader_zones: update.leader_zones.as_deref().map(zones),
     })
 }
 

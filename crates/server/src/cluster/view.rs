@@ -97,6 +97,7 @@ pub(crate) fn settings(map: &ClusterMap) -> ClusterSettingsView {
             moves => moves,
         },
         repair_after_ms: balancer.repair_after().unwrap_or_default().as_millis().try_into().ok(),
+        leader_zones: map.sites().leader_zones.iter().map(|zone| zone.0.to_string()).collect(),
     }
 }
 

@@ -116,11 +116,13 @@ pub struct SettingsUpdate {
     pub placement: ClusterSettingsChange,
     /// How long a node may be down before other nodes rebuild its replicas, in milliseconds. 0: for ever.
     pub repair_after_ms: Option<u64>,
+    /// The zones in which leaders should be, the best first. Empty: all are equal.
+    pub leader_zones: Option<Vec<String>>,
 }
 
 impl From<ClusterSettingsChange> for SettingsUpdate {
     fn from(placement: ClusterSettingsChange) -> Self {
-        Self { placement, repair_after_ms: None }
+        Self { placement, ..Self::default() }
     }
 }
 

@@ -775,7 +775,7 @@ pub struct NodeChangeRequest {
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateSettingsRequest {
     /// A setting that is not set stays as it is.
     #[prost(message, optional, tag = "1")]
@@ -792,7 +792,7 @@ pub struct ChangeResponse {
     #[prost(uint32, repeated, tag = "2")]
     pub under_replicated: ::prost::alloc::vec::Vec<u32>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Settings {
     /// The number of replicas that each shard should have.
     #[prost(uint32, optional, tag = "1")]
@@ -808,6 +808,14 @@ pub struct Settings {
     /// How long a node may be down before other nodes rebuild its replicas. 0: for ever.
     #[prost(uint64, optional, tag = "5")]
     pub repair_after_ms: ::core::option::Option<u64>,
+    /// The zones in which leaders should be, the best first. Empty: all are equal.
+    #[prost(message, optional, tag = "6")]
+    pub leader_zones: ::core::option::Option<Zones>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Zones {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The state of a node with its reason and its time, the node's health, and its load.
 #[derive(Clone, PartialEq, ::prost::Message)]

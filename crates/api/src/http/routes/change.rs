@@ -147,6 +147,7 @@ fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSetti
         move_bytes_per_second: change.move_bytes_per_second.unwrap_or(before.move_bytes_per_second),
         moves_max: change.moves_max.unwrap_or(before.moves_max),
         repair_after_ms: update.repair_after_ms.or(before.repair_after_ms),
+        leader_zones: update.leader_zones.clone().unwrap_or(before.leader_zones),
     }
 }
 
@@ -181,6 +182,7 @@ async fn read_settings<B: Administration>(
         moves_max: Option<Member<'a>>,
         #[serde(borrow)]
         repair_after_ms: Option<Member<'a>>,
+        leader_zones: Option<Vec<String>>,
     }
 
     let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
@@ -200,9 +202,10 @@ async fn read_settings<B: Administration>(
     });
     change.repair_after_ms =
         given.repair_after_ms.map(|member| member.whole("repair_after_ms")).transpose()?;
+    change.leader_zones = given.leader_zones;
     if change == SettingsUpdate::default() {
         return Err(invalid(
-            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max or repair_after_ms",
+            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max, repair_after_ms or leader_zones",
         ));
     }
     Ok(change)

@@ -8,6 +8,7 @@ use ringfort_types::{ClusterId, Epoch, GroupId, NodeId, NodeNumber, ShardId, Ver
 use super::super::cluster_map::{ClusterMap, MapError, MapMember};
 use super::super::formation_record::FormationRecord;
 use super::super::settings::{ClusterSettings, SettingsError};
+use super::super::sites::SiteSettings;
 use super::record::{
     AccountsRecord, GroupRecord, NodeRecord, NodeState, Record, RecordKey, RecordValue,
     initial_records,
@@ -253,6 +254,7 @@ impl CatalogCopy {
         let settings = self.settings()?;
         let mut nodes = BTreeMap::new();
         let mut groups = BTreeMap::new();
+        let mut sites = SiteSettings::default();
         for (key, (_, value)) in &self.records {
             match (key, value) {
                 (RecordKey::Node(number), RecordValue::Node(node)) => {
@@ -261,6 +263,7 @@ impl CatalogCopy {
                 (RecordKey::Group(group), RecordValue::Group(record)) => {
                     groups.insert(*group, record);
                 }
+                (RecordKey::Sites, RecordValue::Sites(record)) => sites.clone_from(record),
                 (RecordKey::Settings, RecordValue::Settings(_))
                 | (RecordKey::Accounts, RecordValue::Accounts(_))
                 | (RecordKey::Backups, RecordValue::Backups(_))
@@ -299,6 +302,7 @@ impl CatalogCopy {
         }
         let (epoch, cluster_id) = (self.epoch, self.cluster_id);
         let map = ClusterMap::new(epoch, cluster_id, settings, members, left, catalog, shards)?;
+        let map = map.with_sites(sites);
         Ok(map.with_identities(self.accounts().is_some_and(|(_, accounts)| accounts.is_enabled)))
     }
 

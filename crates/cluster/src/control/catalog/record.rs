@@ -9,6 +9,7 @@ use ringfort_types::{GroupId, NODE_NUMBER_MAX, NodeId, NodeNumber, ReplicaId, Sh
 
 use super::super::formation_record::{FormationRecord, NodeInfo};
 use super::super::settings::ClusterSettings;
+use super::super::sites::SiteSettings;
 use super::recovery_record::RecoveryRecord;
 
 /// The counter of the first replica that is added after the formation.
@@ -19,6 +20,8 @@ const FIRST_COUNTER: u64 = 2;
 pub enum RecordKey {
     /// The settings of the cluster.
     Settings,
+    /// The settings for several sites.
+    Sites,
     /// The counter of the next replica id.
     Counter,
     /// A node.
@@ -38,6 +41,8 @@ pub enum RecordKey {
 pub enum RecordValue {
     /// The settings of the cluster.
     Settings(ClusterSettings),
+    /// The settings for several sites.
+    Sites(SiteSettings),
     /// The counter of the next replica id.
     Counter(u64),
     /// A node.
@@ -172,6 +177,7 @@ impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Settings => f.write_str("settings"),
+            Self::Sites => f.write_str("sites"),
             Self::Counter => f.write_str("counter"),
             Self::Accounts => f.write_str("accounts"),
             Self::Backups => f.write_str("backups"),
@@ -191,6 +197,7 @@ impl RecordKey {
     pub fn parse(text: &str) -> Option<Self> {
         let key = match text.split_once('/') {
             None if text == "settings" => Self::Settings,
+            None if text == "sites" => Self::Sites,
             None if text == "counter" => Self::Counter,
             None if text == "accounts" => Self::Accounts,
             None if text == "backups" => Self::Backups,

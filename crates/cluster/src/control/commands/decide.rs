@@ -82,7 +82,7 @@ impl From<CommandRefusal> for Decision {
     }
 }
 
-fn invalid(reason: impl Into<String>) -> CommandRefusal {
+pub(super) fn invalid(reason: impl Into<String>) -> CommandRefusal {
     CommandRefusal::new(CommandRefusalKind::Invalid, reason)
 }
 
@@ -559,14 +559,11 @@ impl Situation<'_> {
                 }
             });
         }
-        let done = done(texts.join("; "));
-        if new == *old {
-            return Ok(Decision::Answer(Ok(done)));
-        }
         let value = RecordValue::Settings(new);
         // The catalog's settings exist since its formation, also where a copy has them from the formation record.
-        let updates = vec![RecordUpdate { key: RecordKey::Settings, version, value }];
-        Ok(Decision::Write { updates, done })
+        let update =
+            (new != *old).then_some(RecordUpdate { key: RecordKey::Settings, version, value });
+        self.set_with_sites(change, update, texts)
     }
 }
 

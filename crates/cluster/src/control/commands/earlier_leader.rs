@@ -21,6 +21,11 @@ pub(in super::super) fn refuse_for_earlier_leader(
     {
         return Some(refusal);
     }
+    if let Command::Set(change) = command
+        && let Some(Decision::Answer(Err(refusal))) = situation.check_sites(change)
+    {
+        return Some(refusal);
+    }
     let is_earlier = |replica: &Replica| {
         let life = (situation.nodes)(replica.id.node());
         life.liveness == Liveness::Alive

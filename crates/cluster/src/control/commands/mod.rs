@@ -16,6 +16,7 @@ mod earlier_leader;
 mod open;
 mod pending;
 mod set_node;
+mod sites;
 mod upgrade;
 mod wire;
 mod wording;
@@ -77,7 +78,7 @@ pub enum Command {
 }
 
 /// New values of settings. `None`: unchanged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettingsChange {
     /// The number of replicas that each shard should have.
     pub replication_factor: Option<ReplicationFactor>,
@@ -89,6 +90,8 @@ pub struct SettingsChange {
     pub moves_max: Option<u32>,
     /// How long a node may be down before other nodes rebuild its replicas, in milliseconds. 0: for ever.
     pub repair_after_ms: Option<u64>,
+    /// The zones in which leaders should be, the best first.
+    pub leader_zones: Option<Vec<Zone>>,
 }
 
 /// New values for the placement of a node's replicas. `None`: unchanged.

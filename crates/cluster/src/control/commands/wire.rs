@@ -6,6 +6,7 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
 use super::super::formation::JoinRequest;
 use super::super::formation_record::TEXT_BYTES_MAX;
+use super::super::sites::{get_zones, put_zones};
 use super::super::wire::{WireError, get_node, put_node, wrong};
 use super::{
     Command, CommandDone, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest,
@@ -45,6 +46,10 @@ pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool)
             move_bytes_per_second: change.bytes_per_second,
             moves_max: change.moves_max,
             repair_after_ms: change.repair_after_ms,
+            leader_zones: change
+                .leader_zones
+                .as_deref()
+                .map(|zones| pb::Zones { names: put_zones(zones) }),
         }),
     };
     pb::Command { id: id.0, dry_run: request.dry_run, is_authorized, what: Some(what) }
@@ -98,6 +103,7 @@ pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), 
                 bytes_per_second: change.move_bytes_per_second,
                 moves_max: change.moves_max,
                 repair_after_ms: change.repair_after_ms,
+                leader_zones: change.leader_zones.map(|zones| get_zones(zones.names)),
             })
         }
     };

@@ -26,6 +26,7 @@ pub(super) fn parse(assignments: &[String]) -> Result<SettingsUpdate, Failure> {
             "move_rate" => change.move_bytes_per_second.replace(rate(value)?).is_none(),
             "moves_max" => change.moves_max.replace(count(name, value)?).is_none(),
             "repair_after" => update.repair_after_ms.replace(repair_after(value)?).is_none(),
+            "leader_zones" => update.leader_zones.replace(zones(value)?).is_none(),
             _ => return Err(unknown(name)),
         };
         if !is_new {
@@ -51,13 +52,18 @@ pub(super) fn text(settings: &ClusterSettings) -> String {
             if millis == 0 { "off".into() } else { format_duration(Duration::from_millis(millis)) };
         table.add_row(["repair_after", &after]);
     }
+    if !settings.leader_zones.is_empty() {
+        table.add_row(["leader_zones", &settings.leader_zones.join(",")]);
+    }
     output::table_text(table)
 }
 
 fn unknown(name: &str) -> Failure {
     let what = match name {
         "shards" => "the number of shards never changes",
-        _ => "the settings are replication_factor, balancer, move_rate, moves_max and repair_after",
+        _ => {
+            "the settings are replication_factor, balancer, move_rate, moves_max, repair_after and leader_zones"
+        }
     };
     Failure::usage(format_args!("{name:?} cannot be set: {what}"))
 }
@@ -88,6 +94,17 @@ fn repair_after(value: &str) -> Result<u64, Failure> {
             "repair_after must be a time from 1s, such as 10m, or off; got {value:?}"
         ))
     })
+}
+
+/// The names between commas. An empty value has none.
+fn zones(value: &str) -> Result<Vec<String>, Failure> {
+    let names: Vec<_> = value.split_terminator(',').map(|name| name.trim().to_owned()).collect();
+    if names.iter().any(String::is_empty) {
+        return Err(Failure::usage(format_args!(
+            "leader_zones must be zones with commas between them, such as a,b, or empty; got {value:?}"
+        )));
+    }
+    Ok(names)
 }
 
 fn rate(value: &str) -> Result<u64, Failure> {
@@ -129,6 +146,9 @@ mod tests {
         for (given, millis) in [("repair_after=5m", 300_000), ("repair_after=OFF", 0)] {
             assert_eq!(parse_all(&[given]).unwrap().repair_after_ms, Some(millis));
         }
+        for (given, zones) in [("leader_zones=b,a", &["b", "a"][..]), ("leader_zones=", &[])] {
+            assert_eq!(parse_all(&[given]).unwrap().leader_zones.unwrap(), zones);
+        }
     }
 
     #[test]
@@ -143,6 +163,7 @@ mod tests {
             &["moves_max=1", "moves_max=2"],
             &["repair_after=0s"],
             &["repair_after=10"],
+            &["leader_zones=a,,b"],
             &["shards=128"],
             &["nonsense=1"],
         ] {

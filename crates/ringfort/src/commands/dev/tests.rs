@@ -7,11 +7,34 @@ use crate::arguments::SettingArguments;
 
 /// What each node of a cluster is started with, one after the other.
 fn started(nodes: u16, set: &[&str]) -> Vec<Vec<String>> {
+    started_in(Some(nodes), None, set)
+}
+
+fn started_in(nodes: Option<u16>, zones: Option<u16>, set: &[&str]) -> Vec<Vec<String>> {
     let settings = SettingArguments { set: set.iter().map(ToString::to_string).collect() };
     let (base_port, engine) = (8400, "memory".to_owned());
-    let arguments =
-        DevArguments { nodes, base_port, data_dir: None, engine, no_router: false, settings };
+    let arguments = DevArguments {
+        nodes,
+        zones,
+        base_port,
+        data_dir: None,
+        engine,
+        no_router: false,
+        settings,
+    };
     super::nodes(&arguments, Path::new("/d")).iter().map(NodeOptions::settings).collect()
+}
+
+#[test]
+fn nodes_are_put_into_the_zones_in_turn() {
+    let zones = |nodes, zones| -> String {
+        let settings = started_in(nodes, zones, &[]).concat();
+        settings.iter().filter_map(|setting| setting.strip_prefix("node.zone=")).collect()
+    };
+    assert_eq!(
+        [zones(None, Some(3)), zones(Some(5), Some(3)), zones(Some(3), None)],
+        ["abc", "abcab", ""]
+    );
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub use http::{
 };
 pub use report::{
     ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView, RecoveryView,
-    ReplicaView, ShardView, TablesView, TaskView, UpgradeView,
+    ReplicaView, ShardView, TablesView, TaskView, UpgradeView, ZoneView,
 };
 pub use resources::{Resources, Room};
 pub use rules::cursor::key_of_cursor;

@@ -26,6 +26,9 @@ pub struct ClusterReport {
     pub quorum: Option<bool>,
     /// All nodes.
     pub nodes: Vec<NodeView>,
+    /// The zones, by name. Empty if all nodes are in one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<ZoneView>,
     /// All shards, sorted by id.
     pub shards: Vec<ShardView>,
     /// Warnings for the operator, such as differing settings, damage, or too few nodes.
@@ -108,6 +111,20 @@ pub struct NodeView {
     /// Whether it evicts keys when it is full. `None`: it has not said so since the start of the responding node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evicts: Option<bool>,
+}
+
+/// One zone.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ZoneView {
+    /// Its name.
+    pub zone: String,
+    /// The number of shards that would lose their majority with it. Nodes that are down count as lost already.
+    pub loss_stops_shards: u32,
+    /// Whether the catalog would.
+    pub loss_stops_catalog: bool,
+    /// The time to each other zone and back, in microseconds. Zones are missing until they are measured.
+    pub round_trips_us: BTreeMap<String, u64>,
 }
 
 /// One shard.

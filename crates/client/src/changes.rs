@@ -24,6 +24,9 @@ pub struct ClusterOverview {
     /// The nodes, shards and warnings.
     #[serde(flatten)]
     pub cluster: Cluster,
+    /// The zones, by name. Empty if all nodes are in one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<ClusterZone>,
     /// What the cluster is doing with its nodes, the most important task first. Empty also if the server is too old to report tasks.
     pub tasks: Vec<ClusterTask>,
     /// The settings. `None`: the server is too old to report them.
@@ -44,6 +47,21 @@ pub struct ClusterOverview {
     /// The schedule of backups and how they went, as in `GET /v1/backup/schedule`. `None`: there has been neither.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<serde_json::Value>,
+}
+
+/// One zone of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterZone {
+    /// Its name.
+    pub zone: String,
+    /// The number of shards that would lose their majority with it. Nodes that are down count as lost already.
+    pub loss_stops_shards: u32,
+    /// Whether the catalog would.
+    pub loss_stops_catalog: bool,
+    /// The time to each other zone and back, in microseconds. Zones are missing until they are measured.
+    pub round_trips_us: BTreeMap<String, u64>,
 }
 
 /// The feature level of a cluster, and why it does not rise.

@@ -87,7 +87,8 @@ pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChan
 pub use batches::{Effect, Op};
 pub use builder::Builder;
 pub use changes::{
-    ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, EngineTables,
+    ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
+    EngineTables,
 };
 pub use client::{Client, Options};
 pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};

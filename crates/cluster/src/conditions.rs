@@ -176,6 +176,12 @@ impl Conditions<'_> {
         if map.members().filter(is_usable).count() < map.settings().replication_factor.get() {
             return "no other node can take its replicas: start it again, or add a node".into();
         }
+        if map.in_lost_zones(|node| down.contains(&node)).contains(&member.number) {
+            return format!(
+                "its whole zone is down, so its replicas stay until it returns. To rebuild them in the other zones, run `ringfort cluster drain {}`",
+                member.info.name.id
+            );
+        }
         match self.control.time_to_repair(member.number) {
             None => "its replicas stay until it returns or is removed".into(),
             Some(Duration::ZERO) => "its replicas are rebuilt once the catalog has a leader".into(),

@@ -20,7 +20,7 @@ use ringfort_cluster::control::{
     get_answer, get_command, put_answer, put_command,
 };
 use ringfort_cluster::{
-    Conditions, Contact, GossipStats, Gossiper, Health, NodeRoom, SlowNodes, Vitals,
+    Conditions, Contact, GossipStats, Gossiper, Health, NodeRoom, RoundTrips, SlowNodes, Vitals,
 };
 use ringfort_proto::peer::{self, Frame};
 use ringfort_request::{Code, Condition, Operation, RequestResult};
@@ -174,10 +174,10 @@ impl Member {
         self.gossiper.stats
     }
 
-    /// How long the latest probe of another node took.
+    /// How long the probes of other nodes take.
     #[must_use]
-    pub fn round_trip(&self, node: NodeNumber) -> Option<Duration> {
-        self.gossiper.round_trips.of(node)
+    pub fn round_trips(&self) -> &RoundTrips {
+        &self.gossiper.round_trips
     }
 
     /// Sets the wall clock, in milliseconds of Unix time. It is compared with those of other nodes, and shown with the states of nodes.

@@ -53,6 +53,7 @@ mod tests {
         "cluster_id":"00000000000000000000000000000abc","epoch":3,"replication_factor":3,"answered_by":"a","quorum":true,
         "nodes":[{"id":"a","state":"active","client":"a:7400","peer":"a:7401","zone":"z","capacity":1.0,"version":"0.1.0",
             "heard_ms":70,"epoch":2,"replicas":1,"leaders":1}],
+        "zones":[{"zone":"z","loss_stops_shards":1,"loss_stops_catalog":true,"round_trips_us":{"y":40000}}],
         "shards":[{"shard":0,"first_token":"0000000000000000","last_token":"ffffffffffffffff","state":"closed","reason":"damage",
             "leader":"a","term":7,"under_replicated":true,
             "replicas":[{"id":4096,"node":"b~3","role":"unheard_of","reason":"damage","commit_lag":1,"apply_lag":2}],"keys":5,"bytes":6}],

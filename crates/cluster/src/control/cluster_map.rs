@@ -195,6 +195,22 @@ impl ClusterMap {
         self.members().map(|member| &member.info.zone).collect()
     }
 
+    /// The nodes whose replicas are not rebuilt until an operator drains them, because their whole zone is down. Copying a zone would
+    /// flood the links between the others. A zone of one node is a node like any other.
+    #[must_use]
+    pub fn in_lost_zones(&self, is_down: impl Fn(NodeNumber) -> bool) -> BTreeSet<NodeNumber> {
+        let mut zones = BTreeMap::<_, Vec<_>>::new();
+        for member in self.members() {
+            zones.entry(&member.info.zone).or_default().push(member);
+        }
+        let has_several = zones.len() > 1;
+        let lost = zones.into_values().filter(|members| {
+            has_several && members.len() > 1 && members.iter().all(|member| is_down(member.number))
+        });
+        let waiting = lost.flatten().filter(|member| member.state != MemberState::Draining);
+        waiting.map(|member| member.number).collect()
+    }
+
     /// The [rank](zone_rank) of a node's zone for leaders; lower is better. A removed node counts as one in a zone that is not listed.
     #[must_use]
     pub fn leader_rank(&self, node: NodeNumber) -> usize {

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! Every node measures how long the others have been down, so the time goes on when the catalog's leader changes. Only that leader acts.
+//! The time stands still while [a whole zone is down](ClusterMap::in_lost_zones), so its nodes can return one after the other.
 //! A wrong decision costs work, but no data: each replica is replaced by a membership change of its own group.
 
 use std::collections::BTreeMap;
@@ -56,7 +57,9 @@ impl Absences {
         if !has_leader && 2 * alive < map.members().count() {
             return;
         }
+        let held = map.in_lost_zones(|node| !is_alive(node));
         for member in map.members().filter(|member| !is_alive(member.number)) {
+            let step = if held.contains(&member.number) { Duration::ZERO } else { step };
             let absence = self.nodes.entry(member.number).or_default();
             (absence.down, absence.back) = (absence.down + step, Duration::ZERO);
         }

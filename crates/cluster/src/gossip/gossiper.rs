@@ -143,6 +143,7 @@ impl Gossiper {
         }
         if is_current {
             self.note(now, from, &status);
+            self.round_trips.handle_announced(from, &status.round_trips);
             match decode_status(status) {
                 Some(status) => control.handle_gossip(now, from, status),
                 None => malformed += 1,
@@ -197,6 +198,7 @@ impl Gossiper {
         self.stats.statuses_sent += 1;
         let mut status = self.own.encode(control, self.monitor.own());
         status.unix_ms = control.unix_ms(now).unwrap_or_default();
+        status.round_trips = self.round_trips.encode(control.map(), self.me);
         if control.leads_catalog() {
             status.leads_catalog = true;
             status.tasks = control.tasks(now).iter().map(Into::into).collect();

@@ -1,25 +1,102 @@
 //! Measures the time to each other node and back, on the probes of the failure detector.
+//!
+//! A probe also waits in the queues of both nodes. The time between two zones is therefore the least of several probes and nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use prost::Message as _;
-use ringfort_proto::peer::{ProbeHeader, probe_header::Kind};
+use ringfort_placement::Zone;
+use ringfort_proto::peer::{self, ProbeHeader, probe_header::Kind};
 use ringfort_types::{Monotonic, NodeNumber};
 
-/// The latest direct probe of each node that was answered. It includes the time in the queues of both nodes.
+use crate::control::ClusterMap;
+
+/// So many probes of each node are kept.
+const PROBES_KEPT: usize = 4;
+/// The first probe may have waited for a connection, so it does not count by itself.
+const PROBES_MIN: usize = 2;
+/// A status has the times to at most this many zones.
+const ZONES_MAX: usize = 16;
+
+/// The latest direct probes of each node that were answered, and what other nodes have measured.
 #[derive(Debug, Default)]
 pub struct RoundTrips {
     /// A node has one probe under way: its target, its number, and when it left.
     open: Option<(NodeNumber, u32, Monotonic)>,
-    latest: BTreeMap<NodeNumber, Duration>,
+    latest: BTreeMap<NodeNumber, VecDeque<Duration>>,
+    announced: BTreeMap<NodeNumber, Vec<(NodeNumber, Duration)>>,
+    /// Their probes still count for their zones, which receive snapshots as soon as they return.
+    down: BTreeSet<NodeNumber>,
 }
 
 impl RoundTrips {
-    /// The time of a node. `None`: it has answered no probe since the start, or since it was down.
+    /// The latest time of a node. `None`: it has answered no probe since the start, or since it was down.
     #[must_use]
     pub fn of(&self, node: NodeNumber) -> Option<Duration> {
-        self.latest.get(&node).copied()
+        self.latest.get(&node).filter(|_| !self.down.contains(&node))?.back().copied()
+    }
+
+    /// The time between each two zones for which it is known. The smaller name is the first of a pair.
+    #[must_use]
+    pub fn between_zones(
+        &self,
+        map: &ClusterMap,
+        me: NodeNumber,
+    ) -> BTreeMap<(Zone, Zone), Duration> {
+        let zone = |node| Some(&map.member(node)?.info.zone);
+        let own = self.nearest(map, me).into_values().map(|trip| (me, trip));
+        let announced =
+            self.announced.iter().flat_map(|(from, trips)| trips.iter().map(|trip| (*from, *trip)));
+        let mut times = BTreeMap::new();
+        for (from, (to, time)) in own.chain(announced) {
+            if let Some((from, to)) = zone(from).zip(zone(to)).filter(|(from, to)| from != to) {
+                let least =
+                    times.entry((from.min(to).clone(), from.max(to).clone())).or_insert(time);
+                *least = time.min(*least);
+            }
+        }
+        times
+    }
+
+    /// The nearest node of each other zone, and its time.
+    fn nearest<'a>(
+        &self,
+        map: &'a ClusterMap,
+        me: NodeNumber,
+    ) -> BTreeMap<&'a Zone, (NodeNumber, Duration)> {
+        let own = map.member(me).map(|member| &member.info.zone);
+        let mut nearest = BTreeMap::new();
+        for member in map.members().filter(|member| Some(&member.info.zone) != own) {
+            let probes =
+                self.latest.get(&member.number).filter(|probes| probes.len() >= PROBES_MIN);
+            let Some(time) = probes.and_then(|probes| probes.iter().min().copied()) else {
+                continue;
+            };
+            if nearest.get(&member.info.zone).is_none_or(|(_, least)| time < *least) {
+                nearest.insert(&member.info.zone, (member.number, time));
+            }
+        }
+        nearest
+    }
+
+    /// What this node announces.
+    pub(super) fn encode(&self, map: &ClusterMap, me: NodeNumber) -> Vec<peer::RoundTrip> {
+        let encode = |(node, time): (NodeNumber, Duration)| peer::RoundTrip {
+            node: node.0.into(),
+            micros: u32::try_from(time.as_micros()).unwrap_or(u32::MAX),
+        };
+        self.nearest(map, me).into_values().take(ZONES_MAX).map(encode).collect()
+    }
+
+    pub(super) fn handle_announced(&mut self, from: NodeNumber, trips: &[peer::RoundTrip]) {
+        let decode = |trip: &peer::RoundTrip| {
+            Some((
+                NodeNumber(trip.node.try_into().ok()?),
+                Duration::from_micros(trip.micros.into()),
+            ))
+        };
+        self.announced.insert(from, trips.iter().take(ZONES_MAX).filter_map(decode).collect());
     }
 
     pub(super) fn handle_sent(&mut self, now: Monotonic, to: NodeNumber, packet: &[u8]) {
@@ -33,12 +110,18 @@ impl RoundTrips {
         if let Some((.., sent)) =
             self.open.take_if(|(to, probe, _)| answered == Some((*to, *probe)))
         {
-            self.latest.insert(from, now.since(sent));
+            let probes = self.latest.entry(from).or_default();
+            if probes.len() == PROBES_KEPT {
+                probes.pop_front();
+            }
+            probes.push_back(now.since(sent));
+            self.down.remove(&from);
         }
     }
 
     pub(super) fn handle_down(&mut self, node: NodeNumber) {
-        self.latest.remove(&node);
+        self.down.insert(node);
+        self.announced.remove(&node);
     }
 }
 

@@ -1045,6 +1045,17 @@ pub struct Gossip {
     /// The receiver answers with its status.
     #[prost(bool, tag = "41")]
     pub asks_status: bool,
+    /// The sender's nearest node in each other zone, for at most 16 zones. Rumors have none.
+    #[prost(message, repeated, tag = "42")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+}
+/// The time from the sender to a node and back.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(uint32, tag = "2")]
+    pub micros: u32,
 }
 /// The health and the load of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

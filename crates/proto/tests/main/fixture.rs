@@ -466,6 +466,9 @@ fn the_encoding_of_added_fields_never_changes() {
     assert_eq!(announces.encode_to_vec(), [0x22, 5, 0x5a, 3, b'l', b's', b'm']);
     let holds = Gossip { withheld_level: 5, asks_status: true, ..Gossip::default() };
     assert_eq!(holds.encode_to_vec(), [0xc0, 2, 5, 0xc8, 2, 1]);
+    let round_trips = vec![ringfort_proto::peer::RoundTrip { node: 1, micros: 300 }];
+    let measured = Gossip { round_trips, ..Gossip::default() };
+    assert_eq!(measured.encode_to_vec(), [0xd2, 2, 5, 0x08, 1, 0x10, 0xac, 2]);
     let set_node = ringfort_proto::cluster::SetNodeCommand {
         node_id: "a".into(),
         zone: Some("z".into()),

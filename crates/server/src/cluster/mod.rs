@@ -14,3 +14,4 @@ pub(crate) mod removed;
 pub(crate) mod upgrade;
 pub(crate) mod view;
 pub(crate) mod waiting_changes;
+mod zones;

@@ -81,6 +81,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
         tables: tables(host).await?,
         ..ClusterReport::default()
     };
+    super::zones::add_to(host, &map, &mut report).await?;
     crate::backups::record::add_to(host, &mut report).await?;
     Ok(report.with_counts())
 }

@@ -114,7 +114,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
 /// Runs on the first worker's thread.
 fn round_trips(host: &Host) -> Vec<(String, Duration)> {
     let map = host.shared.map();
-    let time = |node| host.with_driver(|driver| driver.member()?.round_trip(node));
+    let time = |node| host.with_driver(|driver| driver.member()?.round_trips().of(node));
     map.members()
         .filter_map(|member| Some((member.info.name.id.to_string(), time(member.number)?)))
         .collect()

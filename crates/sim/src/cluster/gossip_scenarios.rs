@@ -243,15 +243,28 @@ fn a_repair_respects_zones_and_capacities() {
 }
 
 #[test]
-fn a_zone_with_most_nodes_is_rebuilt_in_the_others() {
+fn a_zone_with_most_nodes_is_rebuilt_in_the_others_once_it_is_drained() {
     let mut run = started(17, 7, 6, |mut formed| {
         let zones = ["a", "a", "a", "a", "b", "b", "c"];
         for (founder, zone) in formed.record.founders.iter_mut().zip(zones) {
             founder.zone = Zone(zone.into());
         }
-        formed.with_repair_after(1_000)
+        formed.with_repair_after(10_000)
     });
     (0..4).for_each(|node| run.power_off(node));
+    run.pass(40 * SECOND);
+    assert_eq!(run.totals.of(Count::GivenUpNodes), 0);
+    // The other nodes of a zone that returns have their time still.
+    run.power_on(0);
+    run.until_true("it is back", |run| run.reason(4, 1).contains("unless it returns"));
+    run.pass(2 * SECOND);
+    run.power_off(0);
+    run.until_true("it is lost again", |run| run.reason(4, 1).contains("its whole zone is down"));
+    assert_eq!(run.totals.of(Count::GivenUpNodes), 0);
+    for node in 0..4 {
+        assert!(run.reason(4, node).contains(&format!("`ringfort cluster drain {}`", id(node))));
+        run.command(Command::Drain(id(node))).unwrap();
+    }
     run.until(|run| (0..4).try_for_each(|node| run.holds_no_shard(node)));
     assert_eq!([4, 5, 6].map(|node| run.held_by(node)), [6, 6, 6]);
 }

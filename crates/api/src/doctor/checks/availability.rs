@@ -93,7 +93,7 @@ pub(super) fn tasks(cluster: &ClusterReport) -> Vec<Finding> {
         .collect()
 }
 
-/// Zones that hold so many voters of a shard that the others are no majority. A cluster in one zone does not claim to survive its loss,
+/// Zones that hold so many voters of a group that the others are no majority. A cluster in one zone does not claim to survive its loss,
 /// nor does one with fewer than three copies.
 pub(super) fn zones(cluster: &ClusterReport) -> Vec<Finding> {
     let zones: BTreeSet<_> = cluster.nodes.iter().map(|node| &*node.zone).collect();
@@ -116,19 +116,26 @@ pub(super) fn zones(cluster: &ClusterReport) -> Vec<Finding> {
             voters().filter(|voter| !nodes.contains(&&*voter.node)).count() * 2 <= voters().count()
         };
         let (stopped, all) = (cluster.shards.iter().filter(stops).count(), cluster.shards.len());
+        // While nodes are down, their return is the remedy.
+        let stops_catalog = away(cluster).is_empty()
+            && cluster.zones.iter().any(|of| of.zone == *zone && of.loss_stops_catalog);
+        let of_catalog = if stops_catalog { ", nor has the catalog" } else { "" };
         let what = if stopped == all {
             "the cluster".to_owned()
+        } else if stopped == 0 {
+            "the catalog".to_owned()
         } else {
             format!("{stopped} of {all} shards")
         };
+        let lacking = match stopped {
+            0 => "the catalog has no majority".to_owned(),
+            _ => format!("{stopped} shards have no majority{of_catalog}"),
+        };
         let finding =
             Finding::new(Warning, "zone", format!("the loss of the zone {zone} would stop {what}"))
-                .evidence(format!(
-                    "without {}, {stopped} shards have no majority",
-                    nodes.join(", ")
-                ))
+                .evidence(format!("without {}, {lacking}", nodes.join(", ")))
                 .remedy(remedy);
-        (stopped > 0).then_some(finding)
+        (stopped > 0 || stops_catalog).then_some(finding)
     };
     zones.iter().filter_map(of_zone).collect()
 }

@@ -163,6 +163,15 @@ fn two_zones_are_not_enough() {
         (zones(["x", "y", "z"]), zones(["x", "x", "y"])),
         (vec![], vec!["zone -".to_owned()])
     );
+    let of_catalog = found(|cluster, _| {
+        cluster.nodes.iter_mut().for_each(|node| node.zone.clone_from(&node.id));
+        cluster.zones = vec![crate::ZoneView {
+            zone: "a".into(),
+            loss_stops_catalog: true,
+            ..Default::default()
+        }];
+    });
+    assert_eq!(of_catalog, ["zone -"]);
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod tasks;
 mod tests;
 mod upgrade;
 mod wait;
+mod zones;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;

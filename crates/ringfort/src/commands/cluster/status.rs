@@ -4,7 +4,7 @@
 //!   healthy, degraded or unavailable, and why
 //!   what is moving, how far it is, and what it waits for
 //!   the cluster in a line; another one where it has fewer nodes than configured copies, one for tables on disk, and one for the latest recovery
-//!   every node, then why some are not active, and their problems
+//!   every node, every zone, then why some are not active, and their problems
 //!   the shards with something wrong, the worst first, at most SHARDS_SHOWN, then the reasons that are known
 //!   warnings
 //! ```
@@ -18,7 +18,7 @@ use ringfort_client::{
 use serde_json::json;
 
 use super::tables::{self, Roles};
-use super::{conditions, health, tasks};
+use super::{conditions, health, tasks, zones};
 use crate::output;
 
 const SHARDS_SHOWN: usize = 10;
@@ -44,6 +44,7 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         "checks": readiness.checks,
         "replication_factor": cluster.replication_factor,
         "nodes": cluster.nodes,
+        "zones": overview.zones,
         "shards": { "total": cluster.shards.len(), "states": states, "under_replicated": short },
         "keys": keys,
         "bytes": bytes,
@@ -94,6 +95,7 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
         );
     }
     text += &format!("\n{}", nodes(overview));
+    text += &zones::text(overview);
     let conditions = conditions::text(&overview.conditions, conditions::now_unix_ms());
     if !conditions.is_empty() {
         text += &format!("\n{conditions}");

@@ -68,6 +68,10 @@ impl<'a, B: Keys> Reader<'a, B> {
             self.stream = None;
             return access.list(backend, context, scan.next_page()).await;
         }
+        if scan.list.max_staleness.is_some() {
+            // Items that are read ahead would grow too old while they wait.
+            return access.list(backend, context, scan.next_page()).await;
+        }
         let stream = self.stream.get_or_insert_with(|| backend.scan(scan.clone()));
         if !is_router {
             return stream.next(context).await;

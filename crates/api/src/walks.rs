@@ -37,6 +37,7 @@ pub(crate) fn counting(prefix: Bytes, start: Bytes, end: Bytes, consistency: Con
         consistency,
         reverse: false,
         of_streams: false,
+        max_staleness: None,
     }
 }
 

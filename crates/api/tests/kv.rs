@@ -194,6 +194,29 @@ fn conditions_on_reads() {
 }
 
 #[test]
+fn an_answer_beyond_max_staleness_is_unavailable() {
+    run(async {
+        let house = House::new();
+        house.put("/v1/kv/a", b"1").await;
+        house.fake.set_mood(Mood::Delay(Duration::from_millis(250)));
+        for (path, age) in [
+            ("/v1/kv/a?", 257),
+            ("/v1/kv?", 258),
+            ("/v1/kv?delimiter=x&", 258),
+            ("/v1/count?", 258),
+        ] {
+            let within = house.get(&format!("{path}max_staleness={age}ms")).await;
+            assert_eq!(within.header("ringfort-staleness-ms"), Some(&*age.to_string()), "{path}");
+            let beyond = format!("{path}consistency=stale&max_staleness={}ms", age - 1);
+            assert_eq!((within.status, house.get(&beyond).await.status), (200, 503), "{path}");
+            for wrong in ["0s", "2", "2s&consistency=linearizable"] {
+                assert_eq!(house.get(&format!("{path}max_staleness={wrong}")).await.status, 400);
+            }
+        }
+    });
+}
+
+#[test]
 fn time_to_live_and_staleness() {
     run(async {
         let house = House::new();

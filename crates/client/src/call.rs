@@ -45,6 +45,10 @@ pub(crate) struct Call {
     pub(crate) is_raw: bool,
     /// Whether it is a batch or a listing.
     pub(crate) has_many_keys: bool,
+    /// Whether it is a stale read, which goes to a near node.
+    pub(crate) is_stale: bool,
+    /// The limit of such a read.
+    pub(crate) max_staleness: Option<Duration>,
     /// The number of checks of a transaction. The position in a refusal counts them.
     pub(crate) checks: usize,
     /// Whether the answer may be a stream.
@@ -67,6 +71,8 @@ impl Call {
             is_slow: false,
             is_raw: false,
             has_many_keys: false,
+            is_stale: false,
+            max_staleness: None,
             checks: 0,
             takes_stream: false,
             waits_until: None,

@@ -46,6 +46,7 @@ pub struct Envelope<'a> {
     pub(crate) trace: Option<&'a Trace>,
     pub(crate) headers: &'a [(HeaderName, HeaderValue)],
     pub(crate) scope: &'a str,
+    pub(crate) max_staleness: Option<Duration>,
     pub(crate) unanswered: Option<&'a OnceLock<(Endpoint, Duration)>>,
 }
 
@@ -58,6 +59,7 @@ impl<'a> Envelope<'a> {
             trace: None,
             headers: &[],
             scope: "",
+            max_staleness: None,
             unanswered: None,
         }
     }
@@ -78,6 +80,12 @@ impl<'a> Envelope<'a> {
     #[must_use]
     pub fn with_scope(self, scope: &'a str) -> Self {
         Self { scope, ..self }
+    }
+
+    /// Limits the age of the answer to a stale get or page, as [`Client::get_within`] does.
+    #[must_use]
+    pub fn with_max_staleness(self, max_staleness: Option<Duration>) -> Self {
+        Self { max_staleness, ..self }
     }
 
     /// Has a call for keys note the last server that gave no answer to an attempt, and how long the call had taken by then.
@@ -178,6 +186,7 @@ impl Gateway {
         envelope: Envelope<'_>,
         list: ringfort_request::List,
     ) -> Result<Page, Refusal> {
+        let envelope = envelope.with_max_staleness(list.max_staleness);
         let (reverse, list) = (list.reverse, List::from(list));
         if !reverse {
             return self.list(envelope, &list).await;

@@ -11,6 +11,7 @@ use ringfort_types::{Key, Refusal, Version};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::requests::Requester;
 
 /// Options of a put.
 #[derive(Clone, Debug, Default)]
@@ -96,6 +97,32 @@ impl Client {
     /// See [`Error`].
     pub async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
         self.requester().get(key, consistency).await
+    }
+
+    /// Reads a key from the nearest replica whose state is at most this old. The time is at least 1 ms.
+    ///
+    /// # Errors
+    /// See [`Error`]. If no replica is that recent, the call is refused with [`Unavailable`](ringfort_types::Code::Unavailable).
+    pub async fn get_within(&self, key: &Key, max_staleness: Duration) -> Result<Got, Error> {
+        self.requester_within(Some(max_staleness)).get(key, Consistency::Stale).await
+    }
+
+    /// The same for one page of a listing, whatever the consistency of the query is.
+    ///
+    /// # Errors
+    /// As [`Client::get_within`].
+    pub async fn list_within(
+        &self,
+        query: &ListQuery,
+        max_staleness: Duration,
+    ) -> Result<ListPage, Error> {
+        let query = ListQuery { consistency: Consistency::Stale, ..query.clone() };
+        Ok(self.requester_within(Some(max_staleness)).list(&query).await?.0)
+    }
+
+    pub(crate) fn requester_within(&self, max_staleness: Option<Duration>) -> Requester<'_> {
+        let requester = self.requester();
+        Requester { envelope: requester.envelope.with_max_staleness(max_staleness), ..requester }
     }
 
     /// Sets a key.

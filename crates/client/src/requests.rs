@@ -106,7 +106,7 @@ impl Requester<'_> {
             return None;
         }
         let target = list_target("/v1/kv", query, self.wants_base64(), form);
-        let call = self.call_for_many(Method::GET, target, RetrySafety::Read);
+        let call = self.listing(self.call_for_many(Method::GET, target, RetrySafety::Read), query);
         Some(Call { is_slow: self.client.is_monitored(), ..call })
     }
 
@@ -123,6 +123,7 @@ impl Requester<'_> {
         }
         let call =
             self.call(Method::GET, list_target(route, query, false, form), RetrySafety::Read);
+        let call = self.listing(call, query);
         let call = Call { has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
         let answer = self.execute(None, &call, is_success).await;
         let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
@@ -223,11 +224,22 @@ impl Requester<'_> {
 
     /// The request for one key.
     fn call_for_one(&self, single: Single, safety: RetrySafety) -> Result<Call, Error> {
-        let call = self.call(Method::GET, String::new(), safety);
+        let call = self.reading(self.call(Method::GET, String::new(), safety), single.consistency);
         if self.client.shared.protocol == Protocol::Auto && single.suits_pipe(safety) {
             return Ok(Call { single: Some(single), ..call });
         }
         http_form(call, &single)
+    }
+
+    /// Marks a call that is a stale read.
+    fn reading(&self, call: Call, consistency: Consistency) -> Call {
+        let is_stale = consistency == Consistency::Stale;
+        Call { is_stale, max_staleness: self.envelope.max_staleness.filter(|_| is_stale), ..call }
+    }
+
+    /// The same for a call about a range, whose target has its other parameters.
+    fn listing(&self, call: Call, query: &ListQuery) -> Call {
+        with_limit(self.reading(call, query.consistency))
     }
 
     /// The request of a batch or a listing.
@@ -270,13 +282,22 @@ pub(crate) fn http_form(mut call: Call, single: &Single) -> Result<Call, Error> 
         if *consistency == Consistency::Stale {
             call.target.push_str("?consistency=stale");
         }
-        return Ok(call);
+        return Ok(with_limit(call));
     }
     (call.method, call.target) = write_wire::request_line(operation)?;
     call.body = operation.value().cloned().unwrap_or_default();
     write_wire::add_condition(&mut call, operation.condition())?;
     write_wire::add_identity(&mut call, identity)?;
     Ok(call)
+}
+
+/// Adds the limit of a stale read to its query.
+fn with_limit(mut call: Call) -> Call {
+    if let Some(limit) = call.max_staleness {
+        call.target =
+            format!("{}&max_staleness={}", call.target, ringfort_types::format_duration(limit));
+    }
+    call
 }
 
 /// Decodes a page, and the bound of its age if it is stale.

@@ -18,6 +18,6 @@ mod room;
 
 pub use conditions::Conditions;
 pub use contact::Contact;
-pub use gossip::{GOSSIP_ROUND, GossipStats, Gossiper, RoundTrips};
+pub use gossip::{Distances, GOSSIP_ROUND, GossipStats, Gossiper, RoundTrips};
 pub use health::{Health, Meter, Monitor, SlowNodes, Vitals};
 pub use room::{NodeRoom, Supply};

@@ -8,13 +8,12 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringfort_cluster::control::{
     CatalogFile, ClusterMap, CommandId, CommandRequest, CommandResult, GroupReport,
     MembershipChange, Record,
 };
-use ringfort_cluster::{Meter, SlowNodes, Vitals};
+use ringfort_cluster::{Distances, Meter, SlowNodes, Vitals};
 use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, Lane, OperationId};
 use ringfort_engine::{Job, JobDone};
 use ringfort_log::{Headroom, SourceId, Submission, SubmissionId};
@@ -33,11 +32,9 @@ use crate::member_input::MemberInput;
 use crate::outbox::Untaken;
 use crate::room::room_of;
 use crate::view::WorkerView;
-use crate::worker::{Worker, WorkerError};
+use crate::worker::{PeerAccess, Worker, WorkerError};
 
-/// How often the member checks the time and the reports of the workers.
-const MEMBER_TICK: Duration = Duration::from_millis(100);
-
+mod member_tick;
 mod watch;
 
 /// The inputs of a driver, besides the requests of clients: see [`Driver::request`].
@@ -137,6 +134,8 @@ pub enum WorkerMessage {
     Vitals(Vitals),
     /// The slow nodes have changed.
     SlowNodes(SlowNodes),
+    /// The distances to other zones have changed.
+    Distances(Distances),
     /// Another node routed a request by a shard map of this epoch.
     PeerEpoch(NodeNumber, Epoch),
     /// A message between coordinators.
@@ -223,6 +222,8 @@ pub struct Driver<W> {
     catalog_file: CatalogFile,
     meter: Meter,
     member_ticked: Monotonic,
+    /// What the workers were told last.
+    distances: Distances,
     now: Monotonic,
     outputs: VecDeque<Output<W>>,
 }
@@ -252,6 +253,7 @@ impl<W: Waiter> Driver<W> {
             catalog_file: CatalogFile::default(),
             meter: Meter::default(),
             member_ticked: Monotonic::default(),
+            distances: Distances::new(),
             now: started,
             outputs: VecDeque::new(),
         }
@@ -452,6 +454,9 @@ impl<W: Waiter> Driver<W> {
                 }
             }
             WorkerMessage::SlowNodes(nodes) => self.worker.handle_slow_nodes(nodes),
+            WorkerMessage::Distances(distances) => {
+                PeerAccess(&mut self.worker).set_distances(distances);
+            }
             WorkerMessage::Reports(reports) => {
                 if let Some(member) = &mut self.member {
                     member.handle_reports(now, reports);
@@ -467,21 +472,6 @@ impl<W: Waiter> Driver<W> {
                 self.coordinator.handle_message(now, worker, member, message);
             }
         }
-    }
-
-    fn tick_member(&mut self, now: Monotonic) {
-        let Some(member) = &mut self.member else { return };
-        if now.since(self.member_ticked) < MEMBER_TICK {
-            return;
-        }
-        self.member_ticked = now;
-        member.handle_reports(now, self.worker.take_reports());
-        member.handle_vitals(now, self.meter.take(self.worker.is_full()));
-        member.set_rooms(self.worker.rooms());
-        member.handle_tick(now);
-        let others = (1..self.layout.workers)
-            .map(|worker| Output::ToWorker(worker, WorkerMessage::ReportRequest));
-        self.outputs.extend(others);
     }
 
     /// Counters of the transactions that this worker has coordinated.

@@ -41,6 +41,7 @@ pub(crate) fn list_of_wire(wire: peer::List) -> Result<List, DecodeError> {
         reverse: wire.reverse,
         of_streams: wire.of_streams,
         consistency: consistency(wire.stale),
+        max_staleness: None,
     })
 }
 

@@ -105,6 +105,7 @@ impl TryFrom<What> for Request {
             What::Get(wire) => Self::Get(Get {
                 key: key("get.key", wire.key)?,
                 consistency: consistency(wire.stale),
+                max_staleness: None,
             }),
             What::Write(wire) => Self::Write(write(wire)?),
             What::Atomic(wire) => Self::Atomic(Batch {

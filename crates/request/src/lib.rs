@@ -47,7 +47,7 @@ pub use operation::{Condition, Done, Operation, OperationResult, Step};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};
-pub use response::{BatchResults, Page, RequestResult, Response, aged};
+pub use response::{BatchResults, Page, RequestResult, Response, aged, aged_within, too_stale};
 pub use restore::{
     FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RESTORING, RestoreClaim, RestoreState, RestoreStep,
 };

@@ -7,13 +7,14 @@ use ringfort_types::{Code as ReleasedCode, Refusal as ReleasedRefusal, request a
 
 use crate::{Code, Condition, Done, Get, List, Operation, OperationResult, Page, Refusal};
 
+/// The caller passes on `max_staleness` by itself.
 impl From<Get> for released::Get {
-    fn from(Get { key, consistency }: Get) -> Self {
+    fn from(Get { key, consistency, max_staleness: _ }: Get) -> Self {
         Self { key, consistency }
     }
 }
 
-/// The caller passes on `reverse` by itself.
+/// The caller passes on `reverse` and `max_staleness` by itself.
 impl From<List> for released::List {
     fn from(list: List) -> Self {
         let List {
@@ -26,6 +27,7 @@ impl From<List> for released::List {
             keys_only,
             reverse: _,
             of_streams: _,
+            max_staleness: _,
             consistency,
         } = list;
         Self { prefix, start, end, after, limit, bytes_max, keys_only, consistency }
@@ -46,6 +48,7 @@ impl From<released::List> for List {
             keys_only,
             reverse: false,
             of_streams: false,
+            max_staleness: None,
             consistency,
         }
     }

@@ -1,5 +1,7 @@
 //! Requests to a node, independent of any protocol.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ringfort_types::{Key, Monotonic, ShardId};
 
@@ -25,6 +27,9 @@ pub struct Get {
     pub key: Key,
     /// The consistency.
     pub consistency: Consistency,
+    /// For a stale read: the greatest age that its answer may have. The node that takes the request chooses a replica by it, and does
+    /// not pass it on to other nodes.
+    pub max_staleness: Option<Duration>,
 }
 
 /// A write of one key.
@@ -70,6 +75,8 @@ pub struct List {
     pub of_streams: bool,
     /// The consistency.
     pub consistency: Consistency,
+    /// As in [`Get`].
+    pub max_staleness: Option<Duration>,
 }
 
 /// A request to the replicas of one shard. A listing can concern several shards, which are served together.
@@ -102,6 +109,16 @@ pub enum Request {
 }
 
 impl Request {
+    /// The greatest age that the answer to a stale read may have.
+    #[must_use]
+    pub fn max_staleness(&self) -> Option<Duration> {
+        match self {
+            Self::Get(get) => get.max_staleness,
+            Self::List { list, .. } => list.max_staleness,
+            _ => None,
+        }
+    }
+
     /// Whether it only helps locks to end. Their number is bounded, and overload must not refuse them.
     #[must_use]
     pub fn is_release(&self) -> bool {

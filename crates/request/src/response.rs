@@ -43,6 +43,32 @@ pub fn aged(staleness_ms: Option<u64>, time: Duration) -> Option<u64> {
     staleness_ms.map(|staleness_ms| staleness_ms.saturating_add(time_ms))
 }
 
+/// The refusal of a stale read for which no replica is recent enough.
+#[must_use]
+pub fn too_stale(max_staleness: Duration) -> Refusal {
+    let limit = ringfort_types::format_duration(max_staleness);
+    let detail = format!(
+        "no replica that can be reached is known to be at most {limit} behind (max_staleness)"
+    );
+    Refusal::new(crate::Code::Unavailable, detail)
+}
+
+/// The same as [`aged`], if the result is within the limit of its read.
+///
+/// # Errors
+/// The answer may be older.
+pub fn aged_within(
+    staleness_ms: Option<u64>,
+    time: Duration,
+    max_staleness: Option<Duration>,
+) -> Result<Option<u64>, Refusal> {
+    let staleness_ms = aged(staleness_ms, time);
+    match staleness_ms.zip(max_staleness) {
+        Some((age_ms, limit)) if Duration::from_millis(age_ms) > limit => Err(too_stale(limit)),
+        _ => Ok(staleness_ms),
+    }
+}
+
 impl Response {
     /// The response to an operation that was executed for this request.
     #[must_use]

@@ -124,6 +124,7 @@ mod tests {
             consistency: Consistency::Linearizable,
             reverse: false,
             of_streams: false,
+            max_staleness: None,
         };
         let mut scan = Scan { list, keys_max: 3 };
         let (mut first, mut second) = (page(&["a", "b"]), page(&["c", "d"]));

@@ -99,6 +99,18 @@ impl Routes {
         self.leader(shard).filter(|leader| !self.breakers.is_open(leader.node()))
     }
 
+    /// The replicas of a shard that can be tried.
+    #[must_use]
+    pub fn replicas(&self, shard: ShardId) -> &[ReplicaId] {
+        self.shards.get(shard.0 as usize).map_or(&[], |shard| &shard.replicas)
+    }
+
+    /// Whether a node's circuit breaker is open.
+    #[must_use]
+    pub fn is_avoided(&self, node: NodeNumber) -> bool {
+        self.breakers.is_open(node)
+    }
+
     /// Whether another node has a replica of a shard.
     #[must_use]
     pub fn has_remote_replica(&self, shard: ShardId) -> bool {

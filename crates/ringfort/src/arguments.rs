@@ -377,6 +377,9 @@ pub(crate) struct GetArguments {
     /// Allow any replica to answer, with data that may be stale
     #[arg(long)]
     pub(crate) stale: bool,
+    /// The same for the nearest replica that is at most this far behind, such as 2s
+    #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+    pub(crate) max_staleness: Option<std::time::Duration>,
     #[command(flatten)]
     pub(crate) connection: Connection,
 }

@@ -117,7 +117,10 @@ impl RouterBackend {
 
 impl Keys for RouterBackend {
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.get(envelope, &get.into()).await).await
+        let call = async |nodes: &Gateway, envelope: Envelope<'_>| {
+            nodes.get(envelope.with_max_staleness(get.max_staleness), &get.into()).await
+        };
+        self.forward(context, call).await
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
-use ringfort_request::{Code, Context, Refusal, aged};
+use ringfort_request::{Code, Context, Refusal, aged_within};
 use ringfort_types::Monotonic;
 
 use super::fields::duration;
@@ -83,9 +83,14 @@ impl<B: Serving> Call<'_, B> {
         Ok(Context { arrived: self.timing.began, deadline, principal, trace })
     }
 
-    /// The staleness of what this step has read.
-    pub(super) fn staleness(&self, staleness_ms: Option<u64>) -> Option<prost_types::Duration> {
-        aged(staleness_ms, self.backend.now().since(self.timing.began)).map(duration)
+    /// The staleness of what this step has read. Fails beyond the limit.
+    pub(super) fn staleness(
+        &self,
+        staleness_ms: Option<u64>,
+        limit: Option<Duration>,
+    ) -> Result<Option<prost_types::Duration>, Refusal> {
+        let time = self.backend.now().since(self.timing.began);
+        Ok(aged_within(staleness_ms, time, limit)?.map(duration))
     }
 
     /// Sends the answer to a read. Fails if it is large and there is no memory for it.

@@ -12,6 +12,7 @@ use crate::rules::identity;
 use crate::rules::operation::{
     check_ttl, check_value, condition_of, refuse_key, step_of, stream_name,
 };
+use crate::rules::staleness;
 
 const NANOS_PER_MS: u32 = 1_000_000;
 
@@ -19,10 +20,16 @@ pub(super) fn key(bytes: Bytes) -> Result<Key, Refusal> {
     Key::new(bytes).map_err(|error| refuse_key(&error))
 }
 
-pub(super) fn consistency(number: i32) -> Result<Consistency, Refusal> {
+/// `consistency` and `max_staleness`.
+pub(super) fn consistency(
+    number: i32,
+    limit: Option<prost_types::Duration>,
+) -> Result<(Consistency, Option<Duration>), Refusal> {
+    let limit = limit.map(|given| time(given, "max_staleness")).transpose()?;
     match v1::Consistency::try_from(number) {
-        Ok(v1::Consistency::Linearizable) => Ok(Consistency::Linearizable),
-        Ok(v1::Consistency::Stale) => Ok(Consistency::Stale),
+        // It is the same as no value.
+        Ok(v1::Consistency::Linearizable) => staleness::check(None, limit),
+        Ok(v1::Consistency::Stale) => staleness::check(Some(Consistency::Stale), limit),
         Err(_) => {
             Err(invalid(format!("consistency is linearizable (0) or stale (1); got {number}")))
         }
@@ -92,12 +99,20 @@ pub(super) fn expire(expire: v1::operation::Expire) -> Result<Operation, Refusal
 
 /// Rounds up, because a key never expires early.
 fn ttl(given: prost_types::Duration) -> Result<Duration, Refusal> {
+    let ttl = time(given, "ttl")?;
+    check_ttl(
+        Duration::new(ttl.as_secs(), ttl.subsec_nanos().next_multiple_of(NANOS_PER_MS)),
+        "ttl",
+    )
+}
+
+fn time(given: prost_types::Duration, name: &str) -> Result<Duration, Refusal> {
     let (Ok(seconds), Ok(nanos @ ..1_000_000_000)) =
         (u64::try_from(given.seconds), u32::try_from(given.nanos))
     else {
-        return Err(invalid("ttl is negative, or has more than 999999999 nanos"));
+        return Err(invalid(format!("{name} is negative, or has more than 999999999 nanos")));
     };
-    check_ttl(Duration::new(seconds, nanos.next_multiple_of(NANOS_PER_MS)), "ttl")
+    Ok(Duration::new(seconds, nanos))
 }
 
 /// The identity of a write. `position` is its `session`, `sequence` and `lowest_open`.

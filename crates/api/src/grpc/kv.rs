@@ -9,11 +9,12 @@ use crate::Keys;
 use crate::rules::outcome::mixed_up;
 
 pub(super) async fn get<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
-    let v1::GetRequest { key, consistency } = call.request().await?;
-    let get = Get { key: fields::key(key)?, consistency: fields::consistency(consistency)? };
+    let v1::GetRequest { key, consistency, max_staleness } = call.request().await?;
+    let (consistency, max_staleness) = fields::consistency(consistency, max_staleness)?;
+    let get = Get { key: fields::key(key)?, consistency, max_staleness };
     let context = call.hand_over().await?;
     let got = call.access.get(call.backend, &context, get).await?;
-    let staleness = call.staleness(got.staleness_ms);
+    let staleness = call.staleness(got.staleness_ms, max_staleness)?;
     call.answer_read(&v1::GetResponse { staleness, ..fields::got(got.found) })
 }
 

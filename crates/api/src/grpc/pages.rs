@@ -24,8 +24,18 @@ pub(super) async fn list<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal>
         after,
         delimiter,
         reverse,
+        max_staleness,
     } = call.request().await?;
-    let range = v1::ScanRequest { prefix, start, end, limit: 0, keys_only, consistency, after };
+    let range = v1::ScanRequest {
+        prefix,
+        start,
+        end,
+        limit: 0,
+        keys_only,
+        consistency,
+        after,
+        max_staleness,
+    };
     let limit = match limit as usize {
         0 => LIST_LIMIT_DEFAULT,
         limit @ 1..=LIST_LIMIT_MAX => limit,
@@ -33,29 +43,42 @@ pub(super) async fn list<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal>
     };
     let delimiter = bound(delimiter, "delimiter")?;
     let list = List { limit, bytes_max: PAGE_BYTES_MAX, reverse, ..scan::parse(range)? };
+    let max_staleness = list.max_staleness;
     let context = call.hand_over().await?;
     let page = walks::folders(call.backend, call.access, &context, list, delimiter).await?;
     call.answer_read(&v1::ListResponse {
         items: page.items.into_iter().map(scan::item_of).collect(),
         prefixes: page.folders.iter().map(Key::to_bytes).collect(),
         next_after: page.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
-        staleness: call.staleness(page.staleness_ms),
+        staleness: call.staleness(page.staleness_ms, max_staleness)?,
     })
 }
 
 pub(super) async fn count<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal> {
-    let v1::CountRequest { prefix, start, end, consistency, after } = call.request().await?;
-    let range =
-        v1::ScanRequest { prefix, start, end, limit: 0, keys_only: true, consistency, after };
-    let List { prefix, start, end, after, consistency, .. } = scan::parse(range)?;
-    let list =
-        List { after, ..walks::counting(prefix, start, end.unwrap_or_default(), consistency) };
+    let v1::CountRequest { prefix, start, end, consistency, after, max_staleness } =
+        call.request().await?;
+    let range = v1::ScanRequest {
+        prefix,
+        start,
+        end,
+        limit: 0,
+        keys_only: true,
+        consistency,
+        after,
+        max_staleness,
+    };
+    let List { prefix, start, end, after, consistency, max_staleness, .. } = scan::parse(range)?;
+    let list = List {
+        after,
+        max_staleness,
+        ..walks::counting(prefix, start, end.unwrap_or_default(), consistency)
+    };
     let context = call.hand_over().await?;
     let count = walks::count(call.backend, call.access, &context, list).await?;
     call.answer_read(&v1::CountResponse {
         count: count.keys,
         next_after: count.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
-        staleness: call.staleness(count.staleness_ms),
+        staleness: call.staleness(count.staleness_ms, max_staleness)?,
     })
 }
 

@@ -13,10 +13,11 @@ pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal
     let request: v1::ScanRequest = call.request().await?;
     let keys_max = if request.limit == 0 { u64::MAX } else { request.limit };
     let scan = Scan { list: parse(request)?, keys_max };
+    let max_staleness = scan.list.max_staleness;
     let mut reader = Reader::new(call.backend, call.access, scan)?;
     loop {
         let page = reader.next(&call.hand_over().await?).await?;
-        let staleness = call.staleness(page.staleness_ms);
+        let staleness = call.staleness(page.staleness_ms, max_staleness)?;
         let items = page.items.into_iter().map(item_of).collect();
         let response = v1::ScanResponse { items, staleness };
         if !page.more {
@@ -32,6 +33,8 @@ pub(super) async fn serve<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal
 
 pub(super) fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
     let after = Some(bound(request.after, "after")?).filter(|after| !after.is_empty());
+    let (consistency, max_staleness) =
+        fields::consistency(request.consistency, request.max_staleness)?;
     Ok(List {
         prefix: bound(request.prefix, "prefix")?,
         start: bound(request.start, "start")?,
@@ -40,9 +43,10 @@ pub(super) fn parse(request: v1::ScanRequest) -> Result<List, Refusal> {
         limit: ITEM_KEYS_MAX,
         bytes_max: ITEM_BYTES_MAX,
         keys_only: request.keys_only,
-        consistency: fields::consistency(request.consistency)?,
+        consistency,
         reverse: false,
         of_streams: false,
+        max_staleness,
     })
 }
 

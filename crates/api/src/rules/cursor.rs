@@ -112,6 +112,7 @@ mod tests {
             consistency: Consistency::Linearizable,
             reverse: false,
             of_streams: false,
+            max_staleness: None,
         }
     }
 

@@ -65,7 +65,7 @@ impl Stub {
     }
 
     pub(super) async fn get(&self, key: &'static str) -> Result<v1::GetResponse, Status> {
-        self.call("KV/Get", v1::GetRequest { key: key.into(), consistency: 0 }).await
+        self.call("KV/Get", v1::GetRequest { key: key.into(), ..Default::default() }).await
     }
 
     pub(super) async fn put(&self, put: v1::PutRequest) -> Result<v1::PutResponse, Status> {

@@ -13,6 +13,33 @@ use crate::client::{House, run};
 use crate::fake::Mood;
 
 #[test]
+fn an_answer_beyond_max_staleness_is_unavailable() {
+    run(async {
+        let house = House::new();
+        let stub = Stub::connect(&house).await;
+        for (millis, code) in [
+            (8, None),
+            (6, Some(tonic::Code::Unavailable)),
+            (-1, Some(tonic::Code::InvalidArgument)),
+        ] {
+            let max_staleness =
+                Some(prost_types::Duration { seconds: 0, nanos: millis * 1_000_000 });
+            let get = v1::GetRequest { key: "a".into(), consistency: 0, max_staleness };
+            let scan = v1::ScanRequest { max_staleness, ..Default::default() };
+            let list = v1::ListRequest { max_staleness, ..Default::default() };
+            let count = v1::CountRequest { max_staleness, ..Default::default() };
+            let refusals = [
+                stub.call("KV/Get", get).await.map(|_: v1::GetResponse| ()),
+                stub.call("KV/Scan", scan).await.map(|_: v1::ScanResponse| ()),
+                stub.call("KV/List", list).await.map(|_: v1::ListResponse| ()),
+                stub.call("KV/Count", count).await.map(|_: v1::CountResponse| ()),
+            ];
+            assert_eq!(refusals.map(|of| of.err().map(|status| status.code())), [code; 4]);
+        }
+    });
+}
+
+#[test]
 fn keys_conditions_and_idempotency_keys_are_those_of_http() {
     run(async {
         let house = House::new();
@@ -22,7 +49,11 @@ fn keys_conditions_and_idempotency_keys_are_those_of_http() {
         let create = PutRequest { if_version: Some(0), ttl, ..put("a", "1") };
         assert_eq!(stub.put(create.clone()).await.unwrap().version, 17);
         assert_eq!(info(&stub.put(create).await.unwrap_err())["current_version"], "17");
-        let stale = v1::GetRequest { key: "a".into(), consistency: v1::Consistency::Stale.into() };
+        let stale = v1::GetRequest {
+            key: "a".into(),
+            consistency: v1::Consistency::Stale.into(),
+            max_staleness: None,
+        };
         let got: v1::GetResponse = stub.call("KV/Get", stale).await.unwrap();
         assert_eq!((&*got.value, got.version), (&b"1"[..], 17));
         assert_eq!(

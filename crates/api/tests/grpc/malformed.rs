@@ -47,7 +47,7 @@ fn fields_out_of_range_are_refused() {
         }
         let no_kind = v1::BatchRequest { ops: vec![Default::default()], ..Default::default() };
         let long = v1::ScanRequest { end: vec![0; 4097].into(), ..Default::default() };
-        let get = v1::GetRequest { key: "a".into(), consistency: 2 };
+        let get = v1::GetRequest { key: "a".into(), consistency: 2, max_staleness: None };
         for (status, part) in [
             (stub.batch([], false).await.unwrap_err(), "no operations"),
             (stub.batch(vec![get_op("a"); 1001], false).await.unwrap_err(), "more than 1000"),

@@ -197,6 +197,8 @@ pub struct PipeRequest {
     pub traceparent: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "11")]
     pub tracestate: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "12")]
+    pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PipeResponses {

@@ -89,6 +89,7 @@ impl Single {
         };
         if self.consistency == Consistency::Stale {
             request.set_consistency(v1::Consistency::Stale);
+            request.max_staleness = call.max_staleness.map(TryInto::try_into).transpose().ok()?;
         }
         match &self.identity {
             Identity::None => {}

@@ -73,7 +73,7 @@ impl Routing {
             if now >= bounds.deadline {
                 break;
             }
-            let Some(node) = self.choose(now, key, &execution.round) else {
+            let Some(node) = self.choose(now, key, call.is_stale, &execution.round) else {
                 match execution.end_round() {
                     Some(Duration::ZERO) => {}
                     Some(pause) if now + pause < bounds.deadline => tokio::time::sleep(pause).await,
@@ -102,7 +102,12 @@ impl Routing {
                 }
                 Err(failure) => failure,
             };
-            self.handle_failure(&node, key, &failure);
+            if call.max_staleness.is_some() && matches!(failure, Failure::Refused(_)) {
+                // A limit that cannot be kept says nothing about the node.
+                node.status().handle_answer(self.time(Instant::now()));
+            } else {
+                self.handle_failure(&node, key, &failure);
+            }
             if !execution.handle_failure(&node, &attempt, failure) {
                 break;
             }
@@ -182,7 +187,9 @@ impl<'a> Execution<'a> {
     fn end_round(&mut self) -> Option<Duration> {
         let round = std::mem::take(&mut self.round);
         let attempts = self.error.as_ref()?.attempts;
-        if round.mismatches == round.tried.len() {
+        // A caller with a limit for staleness wants to know soon that it cannot be kept.
+        let is_too_stale = self.call.max_staleness.is_some() && round.refusals > 0;
+        if round.mismatches == round.tried.len() || is_too_stale {
             return None;
         }
         if round.has_lost && round.refusals == 0 && attempts <= IMMEDIATE_ATTEMPTS_MAX {

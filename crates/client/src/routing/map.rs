@@ -14,6 +14,9 @@ use crate::cluster::{Cluster, ReplicaStatus, ShardStatus};
 use crate::endpoint::Endpoint;
 use crate::node_address::NodeAddress;
 
+/// A node is near if its round trip is at most twice that of the nearest one, and this.
+const NEAR_SLACK: Duration = Duration::from_millis(2);
+
 /// The nodes and leaders that a client knows.
 pub(super) struct Map {
     /// The id in the first map that had one. Earlier versions of the server send none.
@@ -27,6 +30,8 @@ pub(super) struct Map {
     /// The nodes of the cluster with their ids. Empty behind routers.
     pub(super) members: Vec<(String, Arc<Node>)>,
     by_number: BTreeMap<NodeNumber, Arc<Node>>,
+    /// The members are in several zones.
+    has_zones: bool,
     /// Spreads the calls that any node can serve.
     turn: usize,
 }
@@ -81,6 +86,7 @@ impl Map {
             node_address,
             members: Vec::new(),
             by_number: BTreeMap::new(),
+            has_zones: false,
             turn: 0,
         }
     }
@@ -115,6 +121,30 @@ impl Map {
         if let Some(leader) = self.routes.leader(shard) {
             self.routes.handle_not_leader(shard, leader, None);
         }
+    }
+
+    /// A near node for a stale read: the leader of its shard, or else a replica, or else any. `None` in a cluster of one zone, and without
+    /// health checks.
+    pub(super) fn near(
+        &mut self,
+        now: Monotonic,
+        shard: Option<ShardId>,
+        round: &Round,
+    ) -> Option<Arc<Node>> {
+        if !self.has_zones {
+            return None;
+        }
+        self.turn = self.turn.wrapping_add(1);
+        let members = || rotated(&self.members, self.turn).map(|(_, node)| node);
+        let time = |status: &Status| status.round_trip.filter(|_| status.is_up());
+        let least = members().filter_map(|node| time(&node.status())).min()?;
+        let is_near = |status: &mut Status| {
+            time(status).is_some_and(|time| time <= 2 * least + NEAR_SLACK) && status.admit(now)
+        };
+        let leader = shard.and_then(|shard| self.leader(shard));
+        let replicas = shard.into_iter().flat_map(|shard| self.routes.replicas(shard));
+        let replicas = replicas.filter_map(|replica| self.by_number.get(&replica.node()));
+        round.find(leader.into_iter().chain(replicas).chain(members()), is_near)
     }
 
     /// The healthiest node that the round has not tried. If all nodes are down, there is one only with `tries_down`.
@@ -200,6 +230,7 @@ impl Map {
             }
         }
         (self.members, self.by_number) = (members, by_number);
+        self.has_zones = cluster.nodes.windows(2).any(|pair| pair[0].zone != pair[1].zone);
     }
 
     /// The node at an address, with its connections and health if it is known. `None`: the address is malformed.

@@ -45,6 +45,8 @@ pub(super) struct Status {
     /// The time of its last response.
     pub(super) heard: Monotonic,
     suspect_until: Monotonic,
+    /// The least time of its recent health checks.
+    pub(super) round_trip: Option<Duration>,
     pub(super) requests: u64,
     pub(super) failures: u64,
 }
@@ -84,6 +86,11 @@ impl Status {
         if self.check == Check::Down {
             self.check = Check::Unknown;
         }
+    }
+
+    /// Handles the time of a health check that was answered. A node that is busy for a moment does not become distant.
+    pub(super) fn handle_round_trip(&mut self, time: Duration) {
+        self.round_trip = Some(self.round_trip.map_or(time, |known| time.min(known + known / 4)));
     }
 
     /// Counts an attempt that another node might have served.

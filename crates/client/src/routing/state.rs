@@ -81,18 +81,24 @@ impl Routing {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The node for the next attempt: the leader, or else any node, because nodes forward requests. `None`: the round is over.
+    /// The node for the next attempt: a near one for a stale read, the leader, or else any node, because nodes forward requests. `None`:
+    /// the round is over.
     pub(super) fn choose(
         &self,
         now: Instant,
         key: Option<&Key>,
+        is_stale: bool,
         round: &Round,
     ) -> Option<Arc<Node>> {
         if round.refusals >= REFUSALS_MAX {
             return None;
         }
         let (now, mut state) = (self.time(now), self.lock());
-        if let Some(shard) = key.and_then(|key| state.map.shard_of(key)) {
+        let shard = key.and_then(|key| state.map.shard_of(key));
+        if is_stale && let Some(near) = state.map.near(now, shard, round) {
+            return Some(near);
+        }
+        if let Some(shard) = shard {
             if let Some(leader) = state.map.leader(shard)
                 && !round.has_tried(leader)
                 && leader.status().admit(now)
@@ -180,7 +186,10 @@ impl Routing {
             // A node that answers calls is busy, not down.
             Check::Down if status.heard > self.time(begun) => return,
             Check::Down => status.breaker.handle_unreachable(now),
-            _ => status.heard = now,
+            _ => {
+                status.heard = now;
+                status.handle_round_trip(now.since(self.time(begun)));
+            }
         }
         let previous = std::mem::replace(&mut status.check, check);
         if previous != check && previous != Check::Unknown {

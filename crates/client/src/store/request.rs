@@ -44,6 +44,7 @@ pub struct Request<'a, K> {
     idempotency_key: Option<String>,
     is_atomic: bool,
     consistency: Consistency,
+    max_staleness: Option<Duration>,
     kind: PhantomData<fn() -> K>,
 }
 
@@ -166,6 +167,7 @@ impl<'a, K> Request<'a, K> {
             idempotency_key: None,
             is_atomic: false,
             consistency,
+            max_staleness: None,
             kind: PhantomData,
         }
     }
@@ -212,6 +214,11 @@ impl Request<'_, Get> {
     pub fn stale(self) -> Self {
         Self { consistency: Consistency::Stale, ..self }
     }
+
+    /// The same for the nearest replica that is at most this far behind. Without one, the get is refused as `unavailable`.
+    pub fn max_staleness(self, limit: Duration) -> Self {
+        Self { max_staleness: Some(limit), ..self.stale() }
+    }
 }
 
 impl Request<'_, Batch> {
@@ -242,7 +249,8 @@ impl<'a> IntoFuture for Request<'a, Get> {
         Box::pin(async move {
             let operations = self.operations.map_err(|error| Error { outcome: None, ..error })?;
             let key = operations[0].key();
-            Ok(self.client.get(key, self.consistency).await?.found.map(|found| Entry {
+            let requester = self.client.requester_within(self.max_staleness);
+            Ok(requester.get(key, self.consistency).await?.found.map(|found| Entry {
                 key: key.to_bytes(),
                 value: found.value,
                 version: found.version,

@@ -39,4 +39,4 @@ mod tests;
 
 pub use detector::GOSSIP_ROUND;
 pub use gossiper::{GossipStats, Gossiper};
-pub use round_trips::RoundTrips;
+pub use round_trips::{Distances, RoundTrips};

@@ -19,6 +19,9 @@ const PROBES_MIN: usize = 2;
 /// A status has the times to at most this many zones.
 const ZONES_MAX: usize = 16;
 
+/// For each node in another zone, the time to that zone and back, in whole milliseconds. [`Duration::MAX`]: it is not known.
+pub type Distances = BTreeMap<NodeNumber, Duration>;
+
 /// The latest direct probes of each node that were answered, and what other nodes have measured.
 #[derive(Debug, Default)]
 pub struct RoundTrips {
@@ -57,6 +60,20 @@ impl RoundTrips {
             }
         }
         times
+    }
+
+    /// How far the nodes of other zones are from this one.
+    #[must_use]
+    pub fn distances(&self, map: &ClusterMap, me: NodeNumber) -> Distances {
+        let (nearest, own) =
+            (self.nearest(map, me), map.member(me).map(|member| &member.info.zone));
+        let whole = |(_, time): &(_, Duration)| {
+            Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
+        };
+        let others = map.members().filter(|member| Some(&member.info.zone) != own);
+        others
+            .map(|node| (node.number, nearest.get(&node.info.zone).map_or(Duration::MAX, whole)))
+            .collect()
     }
 
     /// The nearest node of each other zone, and its time.

@@ -102,6 +102,7 @@ impl<W> RangeDeletes<W> {
             keys_only: true,
             reverse: false,
             of_streams: false,
+            max_staleness: None,
             consistency: Consistency::Linearizable,
         };
         let mut open = Open {

@@ -49,6 +49,10 @@ impl<W> Forwarder<W> {
             }
             ForwardResult::Served { response, .. } => {
                 let Some(request) = self.table.get(id) else { return };
+                if matches!(&response, Response::Read(got) if request.is_too_stale(now, got.staleness_ms))
+                {
+                    return self.fail(now, id, &Failure::Lost);
+                }
                 let (shard, eligible) =
                     (request.forwarded.shard, request.forwarded.request.eligible());
                 match answers(&request.forwarded.request, &response) {
@@ -91,11 +95,12 @@ impl<W> Forwarder<W> {
     }
 
     /// A refusal as `unavailable` may be temporary, so the request may be repeated. All other refusals are final. So are those of stale
-    /// reads, whose clients prefer a fast answer.
+    /// reads, whose clients prefer a fast answer, unless they go on to the next replica.
     fn handle_refused(&mut self, now: Monotonic, id: u64, refusal: Refusal) {
         let Some(request) = self.table.get(id) else { return };
+        let goes_on = request.walk.is_some() && refusal.detail != ringfort_request::RESTORING;
         if refusal.code == Code::Unavailable
-            && request.forwarded.request.eligible() == Eligible::Leader
+            && (goes_on || request.forwarded.request.eligible() == Eligible::Leader)
         {
             self.fail(now, id, &Failure::Refused(&refusal));
         } else {
@@ -105,6 +110,9 @@ impl<W> Forwarder<W> {
 
     fn handle_page(&mut self, now: Monotonic, id: u64, page: Page, shards: &[ShardId]) {
         let Some(request) = self.table.get_mut(id) else { return };
+        if request.is_too_stale(now, page.staleness_ms) {
+            return self.fail(now, id, &Failure::Lost);
+        }
         let (Request::List { list, .. }, Some((listed, missing))) =
             (&request.forwarded.request, &mut request.listed)
         else {

@@ -23,6 +23,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ringfort_cluster::Distances;
 use ringfort_request::{Code, Page, Refusal, RequestResult};
 use ringfort_retry::{BudgetConfig, Eligible, Failure, RetryPolicy, RetryState, Routes};
 use ringfort_types::{Epoch, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
@@ -31,6 +32,7 @@ use crate::outbox::Untaken;
 use table::{Table, Timers};
 
 mod answer;
+mod nearest;
 mod rules;
 mod steps;
 mod table;
@@ -118,6 +120,12 @@ enum State {
     Sent(ReplicaId),
 }
 
+/// How far a stale read is that goes to the [nearest] replica.
+struct Walk {
+    begun: Monotonic,
+    asked: Vec<NodeNumber>,
+}
+
 struct Entry<W> {
     forwarded: Forwarded,
     waiter: W,
@@ -132,6 +140,8 @@ struct Entry<W> {
     due: Monotonic,
     /// For a listing, the items received so far, and the shards that are missing.
     listed: Option<(Option<Page>, Vec<ShardId>)>,
+    /// For a stale read that goes to the nearest replica.
+    walk: Option<Walk>,
 }
 
 impl<W> Entry<W> {
@@ -147,6 +157,7 @@ impl<W> Entry<W> {
             routed_by: Epoch(0),
             by_stale_map: false,
             listed: None,
+            walk: None,
         }
     }
 }
@@ -167,6 +178,8 @@ pub struct Forwarder<W> {
     stats: ForwardStats,
     /// The next turn has to look at it.
     pub(crate) due: bool,
+    /// How far the nodes of other zones are.
+    pub distances: Distances,
 }
 
 impl<W> Forwarder<W> {
@@ -175,6 +188,7 @@ impl<W> Forwarder<W> {
     pub fn new(now: Monotonic, config: ForwardConfig) -> Self {
         Self {
             due: false,
+            distances: Distances::new(),
             config,
             routes: Routes::new(Some(config.node), config.seed),
             retrier: RetryPolicy::new(now, config.seed.rotate_left(32), config.budget),
@@ -238,7 +252,10 @@ impl<W> Forwarder<W> {
             self.stats.begun += 1;
             self.retrier.handle_request();
         }
-        let id = self.insert(Entry::new(forwarded, waiter(), attempts));
+        let walks = forwarded.request.eligible() == Eligible::AnyReplica
+            && self.goes_to_nearest(forwarded.request.max_staleness());
+        let walk = walks.then(|| Walk { begun: now, asked: Vec::new() });
+        let id = self.insert(Entry { walk, ..Entry::new(forwarded, waiter(), attempts) });
         self.queue(id);
         Ok(())
     }

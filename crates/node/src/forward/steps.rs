@@ -10,6 +10,8 @@ enum Step {
     Send(ReplicaId),
     Wait(Monotonic),
     Return,
+    /// No replica is left for a stale read.
+    Refuse,
 }
 
 impl<W> Forwarder<W> {
@@ -29,7 +31,15 @@ impl<W> Forwarder<W> {
                 if let Request::List { shards, .. } = &request.forwarded.request {
                     request.listed = Some((None, shards.clone()));
                 }
+                if let Some(until) = request.note_asked(now, replica.node()) {
+                    self.shorten_wait(id, until);
+                }
                 return Some(replica);
+            }
+            Step::Refuse => {
+                let request = self.remove(id)?;
+                let refusal = request.no_replica();
+                self.respond(request, Err(refusal));
             }
             Step::Return => {
                 let Entry { forwarded, waiter, attempts, .. } = self.remove(id)?;
@@ -54,7 +64,11 @@ impl<W> Forwarder<W> {
     }
 
     fn next_step(&mut self, now: Monotonic, id: u64) -> Option<Step> {
-        let forwarded = &self.table.get(id)?.forwarded;
+        let request = self.table.get(id)?;
+        if let Some(walk) = &request.walk {
+            return Some(self.nearest(now, request, walk).map_or(Step::Refuse, Step::Send));
+        }
+        let forwarded = &request.forwarded;
         let own = self.config.node;
         if let Request::List { shards, .. } = &forwarded.request
             && shards.len() > 1
@@ -85,6 +99,10 @@ impl<W> Forwarder<W> {
     }
 
     pub(super) fn decide(&mut self, now: Monotonic, mut request: Entry<W>, failure: &Failure<'_>) {
+        if request.walk.is_some() {
+            let id = self.insert(request);
+            return self.queue(id);
+        }
         let next = match request.forwarded.is_follow() {
             true => RetryDecision::GiveUp,
             false => self.retrier.handle_failure(now, &mut request.attempts, failure),

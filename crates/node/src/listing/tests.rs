@@ -30,6 +30,7 @@ fn list(limit: usize, bytes_max: usize, after: Option<Key>) -> List {
         consistency: Consistency::Linearizable,
         reverse: false,
         of_streams: false,
+        max_staleness: None,
     }
 }
 

@@ -21,7 +21,7 @@ use ringfort_types::{
 use super::answers::Gathered;
 use super::replicas::Replicas;
 use super::requests::Place;
-use super::stale::milliseconds;
+use super::stale::{is_recent, milliseconds, renew_bound};
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
 use crate::listing::{Ahead, Fetch, Listing};
@@ -74,16 +74,22 @@ impl<W> Worker<W> {
         shards: Vec<ShardId>,
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Option<RequestResult> {
+        let stale = list.consistency == Consistency::Stale;
         let is_here = |shard: &ShardId| {
-            let stale = list.consistency == Consistency::Stale;
+            let bound = |replica: &Replica| replica.staleness_of_range(now, &range_of(&list));
             self.place_of(*shard) == Place::Here
-                || (stale && self.replicas.of_shard(*shard).is_ok())
+                || (stale && is_recent(self, now, context, *shard, list.max_staleness, bound))
         };
         let (here, elsewhere): (Vec<_>, Vec<_>) = shards.into_iter().partition(is_here);
         if elsewhere.is_empty() {
             return self.list_here(now, context, list, here, waiter).err().map(Err);
         }
-        let parts = self.forwarder.divide(&elsewhere);
+        let parts = if stale && self.forwarder.goes_to_nearest(list.max_staleness) {
+            let parts = self.forwarder.divide_by_replicas(&elsewhere).into_iter();
+            parts.map(|shards| (None, shards)).collect()
+        } else {
+            self.forwarder.divide(&elsewhere)
+        };
         self.gather_pages(now, context, &list, here, parts, waiter());
         None
     }
@@ -150,6 +156,9 @@ impl<W> Worker<W> {
         if context.deadline <= now {
             let detail = "the request's time passed before it was begun";
             return Err(Refusal::new(Code::Timeout, detail));
+        }
+        if list.consistency == Consistency::Stale {
+            shards.iter().for_each(|shard| renew_bound(self, now, *shard));
         }
         let listing = Listing::new(list, shards, now);
         match self.ready(now, &listing) {
@@ -302,7 +311,7 @@ impl<W> Worker<W> {
             }
             let groups = listing.shards().map(GroupId::of_shard);
             if let Some(firsts) =
-                first_keys(self.replicas.engine.as_ref(), groups, &range_of(listing))
+                first_keys(self.replicas.engine.as_ref(), groups, &range_of(listing.list()))
             {
                 *units = units.saturating_sub(listing.shards().count() / FIRST_KEYS_PER_UNIT);
                 listing.narrow(firsts);
@@ -338,7 +347,7 @@ impl<W> Worker<W> {
         let mut ready = Ok(());
         let stale = listing.list().consistency == Consistency::Stale;
         let (range, waits) =
-            (range_of(listing), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
+            (range_of(listing.list()), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
         let is_locked =
             |replica: &Replica| waits && replica.is_range_locked(now, listing.asked(), &range);
         for shard in listing.shards() {
@@ -420,7 +429,7 @@ impl<W> Worker<W> {
 
     /// How old the applied state of a listing's shards may be; the largest of their bounds.
     fn bound_of(&self, now: Monotonic, listing: &Listing) -> Duration {
-        let range = range_of(listing);
+        let range = range_of(listing.list());
         let of =
             |shard| self.replicas.of_shard(shard).ok()?.replica.staleness_of_range(now, &range);
         listing.shards().filter_map(of).max().unwrap_or_default()
@@ -468,8 +477,7 @@ fn present_item(
 }
 
 /// A query for all keys that a page may have.
-fn range_of(listing: &Listing) -> ListQuery {
-    let list = listing.list();
+fn range_of(list: &List) -> ListQuery {
     query_of(list, Fetch { after: list.after.as_ref(), keys: 0, records: 0, key_bytes: 0 })
 }
 

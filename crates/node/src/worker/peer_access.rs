@@ -1,5 +1,6 @@
 //! What the coordinator needs of a worker to work with other nodes: their leaderships, and the frames to them.
 
+use ringfort_cluster::Distances;
 use ringfort_proto::{ProducerId, StreamMessage};
 use ringfort_request::Credit;
 use ringfort_types::{FeatureLevel, NodeNumber, ShardId};
@@ -18,6 +19,11 @@ impl<W> PeerAccess<'_, W> {
     /// Divides shards of the worker by their leaders. `None`: no leader is known and reachable.
     pub(crate) fn leaders(&self, shards: &[ShardId]) -> Vec<(Option<NodeNumber>, Vec<ShardId>)> {
         self.0.forwarder.divide(shards)
+    }
+
+    /// Sets how far the nodes of other zones are.
+    pub(crate) fn set_distances(&mut self, distances: Distances) {
+        self.0.forwarder.distances = distances;
     }
 
     /// Adds a message to the turn's frame for a node.

@@ -17,6 +17,7 @@ use super::admission::Full;
 use super::large::Command;
 use super::replicas::Replicas;
 use super::request_table::Wanted;
+use super::stale::is_recent;
 use super::{TxnAccess, Waiter, Worker, follows};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
@@ -90,7 +91,9 @@ impl<W> Worker<W> {
         match (request, shard) {
             (Request::Get(get), Some(shard))
                 if get.consistency == Consistency::Stale
-                    && self.replicas.of_shard(shard).is_ok() =>
+                    && is_recent(self, now, context, shard, get.max_staleness, |replica| {
+                        replica.staleness_of(now, &get.key)
+                    }) =>
             {
                 self.get_stale(now, context, shard, &get.key, waiter)
             }

@@ -2,11 +2,13 @@
 //!
 //! If a bound is known, the read is answered at once, and the leader is probed to keep the bound small. If none is known yet, the read
 //! waits for the leader's first answer, at most for [`BOUND_WAIT_MAX`].
+//!
+//! A read with a limit that this replica cannot keep is [forwarded](crate::forward) instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_replica::ProbeOutcome;
+use ringfort_replica::{ProbeOutcome, Replica};
 use ringfort_request::{Code, Context, Got, Refusal, RequestResult, Response};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
@@ -19,6 +21,9 @@ const BOUND_WAIT_MAX: Duration = Duration::from_secs(1);
 const BOUND_RENEW: Duration = Duration::from_millis(50);
 /// The same for a quiesced group: coalesced heartbeats renew it, and a probe would wake the group.
 const BOUND_RENEW_QUIESCED: Duration = Duration::from_secs(1);
+
+/// A tenth of a read's limit, and at most this, is left for the time until its answer is sent.
+const HEADROOM_MAX: Duration = Duration::from_millis(50);
 
 /// Reads that wait for a bound, by group. They are limited like all requests under way.
 #[derive(Debug, Default)]
@@ -129,4 +134,38 @@ pub(super) fn milliseconds(bound: Duration) -> u64 {
 
 fn no_bound() -> Refusal {
     Refusal::new(Code::Unavailable, "no bound can be given for how old an answer would be")
+}
+
+/// Whether this node has a replica of a shard that is recent enough for a stale read. If it is behind, it probes its leader, so that
+/// later reads can stay here.
+pub(super) fn is_recent<W>(
+    worker: &mut Worker<W>,
+    now: Monotonic,
+    context: &Context,
+    shard: ShardId,
+    max_staleness: Option<Duration>,
+    bound: impl FnOnce(&Replica) -> Option<Duration>,
+) -> bool {
+    let group = GroupId::of_shard(shard);
+    let Ok(open) = worker.replicas.get_mut(group) else { return false };
+    let Some(limit) = max_staleness else { return true };
+    let left = limit.saturating_sub(now.since(context.arrived) + HEADROOM_MAX.min(limit / 10));
+    let is_recent = bound(&open.replica).is_some_and(|bound| bound <= left);
+    if open.replica.staleness(now).is_none_or(|own| own > limit / 2)
+        && open.replica.probe(now) != ProbeOutcome::Waiting
+    {
+        worker.replicas.mark_dirty(group);
+    }
+    is_recent
+}
+
+/// Probes the leader if the bound is large. The node that has sent a listing may need a smaller one for its next page.
+pub(super) fn renew_bound<W>(worker: &mut Worker<W>, now: Monotonic, shard: ShardId) {
+    let group = GroupId::of_shard(shard);
+    if let Ok(open) = worker.replicas.get_mut(group)
+        && open.replica.staleness(now).is_some_and(|bound| bound > BOUND_RENEW_QUIESCED)
+        && open.replica.probe(now) != ProbeOutcome::Waiting
+    {
+        worker.replicas.mark_dirty(group);
+    }
 }

@@ -13,7 +13,10 @@ const TTL: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(20);
 
 fn is_there(node: &mut SimNode) -> bool {
-    let (now, get) = (node.now, Get { key: key(1), consistency: Consistency::Linearizable });
+    let (now, get) = (
+        node.now,
+        Get { key: key(1), consistency: Consistency::Linearizable, max_staleness: None },
+    );
     let got = node.worker().get(now, &context(now), &get, || 1).unwrap_or_else(|| {
         node.settle().unwrap();
         node.answers.pop().unwrap().1

@@ -126,7 +126,13 @@ fn responses_wait_for_a_full_connection() {
     let key = key(1);
     let shard = shard_of(&key);
     put(&mut node, key.clone(), Bytes::from(vec![1; VALUE_BYTES]), shard).unwrap();
-    let get = || Request::Get(Get { key: key.clone(), consistency: Consistency::Linearizable });
+    let get = || {
+        Request::Get(Get {
+            key: key.clone(),
+            consistency: Consistency::Linearizable,
+            max_staleness: None,
+        })
+    };
     let got =
         |result: &RequestResult| matches!(result, Ok(Response::Read(Got { found: Some(_), .. })));
     ask(&mut node, shard, std::iter::repeat_with(get).take(8));
@@ -165,7 +171,11 @@ fn responses_wait_for_a_missing_connection() {
     node.settle().unwrap();
     let key = key(1);
     let shard = shard_of(&key);
-    ask(&mut node, shard, [Request::Get(Get { key, consistency: Consistency::Linearizable })]);
+    ask(
+        &mut node,
+        shard,
+        [Request::Get(Get { key, consistency: Consistency::Linearizable, max_staleness: None })],
+    );
     for _ in 0..3 {
         let now = node.now;
         let (to, channel, frame) = node.poll_frame().unwrap();

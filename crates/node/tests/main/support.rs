@@ -267,7 +267,11 @@ impl Driver {
             if shard_of(&key) != shard {
                 continue;
             }
-            let get = Get { key: key.clone(), consistency: Consistency::Linearizable };
+            let get = Get {
+                key: key.clone(),
+                consistency: Consistency::Linearizable,
+                max_staleness: None,
+            };
             let got = self.node.worker().get(now, &context(now), &get, || 0);
             let got = got.ok_or("a read had to wait")?.and_then(Response::into_read);
             let found = got.map_err(|refusal| refusal.to_string())?.found;
@@ -408,6 +412,7 @@ pub(crate) fn list() -> List {
         consistency: Consistency::Linearizable,
         reverse: false,
         of_streams: false,
+        max_staleness: None,
     }
 }
 

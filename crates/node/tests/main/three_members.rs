@@ -172,7 +172,8 @@ impl Members {
 
     /// Reads a key of the shard through a node.
     fn read(&mut self, node: NodeNumber, shard: ShardId, id: u64) {
-        let get = Get { key: key_of(shard), consistency: Consistency::Linearizable };
+        let get =
+            Get { key: key_of(shard), consistency: Consistency::Linearizable, max_staleness: None };
         let now = self.now;
         let (node, _) = &mut self.nodes[usize::from(node.0)];
         let answer = node.worker().get(now, &context(now), &get, || id);

@@ -108,9 +108,10 @@ fn requests() -> Vec<Request> {
         consistency: Consistency::Stale,
         reverse: false,
         of_streams: false,
+        max_staleness: None,
     };
     vec![
-        Request::Get(Get { key: key("get"), consistency: Consistency::Stale }),
+        Request::Get(Get { key: key("get"), consistency: Consistency::Stale, max_staleness: None }),
         Request::Write(Write {
             operation: put(Condition::VersionIn(versions())),
             identity: Identity::IdempotencyKey(Bytes::from_static(b"idempotency")),
@@ -377,6 +378,7 @@ fn stream_messages() -> Vec<StreamMessage> {
         consistency: Consistency::Stale,
         reverse: false,
         of_streams: false,
+        max_staleness: None,
     };
     let open = OpenStream {
         principal: Principal(Some("ada".into())),

@@ -202,6 +202,7 @@ fn list() -> BoxedStrategy<List> {
                 reverse,
                 of_streams,
                 consistency,
+                max_staleness: None,
             }
         })
         .boxed()
@@ -220,8 +221,11 @@ fn ask() -> BoxedStrategy<Request> {
         },
     );
     prop_oneof![
-        (key(), consistency())
-            .prop_map(|(key, consistency)| Request::Get(Get { key, consistency })),
+        (key(), consistency()).prop_map(|(key, consistency)| Request::Get(Get {
+            key,
+            consistency,
+            max_staleness: None
+        })),
         (prop_oneof![write_operation(), listed], identity())
             .prop_map(|(operation, identity)| Request::Write(Write { operation, identity })),
         atomic,

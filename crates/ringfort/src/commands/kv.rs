@@ -152,7 +152,10 @@ async fn get(arguments: GetArguments) -> Result<Exit, Failure> {
     let key = key(arguments.key)?;
     let format = arguments.connection.output;
     let client = arguments.connection.client()?;
-    let get = async || client.get(&key, consistency(arguments.stale)).await;
+    let get = async || match arguments.max_staleness {
+        Some(limit) => client.get_within(&key, limit).await,
+        None => client.get(&key, consistency(arguments.stale)).await,
+    };
     let got = arguments.connection.call(&client, get).await?;
     let Some(found) = got.found else {
         return absent(&key, format);

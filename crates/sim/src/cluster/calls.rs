@@ -241,7 +241,7 @@ pub(super) fn request_body(call: &Call, identity: Identity) -> KeyRequest {
                     true => Consistency::Stale,
                     false => Consistency::Linearizable,
                 };
-                KeyRequest::Get(Get { key, consistency })
+                KeyRequest::Get(Get { key, consistency, max_staleness: None })
             }
             Some(operation) => KeyRequest::Write(Write { operation, identity }),
             None => unreachable!("a call has an operation"),
@@ -261,6 +261,7 @@ fn list_of(listing: &Listing) -> List {
         keys_only: false,
         reverse: listing.reverse,
         of_streams: false,
+        max_staleness: None,
         consistency: Consistency::Linearizable,
     }
 }

@@ -92,6 +92,7 @@ impl Sweeper {
                 keys_only: true,
                 reverse: true,
                 of_streams: false,
+                max_staleness: None,
                 consistency: Consistency::Linearizable,
             }),
         }

@@ -7,6 +7,10 @@ pub struct GetRequest {
     pub key: ::prost::bytes::Bytes,
     #[prost(enumeration = "Consistency", tag = "2")]
     pub consistency: i32,
+    /// Makes the read stale, and limits the `staleness` of its answer; at least 1 ms. The nearest replica within it answers, or the call is
+    /// UNAVAILABLE. Version 0.1.0 ignores it.
+    #[prost(message, optional, tag = "3")]
+    pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResponse {
@@ -348,6 +352,9 @@ pub struct PipeRequest {
     pub traceparent: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "11")]
     pub tracestate: ::prost::bytes::Bytes,
+    /// As in GetRequest, and only for a get.
+    #[prost(message, optional, tag = "12")]
+    pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PipeResponses {
@@ -430,6 +437,9 @@ pub struct ScanRequest {
     /// Lists only keys after this one. To continue a scan, set it to the last key that was received.
     #[prost(bytes = "bytes", tag = "7")]
     pub after: ::prost::bytes::Bytes,
+    /// As in GetRequest, for each message.
+    #[prost(message, optional, tag = "8")]
+    pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanResponse {
@@ -465,6 +475,8 @@ pub struct ListRequest {
     /// Descending order. The bounds keep their meaning.
     #[prost(bool, tag = "9")]
     pub reverse: bool,
+    #[prost(message, optional, tag = "10")]
+    pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
@@ -492,6 +504,8 @@ pub struct CountRequest {
     pub consistency: i32,
     #[prost(bytes = "bytes", tag = "5")]
     pub after: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "6")]
+    pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountResponse {

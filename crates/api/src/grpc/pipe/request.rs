@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
 use ringfort_request::pipe::{PATH, VALUE_BYTES_MAX};
 use ringfort_request::{
-    Code, Consistency, Context, Get, Got, Identity, Limits, Operation, Refusal, Write, aged,
+    Code, Consistency, Context, Get, Got, Identity, Limits, Operation, Refusal, Write, aged_within,
 };
 use ringfort_types::Monotonic;
 
@@ -140,8 +140,8 @@ async fn read<B: Backend>(
         let Got { found, staleness_ms } = access.get(backend, &context, get.clone()).await?;
         let bytes = check_size(found.as_ref().map_or(0, |found| found.value.len()))?;
         if let Some(hold) = pipe.answers.hold(backend, bytes, share.take())? {
-            let staleness =
-                staleness_ms.and_then(|_| aged(staleness_ms, backend.now().since(context.arrived)));
+            let time = staleness_ms.map(|_| backend.now().since(context.arrived));
+            let staleness = aged_within(staleness_ms, time.unwrap_or_default(), get.max_staleness)?;
             let response = v1::GetResponse {
                 staleness: staleness.map(fields::duration),
                 ..fields::got(found)
@@ -183,14 +183,16 @@ fn parse(request: &mut v1::PipeRequest, limits: Limits) -> Result<Asked, Refusal
     let operation = operation_of(request.op.take().unwrap_or_default(), limits)?;
     let position = [request.session, request.sequence, request.lowest_open];
     let identity = fields::identity(&request.idempotency_key, position)?;
-    match (operation, identity, fields::consistency(request.consistency)?) {
-        (Operation::Get { key }, Identity::None, consistency) => {
-            Ok(Asked::Get(Get { key, consistency }))
+    match (operation, identity, fields::consistency(request.consistency, request.max_staleness)?) {
+        (Operation::Get { key }, Identity::None, (consistency, max_staleness)) => {
+            Ok(Asked::Get(Get { key, consistency, max_staleness }))
         }
         (Operation::Get { .. }, ..) => {
             Err(invalid("idempotency_key and session belong to a write"))
         }
-        (_, _, Consistency::Stale) => Err(invalid("consistency belongs to a get")),
+        (_, _, (Consistency::Stale, _)) => {
+            Err(invalid("consistency and max_staleness belong to a get"))
+        }
         (operation, identity, _) => {
             check_size(operation.value().map_or(0, Bytes::len))?;
             Ok(Asked::Write(Write { operation, identity }))

@@ -1,10 +1,11 @@
 //! One request under way.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use http::HeaderValue;
 use http::request::Parts;
-use ringfort_request::{Code, Context, Refusal, aged};
+use ringfort_request::{Code, Context, Refusal, aged_within};
 use ringfort_types::Monotonic;
 
 use super::head::Head;
@@ -47,9 +48,14 @@ impl Call<'_> {
         self.arrived + head.timeout
     }
 
-    /// The staleness of the answer. It has come from other threads and nodes, or has waited for them.
-    pub(crate) fn aged(&self, now: Monotonic, staleness_ms: Option<u64>) -> Option<u64> {
-        aged(staleness_ms, now.since(self.arrived))
+    /// The staleness of the answer. It has come from other threads and nodes, or has waited for them. Fails beyond the limit.
+    pub(crate) fn aged(
+        &self,
+        now: Monotonic,
+        staleness_ms: Option<u64>,
+        limit: Option<Duration>,
+    ) -> Result<Option<u64>, Refusal> {
+        aged_within(staleness_ms, now.since(self.arrived), limit)
     }
 
     /// Confirms the caller. Returns the request's context for the backend, which has it from here on.

@@ -3,11 +3,13 @@
 //! In a value `+` is a space and `%2B` a plus, as in forms and in the encoders of standard libraries.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::{Code, Consistency, Refusal};
 
 use super::percent;
+use crate::rules::staleness;
 
 /// The parameters of a request, all of them among those that its route and method take.
 #[derive(Debug, Default)]
@@ -92,10 +94,13 @@ impl Query {
         }
     }
 
-    /// `consistency`.
-    pub(crate) fn consistency(&self) -> Result<Consistency, Refusal> {
+    /// `consistency` and `max_staleness`.
+    pub(crate) fn consistency(&self) -> Result<(Consistency, Option<Duration>), Refusal> {
         let choices = [("linearizable", Consistency::Linearizable), ("stale", Consistency::Stale)];
-        Ok(self.choice("consistency", &choices)?.unwrap_or_default())
+        let limit = self.text("max_staleness")?.map(ringfort_types::parse_duration).transpose();
+        let limit = limit
+            .map_err(|error| invalid(format!("the query parameter max_staleness: {error}")))?;
+        staleness::check(self.choice("consistency", &choices)?, limit)
     }
 
     /// Whether `encoding` forces Base64.

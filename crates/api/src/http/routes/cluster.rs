@@ -107,6 +107,9 @@ struct MapDocument<'a> {
 struct MapNode<'a> {
     id: &'a str,
     client: &'a str,
+    /// Only in a cluster of several zones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -126,7 +129,12 @@ struct MapReplica<'a> {
 }
 
 fn map_document(view: &ClusterReport) -> MapDocument<'_> {
-    let nodes = view.nodes.iter().map(|node| MapNode { id: &node.id, client: &node.client });
+    let has_zones = view.nodes.windows(2).any(|pair| pair[0].zone != pair[1].zone);
+    let nodes = view.nodes.iter().map(|node| MapNode {
+        id: &node.id,
+        client: &node.client,
+        zone: has_zones.then_some(&node.zone),
+    });
     MapDocument {
         cluster_id: &view.cluster_id,
         epoch: view.epoch,

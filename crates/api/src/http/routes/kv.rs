@@ -51,12 +51,12 @@ async fn get<B: Keys>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     head.refuse_identity()?;
-    let consistency = query.consistency()?;
+    let (consistency, max_staleness) = query.consistency()?;
     body.expect_none(backend, call.deadline(head)).await?;
     let context = call.hand_over(backend, head).await?;
     let Got { found, staleness_ms } =
-        call.access.get(backend, &context, Get { key, consistency }).await?;
-    let staleness_ms = call.aged(backend.now(), staleness_ms);
+        call.access.get(backend, &context, Get { key, consistency, max_staleness }).await?;
+    let staleness_ms = call.aged(backend.now(), staleness_ms, max_staleness)?;
     Ok(Reply { staleness_ms, ..reading(backend, found, head)? })
 }
 

@@ -47,7 +47,8 @@ pub(crate) async fn serve<B: Keys>(
             ..PageDocument::new(page.items, next_cursor, &list, &form)
         };
         let reply = Reply::new(Content::Json, pieces::body(document, reservation));
-        return Ok(Reply { staleness_ms: call.aged(backend.now(), page.staleness_ms), ..reply });
+        let staleness_ms = call.aged(backend.now(), page.staleness_ms, list.max_staleness)?;
+        return Ok(Reply { staleness_ms, ..reply });
     }
     if let Some(scan) = stream::asked_for(call.parts, &list) {
         return stream::serve(shared, call, &context, scan).await;
@@ -57,7 +58,7 @@ pub(crate) async fn serve<B: Keys>(
         listing::continues_after(&page)?.map(|last| cursor::write(&list, &form, last));
     let bytes = page.items.iter().map(|item| item.key.as_bytes().len() + item.value.len()).sum();
     let reservation = held::admit(backend, bytes)?;
-    let staleness_ms = call.aged(backend.now(), page.staleness_ms);
+    let staleness_ms = call.aged(backend.now(), page.staleness_ms, list.max_staleness)?;
     if protobuf::is_named(&call.parts.headers, ACCEPT) {
         let body = protobuf::page(page.items, next_cursor, reservation);
         return Ok(Reply { staleness_ms, ..Reply::new(Content::Protobuf, body) });
@@ -78,7 +79,8 @@ pub(crate) async fn count<B: Keys>(
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let (prefix, start, end) =
         (bound(&query, "prefix")?, bound(&query, "start")?, bound(&query, "end")?);
-    let mut list = walks::counting(prefix, start, end, query.consistency()?);
+    let (consistency, max_staleness) = query.consistency()?;
+    let mut list = List { max_staleness, ..walks::counting(prefix, start, end, consistency) };
     let form = Form { is_count: true, ..Form::default() };
     list.after = after(&query, &list, &form)?;
     body.expect_none(backend, call.deadline(&head)).await?;
@@ -88,7 +90,7 @@ pub(crate) async fn count<B: Keys>(
     let next_cursor = count.next_after.map(|last| cursor::write(&list, &form, &last));
     write_end(&mut document, next_cursor.as_deref());
     Ok(Reply {
-        staleness_ms: call.aged(backend.now(), count.staleness_ms),
+        staleness_ms: call.aged(backend.now(), count.staleness_ms, list.max_staleness)?,
         ..Reply::json(document)
     })
 }
@@ -104,6 +106,7 @@ fn parse(query: &Query) -> Result<(List, Form), Refusal> {
         None => LIST_LIMIT_DEFAULT,
         Some(text) => parse_limit(text)?,
     };
+    let (consistency, max_staleness) = query.consistency()?;
     let mut list = List {
         prefix: bound(query, "prefix")?,
         start: bound(query, "start")?,
@@ -114,7 +117,8 @@ fn parse(query: &Query) -> Result<(List, Form), Refusal> {
         keys_only: query.flag("keys_only")?,
         reverse: query.flag("reverse")?,
         of_streams: false,
-        consistency: query.consistency()?,
+        consistency,
+        max_staleness,
     };
     let form =
         Form { base64: query.base64()?, delimiter: bound(query, "delimiter")?, ..Form::default() };

@@ -89,6 +89,7 @@ impl Pair {
             consistency,
             reverse: false,
             of_streams: false,
+            max_staleness: None,
         };
         let (arrived, principal, trace) = (self.now, Principal::default(), Trace::default());
         let context = Context { arrived, deadline: arrived + TIMEOUT, principal, trace };

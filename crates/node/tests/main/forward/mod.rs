@@ -1,5 +1,6 @@
 //! Tests of forwarding.
 
 mod model;
+mod nearest;
 mod rules;
 mod support;

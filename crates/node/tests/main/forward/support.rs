@@ -74,7 +74,7 @@ pub(super) fn write(identity: Identity) -> Request {
 }
 
 pub(super) fn get(consistency: Consistency) -> Request {
-    Request::Get(Get { key: key(), consistency })
+    Request::Get(Get { key: key(), consistency, max_staleness: None })
 }
 
 pub(super) fn part(identity: Identity) -> Request {
@@ -105,6 +105,7 @@ pub(super) fn list(shards: &[u32]) -> Request {
         consistency: Consistency::Linearizable,
         reverse: false,
         of_streams: false,
+        max_staleness: None,
     };
     Request::List { list, shards: shards.iter().copied().map(ShardId).collect() }
 }

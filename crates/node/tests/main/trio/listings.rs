@@ -91,7 +91,7 @@ fn a_page_that_omits_an_expired_key_waits_for_a_quorum() {
     trio.run(Duration::from_millis(100));
     let other =
         (0..).map(name).find(|other| *other != key && shard_of(other) == SHARDS[0]).unwrap();
-    let get = Get { key: other, consistency: Consistency::Linearizable };
+    let get = Get { key: other, consistency: Consistency::Linearizable, max_staleness: None };
     let now = trio.now;
     let got = trio.node(leader).worker().get(now, &context(now), &get, || 8);
     assert!(matches!(got, Some(Ok(_))), "its lease has not run out: {got:?}");

@@ -142,7 +142,7 @@ fn step(trio: &mut Trio, random: &mut Random, counts: &mut Counts) {
 }
 
 fn holds(trio: &mut Trio, node: u16, key: &Key) -> bool {
-    let get = Get { key: key.clone(), consistency: Consistency::Linearizable };
+    let get = Get { key: key.clone(), consistency: Consistency::Linearizable, max_staleness: None };
     let now = trio.now;
     let id = u64::MAX;
     let answer = trio.node(node).worker().get(now, &context(now), &get, || id);

@@ -92,7 +92,7 @@ fn the_values_of_reads_that_complete_in_one_turn_are_limited() {
     let (mut trio, leader) = trio_with(26, Bytes::from(vec![1; 64 << 10]));
     let (now, ids) = (trio.now, ID..ID + 300);
     for id in ids.clone() {
-        let get = Get { key: key(), consistency: Consistency::Linearizable };
+        let get = Get { key: key(), consistency: Consistency::Linearizable, max_staleness: None };
         let answer = trio.node(leader).worker().get(now, &context(now), &get, || id);
         assert_eq!(answer, None);
     }

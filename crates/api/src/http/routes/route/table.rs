@@ -27,8 +27,8 @@ pub(super) const KEY: RouteInfo = RouteInfo {
     permission: Permission::Keys,
     allow: "GET, HEAD, PUT, DELETE",
     methods: &[
-        ("GET", &["consistency"]),
-        ("HEAD", &["consistency"]),
+        ("GET", &["consistency", "max_staleness"]),
+        ("HEAD", &["consistency", "max_staleness"]),
         ("PUT", &["ttl"]),
         ("DELETE", &[]),
     ],
@@ -50,6 +50,7 @@ const LIST_PARAMETERS: &[&str] = &[
     "cursor",
     "keys_only",
     "consistency",
+    "max_staleness",
     "encoding",
     "delimiter",
     "reverse",
@@ -58,7 +59,8 @@ const LIST_PARAMETERS: &[&str] = &[
 pub(super) const LIST: RouteInfo =
     get("/v1/kv", Permission::Keys, &[("GET", LIST_PARAMETERS), ("HEAD", LIST_PARAMETERS)]);
 
-const COUNT_PARAMETERS: &[&str] = &["prefix", "start", "end", "cursor", "consistency"];
+const COUNT_PARAMETERS: &[&str] =
+    &["prefix", "start", "end", "cursor", "consistency", "max_staleness"];
 
 pub(super) const COUNT: RouteInfo =
     get("/v1/count", Permission::Keys, &[("GET", COUNT_PARAMETERS), ("HEAD", COUNT_PARAMETERS)]);

@@ -140,6 +140,7 @@ mod fullness;
 mod guard;
 mod heartbeats;
 mod laggards;
+mod large_window;
 mod limits;
 pub mod lineage;
 mod listing;

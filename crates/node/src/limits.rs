@@ -28,6 +28,7 @@ pub struct WorkerLimits {
     pub bulk_write_bytes: usize,
     /// A further large write may enter a log while those of this worker under way have fewer bytes than this. Default 1 MiB; at least 1.
     /// With the largest values, this means one write under way per leader, which three nodes on two cores write as fast as two.
+    /// Between zones, what ends in one round trip is added.
     pub large_under_way_bytes: usize,
     /// Most quiesced groups that one tick wakes, which may cause as many elections. Default 64; at least 1.
     pub wakes_per_tick: usize,

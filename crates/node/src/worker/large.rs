@@ -32,6 +32,7 @@ use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::requests::{Place, growth_of, refused};
 use super::{Waiter, Worker};
+use crate::large_window::LargeWindow;
 use crate::pending::Kind;
 
 /// A write that still waits this long before its deadline is refused. The node that forwarded it then has time to report that it was not
@@ -94,11 +95,18 @@ pub(super) struct LargeWrites<W> {
     bytes: usize,
     /// Groups that may still have a large write under way.
     groups: BTreeSet<GroupId>,
+    window: LargeWindow,
 }
 
 impl<W> Default for LargeWrites<W> {
     fn default() -> Self {
-        Self { queue: VecDeque::new(), keys: BTreeMap::new(), bytes: 0, groups: BTreeSet::new() }
+        Self {
+            queue: VecDeque::new(),
+            keys: BTreeMap::new(),
+            bytes: 0,
+            groups: BTreeSet::new(),
+            window: LargeWindow::default(),
+        }
     }
 }
 
@@ -163,7 +171,7 @@ impl<W> Worker<W> {
         if !is_large || command.kind == Kind::Read {
             return false;
         }
-        let waits = !self.large.queue.is_empty() || !self.has_capacity();
+        let waits = !self.large.queue.is_empty() || !self.has_capacity(now);
         if !waits {
             self.large.groups.insert(command.group);
         }
@@ -176,14 +184,17 @@ impl<W> Worker<W> {
     }
 
     /// Whether another large write may enter the log.
-    fn has_capacity(&mut self) -> bool {
+    fn has_capacity(&mut self, now: Monotonic) -> bool {
         let (replicas, bytes_min) = (&self.replicas, self.config.limits.bulk_write_bytes);
         // A write that waits for a lock may wait for a large decision.
         let moving = |replica: &Replica| replica.load().bytes - replica.blocked_bytes();
         let load = |group: &GroupId| replicas.get(*group).map_or(0, |open| moving(&open.replica));
         self.large.groups.retain(|group| load(group) > bytes_min);
         let under_way: usize = self.large.groups.iter().map(load).sum();
-        under_way < self.config.limits.large_under_way_bytes
+        // A quorum needs the nearest other zone.
+        let nearest = self.forwarder.distances.values().min().filter(|time| **time < Duration::MAX);
+        let extra = self.large.window.extra(now, under_way, nearest.copied().unwrap_or_default());
+        under_way < self.config.limits.large_under_way_bytes.saturating_add(extra)
     }
 
     /// Makes a command wait.
@@ -230,7 +241,7 @@ impl<W> Worker<W> {
                 let operations = self.large.queue[position].operations.iter();
                 held.entry(group).or_default().extend(operations.map(|each| each.key().clone()));
                 position += 1;
-            } else if !self.has_capacity() {
+            } else if !self.has_capacity(now) {
                 break;
             } else if let Some(next) = self.large.remove(position) {
                 // Its refusal removes only commands that share a key with it, and none of those is before `position`.

@@ -271,7 +271,10 @@ impl<W> Worker<W> {
             let Some(ChunkRequest { group, to, .. }) = next else { break };
             self.stats.chunks_urgent += u64::from(waits && group != GroupId::CATALOG);
             let Ok((open, engine)) = self.replicas.with_engine(group) else { continue };
-            let bytes = open.replica.send_chunk(engine, self.now, to);
+            let distance = self.forwarder.distances.get(&to.node());
+            let round_trip = distance.copied().filter(|time| *time < std::time::Duration::MAX);
+            let bytes =
+                open.replica.send_chunk(engine, self.now, to, round_trip.unwrap_or_default());
             self.snapshot_rate.sent(self.now, bytes);
             self.replicas.mark_dirty(group);
             sent = true;

@@ -5,10 +5,15 @@
 //! until it is acknowledged, so that it can be sent again. If a peer requests any other part, it
 //! gets a new snapshot.
 //!
+//! One chunk is in flight at a time, so a long link is idle for a round trip after each. Chunks
+//! therefore grow while that is most of their time, and shrink when the link, a disk or the rate
+//! limit is slow: other messages wait behind them.
+//!
 //! If the engine has to read a chunk from the disk, the chunk waits for it: the replica requests it
 //! again when something was fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::{EngineError, SnapshotId as EngineSnapshot, Staging, StorageEngine};
@@ -21,6 +26,11 @@ use super::clock::ShardClock;
 use super::log_size::LogSize;
 use crate::interface::{ChunkRequest, Install, Output};
 use crate::machine::{Machine, MachineError};
+
+/// A chunk is doubled at most so often: from 256 KiB to 4 MiB.
+const DOUBLINGS_MAX: u32 = 4;
+/// Chunks grow if one takes fewer round trips than this, and shrink if it takes twice as many.
+const ROUND_TRIPS_PER_CHUNK: u32 = 3;
 
 /// Outgoing and incoming snapshots of a replica.
 #[derive(Debug)]
@@ -46,6 +56,10 @@ struct OutgoingSnapshot {
     sent: (u64, Bytes),
     /// The chunk after it.
     next: Next,
+    /// When the last chunk was first sent, until it is acknowledged.
+    sent_at: Option<Monotonic>,
+    /// How often the size of chunks is doubled.
+    doublings: u32,
 }
 
 /// What follows the last chunk sent.
@@ -100,6 +114,17 @@ impl Snapshots {
 }
 
 impl OutgoingSnapshot {
+    /// Adapts the size of chunks if `offset` acknowledges the last one.
+    fn adapt(&mut self, now: Monotonic, offset: u64, round_trip: Duration) {
+        let Some(sent_at) = self.sent_at.take_if(|_| offset > self.sent.0) else { return };
+        let target = round_trip.saturating_mul(ROUND_TRIPS_PER_CHUNK);
+        if now.since(sent_at) < target {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+        } else if now.since(sent_at) / 2 >= target {
+            self.doublings = self.doublings.saturating_sub(1);
+        }
+    }
+
     /// The chunk at `offset`.
     fn chunk(
         &mut self,
@@ -184,15 +209,20 @@ impl Replica {
     }
 
     /// Reads a chunk that [`Output::chunks`] requested; the next poll sends it. Returns its length,
-    /// or 0 if it is no longer needed, waits for the disk, or cannot be read.
+    /// or 0 if it is no longer needed, waits for the disk, or cannot be read. `round_trip` is the
+    /// time to the peer and back; zero if it is near or not known.
     pub fn send_chunk(
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
         to: ReplicaId,
+        round_trip: Duration,
     ) -> usize {
         let now = self.advance(now);
         let Some(wanted) = self.snapshots.wanted.remove(&to) else { return 0 };
+        if let Some(outgoing) = self.snapshots.outgoing.get_mut(&to) {
+            outgoing.adapt(now, wanted.offset, round_trip);
+        }
         match self.read_chunk(engine, to, wanted) {
             Ok(ChunkResult::Waits) => {
                 self.snapshots.wanted.insert(to, wanted);
@@ -201,6 +231,9 @@ impl Replica {
             }
             Ok(ChunkResult::Read(meta, chunk, last)) => {
                 let bytes = chunk.len();
+                if let Some(outgoing) = self.snapshots.outgoing.get_mut(&to) {
+                    outgoing.sent_at.get_or_insert(now);
+                }
                 self.raft.handle_snapshot_chunk(now, to, meta, wanted.offset, chunk, last);
                 bytes
             }
@@ -227,7 +260,10 @@ impl Replica {
         }
         let outgoing = self.snapshots.outgoing.get_mut(&to);
         match outgoing.filter(|outgoing| snapshot.is_none_or(|id| id == outgoing.meta.id)) {
-            Some(outgoing) => outgoing.chunk(engine, offset, bytes_max),
+            Some(outgoing) => {
+                let bytes_max = bytes_max.saturating_mul(1 << outgoing.doublings);
+                outgoing.chunk(engine, offset, bytes_max)
+            }
             None => Ok(ChunkResult::Gone),
         }
     }
@@ -243,7 +279,14 @@ impl Replica {
             position: applied.into(),
             configuration: self.machine.configuration().clone(),
         };
-        Ok(OutgoingSnapshot { meta, engine: snapshot, sent: (0, Bytes::new()), next: Next::Unread })
+        Ok(OutgoingSnapshot {
+            meta,
+            engine: snapshot,
+            sent: (0, Bytes::new()),
+            next: Next::Unread,
+            sent_at: None,
+            doublings: 0,
+        })
     }
 
     fn release(&mut self, engine: &mut dyn StorageEngine, to: ReplicaId) {

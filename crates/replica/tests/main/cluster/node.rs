@@ -123,7 +123,7 @@ impl Node {
         let Some(replica) = &mut self.replica else { return out };
         replica.poll(&mut self.engine, now, &mut out).unwrap();
         while let Some(chunk) = out.chunks.pop() {
-            replica.send_chunk(&mut self.engine, now, chunk.to);
+            replica.send_chunk(&mut self.engine, now, chunk.to, std::time::Duration::ZERO);
             replica.poll(&mut self.engine, now, &mut out).unwrap();
         }
         let persists: Vec<_> = out.persists.drain(..).map(|(_, id)| id).collect();

@@ -224,6 +224,12 @@ pub struct ClusterSettingsView {
     /// The zones in which leaders should be, the best first. Empty: all are equal.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leader_zones: Vec<String>,
+    /// The interval between the heartbeats of a leader. `None`: a node of an earlier version has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat_ms: Option<u64>,
+    /// How long a follower waits for its leader. `None`: likewise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub election_timeout_ms: Option<u64>,
 }
 
 /// The condition of a node, as the responding node knows it.

@@ -165,6 +165,12 @@ pub struct ClusterSettings {
     /// The zones in which leaders should be, the best first. Empty: all are equal.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leader_zones: Vec<String>,
+    /// The interval between the heartbeats of a leader. `None`: a node of an earlier version has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat_ms: Option<u64>,
+    /// How long a follower waits for its leader. `None`: likewise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub election_timeout_ms: Option<u64>,
 }
 
 impl Client {
@@ -305,6 +311,8 @@ fn body_of(update: &SettingsUpdate) -> String {
         ("moves_max", settings.moves_max.map(serde_json::Value::from)),
         ("repair_after_ms", update.repair_after_ms.map(serde_json::Value::from)),
         ("leader_zones", update.leader_zones.clone().map(serde_json::Value::from)),
+        ("heartbeat_ms", update.heartbeat_ms.map(serde_json::Value::from)),
+        ("election_timeout_ms", update.election_timeout_ms.map(serde_json::Value::from)),
     ];
     let given = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     serde_json::Value::Object(given.collect()).to_string()

@@ -146,6 +146,19 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    /// These settings with other timeouts, for [`Group::set_timing`](crate::Group::set_timing). The
+    /// lease shrinks with the election timeout, but never grows beyond the one here: a replica that
+    /// restarts waits only for `lease_max`, and may not know of the change.
+    #[must_use]
+    pub fn with_timing(self, heartbeat: Duration, election_timeout: Duration) -> Self {
+        let share = election_timeout.div_duration_f64(self.election_timeout);
+        let scaled = |time: Duration| if share < 1.0 { time.mul_f64(share) } else { time };
+        let (lease, lease_margin) = (scaled(self.lease), scaled(self.lease_margin));
+        Self { heartbeat, election_timeout, lease, lease_margin, ..self }
+    }
+}
+
 /// What is missing on the disk at a start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DataLoss {

@@ -68,6 +68,8 @@ pub(super) async fn update_settings<B: Administration>(
         moves_max,
         repair_after_ms,
         leader_zones,
+        heartbeat_ms,
+        election_timeout_ms,
     } = settings.unwrap_or_default();
     let mut update = SettingsUpdate::from(ClusterSettingsChange {
         replication_factor,
@@ -77,6 +79,8 @@ pub(super) async fn update_settings<B: Administration>(
     });
     update.repair_after_ms = repair_after_ms;
     update.leader_zones = leader_zones.map(|zones| zones.names);
+    update.heartbeat_ms = heartbeat_ms;
+    update.election_timeout_ms = election_timeout_ms;
     if update == SettingsUpdate::default() {
         return Err(invalid("the request sets no field of settings"));
     }

@@ -22,6 +22,8 @@ pub(super) fn status(cluster: &ClusterReport) -> v1::GetStatusResponse {
             moves_max: Some(cluster.settings.moves_max),
             repair_after_ms: cluster.settings.repair_after_ms,
             leader_zones: Some(v1::Zones { names: cluster.settings.leader_zones.clone() }),
+            heartbeat_ms: cluster.settings.heartbeat_ms,
+            election_timeout_ms: cluster.settings.election_timeout_ms,
         }),
         conditions: cluster.conditions.iter().map(condition).collect(),
     }

@@ -89,6 +89,8 @@ fn action_of_settings(update: &SettingsUpdate) -> String {
         new.moves_max.map(|value| format!("moves_max {value}")),
         update.repair_after_ms.map(|value| format!("repair_after_ms {value}")),
         update.leader_zones.as_ref().map(|zones| format!("leader_zones {zones:?}")),
+        update.heartbeat_ms.map(|value| format!("heartbeat_ms {value}")),
+        update.election_timeout_ms.map(|value| format!("election_timeout_ms {value}")),
     ];
     format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }

@@ -9,7 +9,7 @@ use ringfort_types::{
 
 use super::formation_record::{Addresses, NodeInfo, NodeName};
 use super::settings::ClusterSettings;
-use super::sites::SiteSettings;
+use super::sites::{SiteSettings, Timing};
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,6 +187,13 @@ impl ClusterMap {
     #[must_use]
     pub fn sites(&self) -> &SiteSettings {
         &self.sites
+    }
+
+    /// The timeouts in use. Those in [`Self::settings`] are from the formation.
+    #[must_use]
+    pub fn timing(&self) -> Timing {
+        let ClusterSettings { heartbeat, election_timeout, .. } = self.settings;
+        self.sites.timing.unwrap_or(Timing { heartbeat, election_timeout })
     }
 
     /// The zones of all nodes.

@@ -5,6 +5,7 @@ use ringfort_types::NodeNumber;
 
 use super::cluster_map::ClusterMap;
 use super::settings::ClusterSettings;
+use super::sites::Timing;
 
 /// The settings of a node that count only when it forms or joins a cluster.
 #[derive(Clone, Debug)]
@@ -38,7 +39,15 @@ impl Configured {
         if !self.has_other_factor {
             settings.replication_factor = map.settings().replication_factor;
         }
-        let mut warnings = map.settings().warnings(&settings);
+        let (formed, Timing { heartbeat, election_timeout }) = (map.settings(), map.timing());
+        if settings.heartbeat == formed.heartbeat {
+            settings.heartbeat = heartbeat;
+        }
+        if settings.election_timeout == formed.election_timeout {
+            settings.election_timeout = election_timeout;
+        }
+        let mut warnings =
+            ClusterSettings { heartbeat, election_timeout, ..*formed }.warnings(&settings);
         let Some(info) = map.member(self.me).map(|member| &member.info) else { return warnings };
         let rows = [
             ("zone", self.zone.0.to_string(), info.zone.0.to_string()),

@@ -111,7 +111,7 @@ pub use plane::ControlPlane;
 pub use reconciler::MOVES_MAX;
 pub use report::{GroupProgress, GroupReport, HeldReplica, LeaderState, LearnerProgress};
 pub use settings::{BalancerSettings, ClusterSettings, REPAIR_AFTER, ReadsBy, SettingsError};
-pub use sites::SiteSettings;
+pub use sites::{SiteSettings, Timing};
 pub use tasks::{Task, TaskKind, TaskState};
 pub use upgrade::UpgradeState;
 pub use wire::{FormationMessage, WireError};

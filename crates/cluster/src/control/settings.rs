@@ -153,8 +153,9 @@ impl ClusterSettings {
         differ
             .map(|(name, configured, cluster)| {
                 let why = match name {
-                    "cluster.replication_factor" => format!(
-                        "which `ringfort cluster set replication_factor={configured}` changes. Run that, or configure {cluster} and restart the node"
+                    "cluster.replication_factor" | "raft.heartbeat" | "raft.election_timeout" => format!(
+                        "which `ringfort cluster set {}={configured}` changes. Run that, or configure {cluster} and restart the node",
+                        name.trim_start_matches("cluster.").trim_start_matches("raft.")
                     ),
                     _ => format!("as set when it was formed: configure {cluster} and restart the node"),
                 };

@@ -74,7 +74,9 @@ impl RecordValue {
     pub fn decode(key: RecordKey, bytes: &[u8]) -> Result<Self, WireError> {
         Ok(match key {
             RecordKey::Settings => Self::Settings(get_settings(&decode(bytes, "settings")?)?),
-            RecordKey::Sites => Self::Sites(SiteSettings::from_wire(decode(bytes, "sites")?)),
+            RecordKey::Sites => {
+                Self::Sites(SiteSettings::from_wire(decode(bytes, "sites")?).ok_or(wrong("sites"))?)
+            }
             RecordKey::Counter => {
                 Self::Counter(decode::<pb::CounterRecord>(bytes, "counter")?.next)
             }

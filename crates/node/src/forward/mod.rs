@@ -203,6 +203,11 @@ impl<W> Forwarder<W> {
         }
     }
 
+    /// Changes [`ForwardConfig::leaderless_max`].
+    pub(crate) fn set_leaderless_max(&mut self, time: Duration) {
+        self.config.leaderless_max = time;
+    }
+
     /// The present routes of this worker.
     #[must_use]
     pub fn routes(&self) -> &Routes {

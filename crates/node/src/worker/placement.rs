@@ -6,17 +6,21 @@ use std::sync::Arc;
 use ringfort_cluster::control::ClusterMap;
 use ringfort_engine::Generation;
 use ringfort_placement::ShardPlacement;
-use ringfort_types::{Epoch, FeatureLevel, GroupId, NodeNumber, ReplicaId, ShardId};
+use ringfort_types::{Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use super::removal::UnnamedReplicas;
 use super::replicas::Slot;
-use super::{ClosedGroup, LifecycleError, RESTORE_LOG, Worker, name_of, reason_of};
+use super::{
+    ClosedGroup, LEADERLESS_TIMEOUTS, LifecycleError, RESTORE_LOG, Worker, name_of, reason_of,
+};
 
 /// What a worker knows about the placement of all groups.
 #[derive(Debug, Default)]
 pub(super) struct Placement {
     /// The newest map.
     map: Option<Arc<ClusterMap>>,
+    /// The settings of Raft at the start, once a map has changed their timeouts.
+    formed: Option<ringfort_raft::Settings>,
     /// A placement was received since the start.
     is_known: bool,
     /// A step of the map was not possible when the map came, and is tried again.
@@ -238,5 +242,23 @@ impl<W> Worker<W> {
         let replaces_other = held > ReplicaId(0);
         self.make_replica(group, learner, !is_member)
             .map(|()| Some(Made { replica: learner, replaces_other }))
+    }
+}
+
+/// Gives all replicas, and those created later, the timeouts that the cluster has set.
+pub(super) fn tick_timing<W>(worker: &mut Worker<W>, now: Monotonic) {
+    let Some(timing) = worker.placement.map().and_then(|map| map.sites().timing) else { return };
+    let raft = &mut worker.replicas.settings.raft;
+    if (raft.heartbeat, raft.election_timeout) == (timing.heartbeat, timing.election_timeout) {
+        return;
+    }
+    let formed = *worker.placement.formed.get_or_insert(*raft);
+    let new = formed.with_timing(timing.heartbeat, timing.election_timeout);
+    *raft = new;
+    worker.forwarder.set_leaderless_max(new.election_timeout * LEADERLESS_TIMEOUTS);
+    for group in worker.replicas.groups().to_vec() {
+        if let Ok(open) = worker.replicas.get_mut(group) {
+            open.replica.set_timing(now, &new);
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
+use super::placement::tick_timing;
 use super::replicas::Quiet;
 use super::status::is_led;
 use super::{Worker, follows, retention, zones};
@@ -13,6 +14,7 @@ impl<W> Worker<W> {
         self.now = self.now.max(now);
         self.replicas.clocks.handle_tick(now);
         self.expire_stale(now);
+        tick_timing(self, now);
         self.tick_heartbeats(now);
         self.tick_leads(now);
         self.tick_disk(now);

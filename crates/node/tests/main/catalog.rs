@@ -397,6 +397,10 @@ fn the_records_of_repairs_never_change() {
 fn the_record_of_sites_never_changes() {
     let sites = RecordValue::Sites(SiteSettings {
         leader_zones: ["a", "b"].map(|zone| ringfort_placement::Zone(zone.into())).into(),
+        timing: Some(ringfort_cluster::control::Timing {
+            heartbeat: std::time::Duration::from_millis(100),
+            election_timeout: std::time::Duration::from_secs(2),
+        }),
     });
     let fixture: &[u8] = include_bytes!("../../fixtures/catalog-sites.bin");
     assert_eq!(RecordValue::decode(RecordKey::parse("sites").unwrap(), fixture).unwrap(), sites);

@@ -35,6 +35,11 @@ pub struct SitesRecord {
     /// The zones in which leaders should be, the best first.
     #[prost(string, repeated, tag = "1")]
     pub leader_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// They replace those of `Settings`, which still bound the lease. Both are 0 until one is set.
+    #[prost(uint64, tag = "2")]
+    pub heartbeat_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub election_timeout_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Zones {
@@ -431,6 +436,10 @@ pub struct SettingsChange {
     /// Feature level 5, as are the following ones.
     #[prost(message, optional, tag = "6")]
     pub leader_zones: ::core::option::Option<Zones>,
+    #[prost(uint64, optional, tag = "7")]
+    pub heartbeat_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "8")]
+    pub election_timeout_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandAnswer {

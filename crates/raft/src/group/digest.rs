@@ -33,6 +33,7 @@ impl Group {
             election_due: _,
             no_vote_until: _,
             led: _,
+            lease_changed: _,
             lost,
             started_in,
             quiesced,

@@ -20,7 +20,7 @@ use ringfort_types::{Index, Monotonic, ReplicaId, Term};
 
 use super::leader::Leader;
 use super::{Group, State};
-use crate::config::Reads;
+use crate::config::{Reads, Settings};
 use crate::guard::Guard;
 use crate::message::{Body, Message, Round};
 use crate::position::Position;
@@ -32,6 +32,18 @@ use crate::quorum::quorum_value;
 const ROUNDS_MAX: usize = 64;
 
 impl Group {
+    /// Takes the heartbeat interval, the election timeout and the lease of these settings. Replicas
+    /// may do so at different times. No lease is longer than the `lease_max` of the start.
+    pub fn set_timing(&mut self, now: Monotonic, new: &Settings) {
+        self.advance(now);
+        let settings = &mut self.config.settings;
+        if settings.lease != new.lease {
+            self.lease_changed = Some(self.now);
+        }
+        (settings.heartbeat, settings.election_timeout) = (new.heartbeat, new.election_timeout);
+        (settings.lease, settings.lease_margin) = (new.lease, new.lease_margin);
+    }
+
     /// Sends a round of heartbeats.
     pub(super) fn send_heartbeats(&mut self) {
         let lease = self.granted_lease();
@@ -114,7 +126,7 @@ impl Group {
             return;
         }
         let sent = leader.sent(round);
-        let lease = self.leader_lease();
+        let lease = sent.map_or(Duration::ZERO, |sent| self.leader_lease(sent));
         let Some(peer) = self.record_contact(from) else { return };
         if let Some(sent) = sent {
             peer.lease_until = peer.lease_until.max(sent + lease);
@@ -154,8 +166,12 @@ impl Group {
         self.confirm_reads();
     }
 
-    /// How long a granted lease lasts for this leader.
-    fn leader_lease(&self) -> Duration {
+    /// How long the lease lasts for this leader that was granted for a heartbeat of this time.
+    fn leader_lease(&self, sent: Monotonic) -> Duration {
+        if Some(sent) <= self.lease_changed {
+            // The heartbeat may have asked for a shorter one.
+            return Duration::ZERO;
+        }
         let margin = if self.has(Guard::LeaseMargin) {
             self.config.settings.lease_margin
         } else {
@@ -222,7 +238,7 @@ impl Group {
         sent: Monotonic,
     ) {
         self.advance(now);
-        let lease = self.leader_lease();
+        let lease = self.leader_lease(sent);
         let own_ack = !self.has(Guard::CoalescedAckNeedsOwnAck);
         let State::Leader(leader) = &mut self.state else { return };
         let peer = leader.peers.iter_mut().find(|peer| peer.id == from);

@@ -86,6 +86,8 @@ pub struct Group {
     no_vote_until: Monotonic,
     /// Commit index of this replica's last leadership, and until when no other leader was possible.
     led: Option<(Index, Monotonic)>,
+    /// When the length of leases was last changed.
+    lease_changed: Option<Monotonic>,
     lost: DataLoss,
     /// The term at the start. Lost entries were acknowledged in this term or earlier.
     started_in: Term,
@@ -164,6 +166,7 @@ impl Group {
             election_due: now,
             no_vote_until: Monotonic(0),
             led: None,
+            lease_changed: None,
             lost,
             started_in: term,
             announced: Index(0),

@@ -132,3 +132,29 @@ fn a_broken_connection_to_the_leader_hastens_the_election_but_not_before_the_tim
     }
     assert!(quarters.iter().all(|count| *count > 0), "of each sixteenth: {quarters:?}");
 }
+
+#[test]
+fn a_lease_shrinks_with_the_timeout_and_never_outgrows_the_wait_after_a_start() {
+    let (formed, millis) = (Config::new(ReplicaId(1), 0).settings, Duration::from_millis);
+    let with = |timeout| {
+        let settings = formed.with_timing(millis(50), millis(timeout));
+        [settings.lease, settings.lease_margin, settings.lease_max].map(|time| time.as_millis())
+    };
+    assert_eq!([with(500), with(10_000)], [[450, 50, 1_000], [900, 100, 1_000]]);
+}
+
+#[test]
+fn a_heartbeat_from_before_a_change_renews_no_lease() {
+    let (formed, millis) = (Config::new(ReplicaId(1), 0).settings, Duration::from_millis);
+    let mut cluster = crate::support::cluster(3);
+    let leader = crate::support::elect(&mut cluster);
+    let sent = cluster.now + Duration::from_secs(10);
+    let mut group = cluster.with(leader, |node, _| node.group.clone()).flatten().unwrap();
+    let (term, follower) = (group.leader().term, ReplicaId(leader.0 % 3 + 1));
+    group.set_timing(cluster.now, &formed.with_timing(millis(50), millis(250)));
+    group.set_timing(sent + millis(1), &formed);
+    group.handle_coalesced_ack(sent + millis(40), follower, term, sent);
+    assert!(!group.holds_lease(sent + millis(300)), "the follower has promised 225 ms");
+    group.handle_coalesced_ack(sent + millis(140), follower, term, sent + millis(100));
+    assert!(group.holds_lease(sent + millis(800)));
+}

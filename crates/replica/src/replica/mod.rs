@@ -405,6 +405,13 @@ impl Replica {
         self.levels.active = self.levels.active.max(active);
     }
 
+    /// Takes the timeouts and the lease of these settings.
+    pub fn set_timing(&mut self, now: Monotonic, settings: &ringfort_raft::Settings) {
+        let now = self.advance(now);
+        self.silence_max = settings.election_timeout;
+        self.raft.set_timing(now, settings);
+    }
+
     /// Sets the replica's priority in elections.
     pub fn set_priority(&mut self, priority: Priority) {
         self.raft.set_priority(priority);

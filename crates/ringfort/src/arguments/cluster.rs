@@ -28,6 +28,8 @@ Settings:
   repair_after=30m           how long a node may be down before other nodes rebuild its replicas;
                              `off`: for ever
   leader_zones=a,b           the zones in which leaders should be, the best first; empty: any
+  heartbeat=100ms            the interval between the heartbeats of a leader
+  election_timeout=2s        how long followers wait for a leader; at least five heartbeats
 
 Without a setting, it shows the present values.
 

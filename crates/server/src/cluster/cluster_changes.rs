@@ -160,6 +160,8 @@ fn settings(update: &SettingsUpdate) -> Result<SettingsChange, Refusal> {
         moves_max: change.moves_max,
         repair_after_ms: update.repair_after_ms,
         leader_zones: update.leader_zones.as_deref().map(zones),
+        heartbeat_ms: update.heartbeat_ms,
+        election_timeout_ms: update.election_timeout_ms,
     })
 }
 

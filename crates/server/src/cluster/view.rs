@@ -99,6 +99,8 @@ pub(crate) fn settings(map: &ClusterMap) -> ClusterSettingsView {
         },
         repair_after_ms: balancer.repair_after().unwrap_or_default().as_millis().try_into().ok(),
         leader_zones: map.sites().leader_zones.iter().map(|zone| zone.0.to_string()).collect(),
+        heartbeat_ms: map.timing().heartbeat.as_millis().try_into().ok(),
+        election_timeout_ms: map.timing().election_timeout.as_millis().try_into().ok(),
     }
 }
 

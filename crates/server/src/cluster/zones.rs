@@ -45,7 +45,7 @@ pub(super) async fn add_to(
         }
     };
     report.zones = zones.into_iter().map(view).collect();
-    report.warnings.extend(warning(&trips, map.settings().election_timeout));
+    report.warnings.extend(warning(&trips, map.timing().election_timeout));
     Ok(())
 }
 
@@ -74,7 +74,7 @@ fn warning(trips: &RoundTrips, timeout: Duration) -> Option<String> {
     let needed = *longest * ROUND_TRIPS_MIN;
     (timeout < needed).then(|| {
         format!(
-            "the election timeout of {} is less than {ROUND_TRIPS_MIN} round trips between the zones {} and {}, of {} each, which can cause needless elections: raise it to {}s",
+            "the election timeout of {} is less than {ROUND_TRIPS_MIN} round trips between the zones {} and {}, of {} each, which can cause needless elections: run `ringfort cluster set election_timeout={}s`",
             format_duration(timeout),
             first.0,
             second.0,
@@ -122,7 +122,10 @@ mod tests {
         let trips: RoundTrips =
             trips.map(|(to, ms)| ((zone("a"), zone(to)), Duration::from_millis(ms))).into();
         let text = warning(&trips, Duration::from_secs(1)).unwrap();
-        assert!(text.contains("zones a and c, of 120ms each") && text.contains("2s"), "{text}");
+        assert!(
+            text.contains("zones a and c, of 120ms each") && text.contains("election_timeout=2s"),
+            "{text}"
+        );
         assert_eq!(warning(&trips, Duration::from_millis(1_200)), None);
         assert_eq!(round_trips_of(&trips, &zone("c")), [("a".to_owned(), 120_000)].into());
     }

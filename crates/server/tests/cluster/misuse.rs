@@ -238,7 +238,7 @@ fn settings_that_differ_are_warned_about_by_every_node() -> Result<()> {
     let wanted = [
         "n1: cluster.shards is configured as 16, but the cluster uses 8, as set when it was formed: configure 8 and restart the node",
         "n1: cluster.replication_factor is configured as 1, but the cluster uses 3, which `ringfort cluster set replication_factor=1` changes. Run that, or configure 3 and restart the node",
-        "n1: raft.election_timeout is configured as 2s, but the cluster uses 1s, as set when it was formed: configure 1s and restart the node",
+        "n1: raft.election_timeout is configured as 2s, but the cluster uses 1s, which `ringfort cluster set election_timeout=2s` changes. Run that, or configure 1s and restart the node",
     ];
     for node in 0..3 {
         // The others hear of it within a second.

@@ -118,6 +118,10 @@ pub struct SettingsUpdate {
     pub repair_after_ms: Option<u64>,
     /// The zones in which leaders should be, the best first. Empty: all are equal.
     pub leader_zones: Option<Vec<String>>,
+    /// The interval between the heartbeats of a leader, in milliseconds.
+    pub heartbeat_ms: Option<u64>,
+    /// How long a follower waits for its leader, in milliseconds.
+    pub election_timeout_ms: Option<u64>,
 }
 
 impl From<ClusterSettingsChange> for SettingsUpdate {

@@ -825,6 +825,12 @@ pub struct Settings {
     /// The zones in which leaders should be, the best first. Empty: all are equal.
     #[prost(message, optional, tag = "6")]
     pub leader_zones: ::core::option::Option<Zones>,
+    /// The interval between the heartbeats of a leader.
+    #[prost(uint64, optional, tag = "7")]
+    pub heartbeat_ms: ::core::option::Option<u64>,
+    /// How long a follower waits for its leader.
+    #[prost(uint64, optional, tag = "8")]
+    pub election_timeout_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Zones {

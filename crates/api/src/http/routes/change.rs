@@ -148,6 +148,8 @@ fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSetti
         moves_max: change.moves_max.unwrap_or(before.moves_max),
         repair_after_ms: update.repair_after_ms.or(before.repair_after_ms),
         leader_zones: update.leader_zones.clone().unwrap_or(before.leader_zones),
+        heartbeat_ms: update.heartbeat_ms.or(before.heartbeat_ms),
+        election_timeout_ms: update.election_timeout_ms.or(before.election_timeout_ms),
     }
 }
 
@@ -183,6 +185,10 @@ async fn read_settings<B: Administration>(
         #[serde(borrow)]
         repair_after_ms: Option<Member<'a>>,
         leader_zones: Option<Vec<String>>,
+        #[serde(borrow)]
+        heartbeat_ms: Option<Member<'a>>,
+        #[serde(borrow)]
+        election_timeout_ms: Option<Member<'a>>,
     }
 
     let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
@@ -203,9 +209,13 @@ async fn read_settings<B: Administration>(
     change.repair_after_ms =
         given.repair_after_ms.map(|member| member.whole("repair_after_ms")).transpose()?;
     change.leader_zones = given.leader_zones;
+    change.heartbeat_ms =
+        given.heartbeat_ms.map(|member| member.whole("heartbeat_ms")).transpose()?;
+    change.election_timeout_ms =
+        given.election_timeout_ms.map(|member| member.whole("election_timeout_ms")).transpose()?;
     if change == SettingsUpdate::default() {
         return Err(invalid(
-            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max, repair_after_ms or leader_zones",
+            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max, repair_after_ms, leader_zones, heartbeat_ms or election_timeout_ms",
         ));
     }
     Ok(change)

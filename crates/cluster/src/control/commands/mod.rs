@@ -92,6 +92,10 @@ pub struct SettingsChange {
     pub repair_after_ms: Option<u64>,
     /// The zones in which leaders should be, the best first.
     pub leader_zones: Option<Vec<Zone>>,
+    /// The interval between the heartbeats of a leader, in milliseconds.
+    pub heartbeat_ms: Option<u64>,
+    /// How long a follower waits for its leader, in milliseconds.
+    pub election_timeout_ms: Option<u64>,
 }
 
 /// New values for the placement of a node's replicas. `None`: unchanged.

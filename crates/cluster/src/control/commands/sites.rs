@@ -1,17 +1,24 @@
 //! Decides about the settings for several sites.
 
+use std::time::Duration;
+
 use ringfort_placement::Zone;
-use ringfort_types::{FeatureLevel, Version, join_names};
+use ringfort_types::{FeatureLevel, Version, format_duration, join_names};
 
 use super::super::catalog::{RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
+use super::super::sites::Timing;
 use super::decide::{Decision, Situation, conflict, done, invalid};
 use super::{CommandRefusal, SettingsChange};
+
+/// The longest lease, which is fixed at the formation, must last for so many heartbeats.
+const HEARTBEATS_PER_LEASE_MIN: u32 = 3;
 
 impl Situation<'_> {
     /// Why these settings cannot be changed yet. Earlier versions do not know their record.
     pub(super) fn check_sites(&self, change: &SettingsChange) -> Option<Decision> {
-        let is_meant = change.leader_zones.is_some();
+        let is_meant = change.leader_zones.is_some()
+            || change.heartbeat_ms.or(change.election_timeout_ms).is_some();
         if !is_meant || self.map.settings().feature_level >= FeatureLevel::OPERATIONS {
             return None;
         }
@@ -42,6 +49,15 @@ impl Situation<'_> {
                 _ => format!("leaders prefer the zone {}", names.join(", then ")),
             });
         }
+        if change.heartbeat_ms.or(change.election_timeout_ms).is_some() {
+            let timing = self.new_timing(change)?;
+            sites.timing = Some(timing);
+            texts.push(format!(
+                "the heartbeat is {} and the election timeout {}",
+                format_duration(timing.heartbeat),
+                format_duration(timing.election_timeout)
+            ));
+        }
         let mut updates = Vec::from_iter(update);
         if sites != *self.map.sites() {
             let key = RecordKey::Sites;
@@ -54,6 +70,31 @@ impl Situation<'_> {
         } else {
             Decision::Write { updates, done }
         })
+    }
+
+    fn new_timing(&self, change: &SettingsChange) -> Result<Timing, CommandRefusal> {
+        let old = self.map.timing();
+        let new = Timing {
+            heartbeat: change.heartbeat_ms.map_or(old.heartbeat, Duration::from_millis),
+            election_timeout: change
+                .election_timeout_ms
+                .map_or(old.election_timeout, Duration::from_millis),
+        };
+        let [heartbeat, timeout] = [new.heartbeat, new.election_timeout].map(format_duration);
+        if !new.is_valid() {
+            return Err(invalid(format!(
+                "the heartbeat is at least 10ms, and the election timeout at least five heartbeats and at most 60s; got {heartbeat} and {timeout}"
+            )));
+        }
+        let formed = self.map.settings().election_timeout;
+        if new.heartbeat > formed / HEARTBEATS_PER_LEASE_MIN {
+            return Err(invalid(format!(
+                "the heartbeat is at most {}, because leases never outlast the election timeout of {} with which the cluster was formed; got {heartbeat}",
+                format_duration(formed / HEARTBEATS_PER_LEASE_MIN),
+                format_duration(formed)
+            )));
+        }
+        Ok(new)
     }
 
     fn check_leader_zones(&self, zones: &[Zone]) -> Result<(), CommandRefusal> {

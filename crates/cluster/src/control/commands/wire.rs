@@ -46,6 +46,8 @@ pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool)
             move_bytes_per_second: change.bytes_per_second,
             moves_max: change.moves_max,
             repair_after_ms: change.repair_after_ms,
+            heartbeat_ms: change.heartbeat_ms,
+            election_timeout_ms: change.election_timeout_ms,
             leader_zones: change
                 .leader_zones
                 .as_deref()
@@ -103,6 +105,8 @@ pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), 
                 bytes_per_second: change.move_bytes_per_second,
                 moves_max: change.moves_max,
                 repair_after_ms: change.repair_after_ms,
+                heartbeat_ms: change.heartbeat_ms,
+                election_timeout_ms: change.election_timeout_ms,
                 leader_zones: change.leader_zones.map(|zones| get_zones(zones.names)),
             })
         }

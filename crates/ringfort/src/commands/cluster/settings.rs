@@ -27,6 +27,10 @@ pub(super) fn parse(assignments: &[String]) -> Result<SettingsUpdate, Failure> {
             "moves_max" => change.moves_max.replace(count(name, value)?).is_none(),
             "repair_after" => update.repair_after_ms.replace(repair_after(value)?).is_none(),
             "leader_zones" => update.leader_zones.replace(zones(value)?).is_none(),
+            "heartbeat" => update.heartbeat_ms.replace(time_ms(name, value)?).is_none(),
+            "election_timeout" => {
+                update.election_timeout_ms.replace(time_ms(name, value)?).is_none()
+            }
             _ => return Err(unknown(name)),
         };
         if !is_new {
@@ -52,6 +56,13 @@ pub(super) fn text(settings: &ClusterSettings) -> String {
             if millis == 0 { "off".into() } else { format_duration(Duration::from_millis(millis)) };
         table.add_row(["repair_after", &after]);
     }
+    for (name, millis) in
+        [("heartbeat", settings.heartbeat_ms), ("election_timeout", settings.election_timeout_ms)]
+    {
+        if let Some(millis) = millis {
+            table.add_row([name, &format_duration(Duration::from_millis(millis))]);
+        }
+    }
     if !settings.leader_zones.is_empty() {
         table.add_row(["leader_zones", &settings.leader_zones.join(",")]);
     }
@@ -62,7 +73,7 @@ fn unknown(name: &str) -> Failure {
     let what = match name {
         "shards" => "the number of shards never changes",
         _ => {
-            "the settings are replication_factor, balancer, move_rate, moves_max, repair_after and leader_zones"
+            "the settings are replication_factor, balancer, move_rate, moves_max, repair_after, leader_zones, heartbeat and election_timeout"
         }
     };
     Failure::usage(format_args!("{name:?} cannot be set: {what}"))
@@ -93,6 +104,13 @@ fn repair_after(value: &str) -> Result<u64, Failure> {
         Failure::usage(format_args!(
             "repair_after must be a time from 1s, such as 10m, or off; got {value:?}"
         ))
+    })
+}
+
+fn time_ms(name: &str, value: &str) -> Result<u64, Failure> {
+    let millis = parse_duration(value).ok().and_then(|time| time.as_millis().try_into().ok());
+    millis.ok_or_else(|| {
+        Failure::usage(format_args!("{name} must be a time, such as 200ms or 2s; got {value:?}"))
     })
 }
 
@@ -146,6 +164,8 @@ mod tests {
         for (given, millis) in [("repair_after=5m", 300_000), ("repair_after=OFF", 0)] {
             assert_eq!(parse_all(&[given]).unwrap().repair_after_ms, Some(millis));
         }
+        let timing = parse_all(&["heartbeat=200ms", "election_timeout=2s"]).unwrap();
+        assert_eq!((timing.heartbeat_ms, timing.election_timeout_ms), (Some(200), Some(2_000)));
         for (given, zones) in [("leader_zones=b,a", &["b", "a"][..]), ("leader_zones=", &[])] {
             assert_eq!(parse_all(&[given]).unwrap().leader_zones.unwrap(), zones);
         }
@@ -164,6 +184,7 @@ mod tests {
             &["repair_after=0s"],
             &["repair_after=10"],
             &["leader_zones=a,,b"],
+            &["election_timeout=2"],
             &["shards=128"],
             &["nonsense=1"],
         ] {

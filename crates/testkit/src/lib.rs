@@ -26,6 +26,7 @@ mod btrfs;
 pub mod certificates;
 mod cluster;
 pub mod counter;
+mod delaying_proxy;
 pub mod http;
 pub mod load;
 mod lossy_proxy;
@@ -45,6 +46,7 @@ mod wait;
 
 pub use btrfs::Btrfs;
 pub use cluster::{Cluster, Leaders, node_id};
+pub use delaying_proxy::DelayingProxy;
 pub use lossy_proxy::LossyProxy;
 pub use name_server::{Behavior, NameServer};
 pub use ports::{free_port_range, free_ports};

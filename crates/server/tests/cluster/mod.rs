@@ -19,4 +19,5 @@ mod read_back;
 mod readiness;
 mod reads;
 pub(crate) mod sessions;
+mod sites;
 mod tls;

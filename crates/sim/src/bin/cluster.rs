@@ -36,6 +36,7 @@ usage: cluster [options]
   --on-disk          all nodes have an engine on disk (default: the seed chooses)
   --outages          nodes flap, stay away and move, and are repaired (default: the seed chooses)
   --counters         clients also increment, expire and rewrite counters
+  --sites            nodes are in three distant sites; sites and links fail, leader zones and timeouts change
   --full             run 5000 seeds of 720 s; fails also if rare events are missing
   --sum FILE...      add up the figures of several parts, and apply the rules of --full
   --commit NAME      the name of the build, for --json
@@ -62,6 +63,7 @@ struct Arguments {
     on_disk: bool,
     outages: bool,
     counters: bool,
+    sites: bool,
     gossip: Option<usize>,
     scale: Option<usize>,
     shards: Option<u32>,
@@ -121,6 +123,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--on-disk" => arguments.on_disk = true,
             "--outages" => arguments.outages = true,
             "--counters" => arguments.counters = true,
+            "--sites" => arguments.sites = true,
             "--gossip" => arguments.gossip = Some(within(&value()?, 20..=128)?),
             "--scale" => arguments.scale = Some(within(&value()?, 4..=64)?),
             "--shards" => arguments.shards = Some(within(&value()?, 8..=4096)?),
@@ -172,6 +175,7 @@ impl Arguments {
             on_disk: self.on_disk,
             outages: self.outages,
             counters: self.counters,
+            sites: self.sites,
             trace: self.trace,
         }
     }
@@ -205,8 +209,9 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let on_disk = if arguments.on_disk { " --on-disk" } else { "" };
     let outages = if arguments.outages { " --outages" } else { "" };
     let counters = if arguments.counters { " --counters" } else { "" };
+    let sites = if arguments.sites { " --sites" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites} --trace"
     );
     true
 }

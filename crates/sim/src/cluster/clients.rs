@@ -341,7 +341,7 @@ impl Run {
             client,
             request,
             timeout: std::time::Duration::from_nanos(timeout),
-            body,
+            body: self.sites.limited(body),
             stream: is_stream.then_some(pending.number),
         };
         let at = self.now + about(random, self.mix.latency);

@@ -43,12 +43,24 @@ impl Formed {
         let founders = (0..nodes).map(|number| node_info(first + number, number)).collect();
         let record = FormationRecord::new(CLUSTER, settings, founders)
             .expect("founders have names of their own");
+        Self::of(record)
+    }
+
+    fn of(record: FormationRecord) -> Self {
         let placement = record.placement();
         let node = |id: ringfort_types::ReplicaId| usize::from(id.node().0);
         let holders = placement.shards().iter();
         let holders = holders.map(|shard| shard.voters().map(|voter| node(voter.id)).collect());
         let holders = holders.collect();
         Self { record, holders }
+    }
+
+    /// Puts the founders into the zones of their [sites](super::sites).
+    pub(super) fn in_sites(mut self) -> Self {
+        for (node, founder) in self.record.founders.iter_mut().enumerate() {
+            founder.zone = super::sites::zone_of(node);
+        }
+        Self::of(self.record)
     }
 
     /// Sets how long a node may be down before its replicas are rebuilt.

@@ -42,6 +42,8 @@ pub(super) struct Mix {
     pub(super) tick: u64,
     /// The typical latency of a frame.
     pub(super) latency: u64,
+    /// What a frame takes in addition between the sites 0 and 1, 0 and 2, and 1 and 2.
+    pub(super) site_delays: [u64; 3],
     /// The typical duration of a sync.
     pub(super) sync: u64,
     /// The greatest drift of a clock, in millionths.
@@ -108,6 +110,7 @@ impl Mix {
             tick: 20 * MILLI,
             latency: [50_000, 200_000, MILLI, 5 * MILLI][random.index(4)],
             sync: [100_000, 500_000, 2 * MILLI, 8 * MILLI][random.index(4)],
+            site_delays: [0; 3],
             drift: if random.one_in(2) { drift_max(&settings) } else { 0 },
             loss,
             doubled,

@@ -33,6 +33,7 @@
 //! - In one seed of four, some nodes have little memory or a small disk ([`sizes`]).
 //! - In one seed of eight, memories run full, and in half of those the nodes evict. A last phase then checks the limit
 //!   and the order of eviction ([`full_memory`]).
+//! - On request, the nodes are in three [`sites`] with delays between them.
 //! - Synced bytes are lost or damaged only on a minority of a group's replicas, and only where later log batches prove
 //!   that they were written. A damaged node counts as repaired once a start has found everything.
 //! - Rare but legal behaviour is frequent here: limits are low, and a turn may take only a part of its inputs
@@ -96,6 +97,9 @@ mod script;
 #[cfg(test)]
 mod script_calls;
 mod session;
+#[cfg(test)]
+mod site_scenarios;
+mod sites;
 mod sizes;
 #[cfg(test)]
 mod steady_scenarios;
@@ -135,6 +139,7 @@ use network::Network;
 use operator::Operator;
 use outages::Outages;
 use queue::{Event, Queue};
+use sites::Sites;
 use sizes::Sizes;
 
 pub use figures::{Figures, POINTS, REQUIRED};
@@ -157,6 +162,8 @@ pub struct RunOptions {
     pub outages: bool,
     /// Clients also use counters and transactions, list in reverse, delete ranges, watch, consume a stream, and take cuts.
     pub counters: bool,
+    /// The nodes are in three sites, with delays between them. Sites and links fail, and leader zones and timeouts change.
+    pub sites: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }
@@ -180,6 +187,7 @@ struct Run {
     operator: Operator,
     outages: Outages,
     clones: Clones,
+    sites: Sites,
     sizes: Sizes,
     disk_engines: DiskEngines,
     /// The processor time of each turn is measured, and the checks that look at all replicas are left out.
@@ -213,6 +221,7 @@ impl Run {
             mix.drift *= 5;
         }
         let outages = Outages::choose(options.seed, options.outages, &mut mix);
+        let sites = Sites::choose(&options, &mut mix);
         let operator = Operator::choose(options.seed, mix.nodes);
         let disk_engines = DiskEngines::choose(&options);
         let clones = Clones::choose(&options);
@@ -220,6 +229,7 @@ impl Run {
         Self {
             outages,
             clones,
+            sites,
             sizes,
             ..Self::of(options, random, mix, buggify, operator, disk_engines)
         }
@@ -269,6 +279,7 @@ impl Run {
             operator,
             outages: Outages::none(),
             clones: Clones::none(options.seed),
+            sites: Sites::none(),
             sizes: Sizes::default(),
             disk_engines,
             is_measured: false,
@@ -306,6 +317,7 @@ impl Run {
         }
         self.plan_operator();
         self.plan_outage();
+        self.plan_site_event();
         self.plan_cloning();
         let until = self.options.seconds * SECOND;
         while self.now < until {

@@ -193,6 +193,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             on_disk: false,
             outages: false,
             counters: mutant.needs_counters(),
+            sites: false,
             trace: false,
         });
         if let Some(violation) = outcome.violation {

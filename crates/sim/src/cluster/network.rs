@@ -16,6 +16,7 @@ use bytes::Bytes;
 use ringfort_proto::peer::{Channel, Frame};
 
 use super::mix::{Mix, about};
+use super::sites::site_of;
 use crate::Random;
 
 /// The most frames in flight on one connection. More are dropped, as by a full queue.
@@ -224,6 +225,9 @@ impl Network {
             true => usual.min(mix.election() / HEALED_LATENCY),
             false => usual + self.slow[self.pair(link)],
         };
+        let (from, to) = self.ends(link);
+        let (from, to) = (site_of(from), site_of(to));
+        let latency = latency + if from == to { 0 } else { mix.site_delays[from + to - 1] };
         let state = &mut self.links[link.0];
         let generation = state.generation;
         let at = if overtaken {

@@ -257,7 +257,11 @@ impl Run {
     /// The command with which a new machine joins.
     pub(super) fn new_node(&mut self, name: usize) -> NodeInfo {
         self.operator.directories += 1;
-        node_info(name, self.operator.directories)
+        let mut node = node_info(name, self.operator.directories);
+        if self.options.sites {
+            node.zone = super::sites::zone_of(self.machines.len());
+        }
+        node
     }
 
     /// Starts the machine that has joined, with a copy of the catalog from a node that knows it.

@@ -23,6 +23,8 @@ pub(super) enum Outage {
     Flap { node: usize, left: u64 },
     /// The disk of a node is fast again.
     Quicken(usize),
+    /// Something happens to the [sites](super::sites).
+    Site,
 }
 
 /// The outages of a seed.
@@ -68,6 +70,7 @@ impl Run {
             }
             Outage::Flap { node, left } => self.flap(node, left),
             Outage::Quicken(node) => self.machines[node].sync_delay = 0,
+            Outage::Site => self.handle_site_event(),
         }
     }
 
@@ -111,7 +114,7 @@ impl Run {
         }
     }
 
-    fn keep_down(&mut self, node: usize, time: u64) {
+    pub(super) fn keep_down(&mut self, node: usize, time: u64) {
         self.trace(|| format!("node {node} stays away for {} ms", time / MILLI));
         let machine = &mut self.machines[node];
         machine.held_until = machine.held_until.max(self.now + time);

@@ -82,6 +82,7 @@ fn cluster_with(seed: u64, nodes: usize, change: impl FnOnce(Mix) -> Mix) -> Run
         on_disk: false,
         outages: false,
         counters: false,
+        sites: false,
         trace: false,
     };
     let (buggify, operator) = (Buggify::none(seed), Operator::idle(nodes));

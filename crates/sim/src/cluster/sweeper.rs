@@ -202,8 +202,16 @@ mod tests {
     fn ranges_are_deleted_once_under_faults() {
         for (seed, on_disk) in [(2, false), (3, true)] {
             let (mutant, outages, counters, trace) = (None, false, true, false);
-            let outcome =
-                run(RunOptions { seed, seconds: 30, mutant, on_disk, outages, counters, trace });
+            let outcome = run(RunOptions {
+                seed,
+                seconds: 30,
+                mutant,
+                on_disk,
+                outages,
+                counters,
+                sites: false,
+                trace,
+            });
             assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
             assert!(outcome.totals.of(Count::RangesDeleted) > 0);
         }

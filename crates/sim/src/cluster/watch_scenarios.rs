@@ -17,6 +17,7 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
             on_disk,
             outages: false,
             counters: true,
+            sites: false,
             trace: false,
         });
         assert_eq!(outcome.violation, None);

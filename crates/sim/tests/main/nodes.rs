@@ -29,6 +29,7 @@ fn options(seed: u64) -> RunOptions {
         on_disk: false,
         outages: false,
         counters: false,
+        sites: false,
         trace: false,
     }
 }
@@ -47,16 +48,24 @@ fn run_seed(seed: u64) -> Outcome {
 
 fn run_with(options: RunOptions) -> Outcome {
     let outcome = run(options);
-    let RunOptions { seed, on_disk, outages, counters, .. } = options;
+    let RunOptions { seed, on_disk, outages, counters, sites, .. } = options;
     if let Some(violation) = &outcome.violation {
         let on_disk = if on_disk { " --on-disk" } else { "" };
         let outages = if outages { " --outages" } else { "" };
         let counters = if counters { " --counters" } else { "" };
+        let sites = if sites { " --sites" } else { "" };
         panic!(
-            "{violation}\n  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {SECONDS}{on_disk}{outages}{counters} --trace"
+            "{violation}\n  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {SECONDS}{on_disk}{outages}{counters}{sites} --trace"
         );
     }
     outcome
+}
+
+#[test]
+fn clusters_over_three_sites_pass() {
+    let history =
+        (0..6).flat_map(|seed| run_with(RunOptions { sites: true, ..options(seed) }).history);
+    assert!(history.filter(|event| event.staleness_us.is_some()).count() > 100);
 }
 
 #[test]

@@ -1,0 +1,175 @@
+//! Three sites of one node each, with 40 ms of round trip between them. Routers and the client library are in the third.
+//!
+//! The times are printed. The test requires only what holds on a busy machine; the simulator's scenarios have the exact limits.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ringfort_testkit::client::{Client, ListQuery};
+use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::{Cluster, DelayingProxy, Router, node_id, wait_until};
+use ringfort_types::{Code, Key};
+
+use super::membership::change;
+
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+const PATIENCE: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(2);
+const LIMITED: [&str; 2] = ["/v1/kv/key?max_staleness=2s", "/v1/kv?max_staleness=2s"];
+
+/// A cluster whose first site leads, and the proxies in its advertised addresses.
+fn stretched() -> Result<(Cluster, Vec<DelayingProxy>)> {
+    let mut cluster = Cluster::prepare(3, 3, |_, options| options)?;
+    let ports = (0..3).map(|node| cluster.node(node).peer_port());
+    let ports = ports.chain([0, 1].map(|node| cluster.node(node).port()));
+    let proxies = ports.map(|port| DelayingProxy::start(port, ROUND_TRIP));
+    let proxies = proxies.collect::<Result<Vec<_>, _>>()?;
+    let seeds = Vec::from_iter(proxies[..3].iter().map(DelayingProxy::address)).join(",");
+    for (node, zone) in ["a", "b", "c"].into_iter().enumerate() {
+        cluster.node_mut(node).set_options(|options| {
+            let options = options.set("node.zone", zone).set("cluster.seeds", &seeds);
+            let options = options.set("listen.advertise_peer", &proxies[node].address());
+            match proxies.get(3 + node) {
+                Some(proxy) => options.set("listen.advertise_client", &proxy.address()),
+                None => options,
+            }
+        });
+    }
+    cluster.start_all()?;
+    cluster.await_feature_level()?;
+    ensure!(set(&cluster, r#"{"leader_zones":["x"]}"#)? == 400);
+    ensure!(set(&cluster, r#"{"leader_zones":["a","b"]}"#)? == 200);
+    await_leaders(&cluster, 0)?;
+    Ok((cluster, proxies))
+}
+
+fn set(cluster: &Cluster, body: &str) -> Result<u16> {
+    wait_until("the setting to be decided", PATIENCE, || {
+        let (status, _) = change(cluster, 0, "PATCH", "/v1/cluster/settings", body)?;
+        Ok((!matches!(status, 503 | 504)).then_some(status))
+    })
+}
+
+fn await_leaders(cluster: &Cluster, node: usize) -> Result<()> {
+    wait_until(&format!("{} to lead all shards", node_id(node)), PATIENCE, || {
+        Ok((cluster.document(node, "/v1/cluster/nodes")?["nodes"][node]["leaders"] == 8)
+            .then_some(()))
+    })
+}
+
+/// Waits until the median time of a request is below a limit, and returns it. The request says whether it was served.
+fn await_median(
+    what: &str,
+    limit: Duration,
+    mut request: impl FnMut() -> Result<bool>,
+) -> Result<Duration> {
+    let median = wait_until(&format!("{what} to take less than {limit:?}"), PATIENCE, || {
+        let mut times = [Duration::MAX; 21];
+        for time in &mut times {
+            let began = Instant::now();
+            if request()? {
+                *time = began.elapsed();
+            }
+        }
+        times.sort_unstable();
+        Ok(Some(times[10]).filter(|median| *median < limit))
+    })?;
+    println!("{what}: {median:?}");
+    Ok(median)
+}
+
+fn put(http: &mut HttpClient, key: &str) -> Result<()> {
+    wait_until("a write to be acknowledged", PATIENCE, || {
+        Ok((http.put(key, b"1")?.status == 200).then_some(()))
+    })
+}
+
+#[test]
+fn a_put_takes_one_round_trip_and_stale_reads_stay_in_their_site() -> Result<()> {
+    let (mut cluster, _proxies) = stretched()?;
+    let mut first = cluster.node(0).client();
+    let took =
+        await_median("a put", ROUND_TRIP * 3 / 2, || Ok(first.put("key", b"1")?.status == 200))?;
+    ensure!(took >= ROUND_TRIP);
+    let router = Router::start(&[cluster.node(2).port()], |options| options)?;
+    for (name, mut http) in [("node", cluster.node(2).client()), ("router", router.client())] {
+        for target in LIMITED {
+            await_median(&format!("{target} at a {name}"), ROUND_TRIP / 2, || {
+                Ok(http.get(target)?.status == 200)
+            })?;
+        }
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let client =
+        Client::builder(&[format!("127.0.0.1:{}", cluster.node(2).port()).parse()?]).build()?;
+    let key = Key::new("key")?;
+    await_median("a get of the client library", ROUND_TRIP / 2, || {
+        Ok(runtime.block_on(client.get_within(&key, LIMIT)).is_ok_and(|got| got.found.is_some()))
+    })?;
+
+    [0, 1].into_iter().try_for_each(|node| cluster.node_mut(node).pause())?;
+    for mut http in [cluster.node(2).client(), router.client()] {
+        for target in LIMITED {
+            wait_until("the limit to be exceeded", PATIENCE, || {
+                let response = http.get(target)?;
+                Ok((response.status == 503 && response.text().contains("max_staleness"))
+                    .then_some(()))
+            })?;
+        }
+        ensure!(http.get("/v1/kv/key?consistency=stale")?.text() == "1");
+    }
+    wait_until("the client library to be refused", PATIENCE, || {
+        let refused = runtime.block_on(client.list_within(&ListQuery::default(), LIMIT)).err();
+        Ok(refused.filter(|error| error.code() == Some(Code::Unavailable)))
+    })?;
+    Ok(())
+}
+
+#[test]
+fn the_second_site_takes_over_and_the_first_leads_again() -> Result<()> {
+    let (mut cluster, _proxies) = stretched()?;
+    let keys: Vec<_> = (0..32).map(|number| format!("key/{number}")).collect();
+    let mut second = cluster.node(1).client();
+    keys.iter().try_for_each(|key| put(&mut second, key))?;
+    put(&mut second, "probe")?;
+    // To the others, a paused node is like one behind links that drop everything.
+    cluster.node_mut(0).pause()?;
+    let cut = Instant::now();
+    put(&mut second, "probe")?;
+    println!("writes resume after {:?}", cut.elapsed());
+    await_leaders(&cluster, 1)?;
+    wait_until("the other two sites to be needed", PATIENCE, || {
+        let zone = cluster.document(1, "/v1/cluster")?["zones"][2].take();
+        Ok((zone["loss_stops_shards"] == 8 && zone["loss_stops_catalog"] == true).then_some(()))
+    })?;
+    cluster.node_mut(0).resume()?;
+    await_leaders(&cluster, 0)?;
+    for key in &keys {
+        wait_until(key, PATIENCE, || {
+            Ok((second.get(&format!("/v1/kv/{key}"))?.text() == "1").then_some(()))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn status_has_the_round_trips_and_its_warning_ends_with_the_remedy() -> Result<()> {
+    let (cluster, _proxies) = stretched()?;
+    let await_status = |what, holds: &dyn Fn(&serde_json::Value) -> bool| {
+        wait_until(what, PATIENCE, || Ok(Some(cluster.document(0, "/v1/cluster")?).filter(holds)))
+    };
+    await_status("the round trip between the other sites", &|status| {
+        let zone = &status["zones"][1];
+        let time = zone["round_trips_us"]["c"].as_u64();
+        time.is_some_and(|time| (40_000..60_000).contains(&time)) && zone["loss_stops_shards"] == 0
+    })?;
+    let remedy = "`ringfort cluster set election_timeout=1s`";
+    ensure!(set(&cluster, r#"{"heartbeat_ms":50,"election_timeout_ms":390}"#)? == 200);
+    await_status("the warning", &|status| status["warnings"].to_string().contains(remedy))?;
+    ensure!(set(&cluster, r#"{"election_timeout_ms":1000}"#)? == 200);
+    let status =
+        await_status("its end", &|status| !status["warnings"].to_string().contains("timeout"))?;
+    let settings = &status["settings"];
+    ensure!(settings["heartbeat_ms"] == 50 && settings["leader_zones"][1] == "b", "{settings}");
+    Ok(())
+}

@@ -54,6 +54,8 @@ router:
 service:
   type: ClusterIP
   port: 7500
+  # PreferClose keeps clients with the routers of their own zone, from Kubernetes 1.31 on.
+  trafficDistribution: ""
   annotations: {}
 
 tls:

@@ -6,6 +6,9 @@ metadata: {annotations: {{ toJson . }}}
 {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ . }}
+  {{- end }}
   selector: {{- include "ringfort.selector" (list . (ternary "router" "node" .Values.router.enabled)) | nindent 4 }}
   ports:
     - {name: client, port: {{ int .Values.service.port }}, targetPort: client, appProtocol: {{ include "ringfort.scheme" . }}}

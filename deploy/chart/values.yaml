@@ -91,6 +91,13 @@ backup:
   # A Secret with the key that encrypts the backups, as key. Keep a copy of it outside this cluster.
   keySecret: ""
 
+# How the nodes read the other cluster of a mirror. Set it in both clusters; `ringfort mirror start` then begins.
+mirror:
+  # A user that has the permission backup.
+  user: mirror
+  # A Secret with its password as password, and the other cluster's authority as ca.crt. Empty: no credentials.
+  secret: ""
+
 # On OpenShift, set the user and the groups to null.
 podSecurityContext:
   runAsNonRoot: true

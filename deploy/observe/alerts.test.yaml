@@ -24,6 +24,8 @@ tests:
       - {series: 'ringfort_cluster_shards_under_replicated{instance="r:7402"}', values: '0x30 5x170'}
       - {series: 'ringfort_cluster_node_problem{node="b",problem="slow_disk",instance="a:7402"}', values: '_x30 1x170'}
       - {series: 'ringfort_disk_full{instance="a:7402"}', values: '0x30 1x170'}
+      - {series: 'ringfort_mirror_lag_seconds{instance="a:7402"}', values: '1x30 60x170'}
+      - {series: 'ringfort_mirror_problem{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_backup_overdue{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_backup_failures{instance="a:7402"}', values: '0x30 2x170'}
       - {series: 'ringfort_backup_gap_timestamp_seconds{instance="a:7402"}', values: '0x90 5400x110'}
@@ -213,6 +215,18 @@ tests:
         exp_alerts:
           - exp_labels: {"severity": "warning"}
             exp_annotations: {"summary": "A continuous backup has lost its position", "runbook": "docs/operate/alerts.md#ringfortbackupgap"}
+      - {alertname: RingfortMirrorLag, eval_time: 29m}
+      - alertname: RingfortMirrorLag
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical"}
+            exp_annotations: {"summary": "The mirror is more than 30 seconds behind its source", "runbook": "docs/operate/alerts.md#ringfortmirrorlag"}
+      - {alertname: RingfortMirrorProblem, eval_time: 29m}
+      - alertname: RingfortMirrorProblem
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "A mirror or its primary needs an operator", "runbook": "docs/operate/alerts.md#ringfortmirrorproblem"}
       - {alertname: RingfortRestoreUnfinished, eval_time: 29m}
       - alertname: RingfortRestoreUnfinished
         eval_time: 100m

@@ -338,6 +338,15 @@ pub trait Administration: Serving {
         std::future::ready(Err(no_shards()))
     }
 
+    /// Returns the cluster's part in a mirror, after a command if there is one. With true it is a dry run. A router relays such requests instead.
+    fn mirror(
+        &self,
+        _context: &Context,
+        _command: Option<(ringfort_mirror::Command, bool)>,
+    ) -> impl Future<Output = Result<ringfort_mirror::Status, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
     /// Signs a token for a caller.
     fn issue_token(
         &self,

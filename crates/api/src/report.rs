@@ -54,6 +54,9 @@ pub struct ClusterReport {
     /// The schedule of backups, and how they went. `None`: there has been neither.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<crate::BackupsView>,
+    /// Its part in a mirror. `None`: the node knows of none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<ringfort_mirror::Status>,
 }
 
 impl ClusterReport {

@@ -202,6 +202,16 @@ pub(crate) const ASKED: &[(&str, &str, &str, &str, &str)] = &[
         "Content-Type: application/json\r\n",
         "LONG",
     ),
+    ("/v1/mirror", "GET", "/v1/mirror", "", ""),
+    ("/v1/mirror", "POST", "/v1/mirror", "", "{}"),
+    (
+        "/v1/mirror",
+        "POST",
+        "/v1/mirror",
+        "Content-Type: application/json\r\n",
+        r#"{"action":"stop"}"#,
+    ),
+    ("/v1/mirror", "POST", "/v1/mirror", "Content-Type: application/json\r\n", "LONG"),
     ("/v1/cluster/settings", "GET", "/v1/cluster/settings", "", ""),
     ("/v1/cluster/settings", "PATCH", "/v1/cluster/settings", "", "{}"),
     (

@@ -218,7 +218,8 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
             ];
         }
         "/v1/backup/schedule" if method == "PUT" => return vec![Code::Unavailable, Code::Conflict],
-        "/v1/backup/schedule" => return vec![Code::Unavailable],
+        "/v1/mirror" if method == "POST" => return vec![Code::Unavailable, Code::Conflict],
+        "/v1/backup/schedule" | "/v1/mirror" => return vec![Code::Unavailable],
         "/v1/sessions" => return vec![Code::Internal, Code::Unavailable, Code::Conflict],
         _ => vec![Code::Internal, Code::Unavailable, Code::Timeout, Code::InvalidArgument],
     };
@@ -244,6 +245,7 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
     match path {
         "/v1/delete" => codes.retain(|code| *code != Code::PreconditionFailed),
         "/v1/kv" => codes.push(Code::Conflict),
+        "/v1/kv/{key}" | "/v1/count" => codes.push(Code::NotPrimary),
         _ => {}
     }
     if path.contains("cluster") && !path.ends_with("init") && !matches!(method, "GET" | "HEAD") {

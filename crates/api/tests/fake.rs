@@ -183,7 +183,9 @@ impl Fake {
             // Real nodes test what these do.
             Operation::Publish { .. } => Done::Put(self.next_version()),
             Operation::Append { .. } => Done::Appended(self.next_version().0),
-            Operation::Consume { .. } | Operation::Restore { .. } => Done::Encoded(Bytes::new()),
+            Operation::Consume { .. } | Operation::Restore { .. } | Operation::Mirror { .. } => {
+                Done::Encoded(Bytes::new())
+            }
             Operation::Check { .. } | Operation::DeleteListed { .. } => {
                 unreachable!("only nodes make it")
             }
@@ -391,6 +393,14 @@ impl Administration for Fake {
         self.begin(context)
             .await
             .map(|()| ringfort_api::BackupsView { schedule, ..Default::default() })
+    }
+
+    async fn mirror(
+        &self,
+        context: &Context,
+        _: Option<(ringfort_mirror::Command, bool)>,
+    ) -> Result<ringfort_mirror::Status, Refusal> {
+        self.begin(context).await.map(|()| ringfort_mirror::Status::default())
     }
 
     async fn inquire(&self, context: &Context, _: Inquiry) -> Result<InquiryAnswers, Refusal> {

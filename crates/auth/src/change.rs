@@ -57,6 +57,8 @@ pub enum Change {
         /// The user who restores them.
         kept: String,
     },
+    /// Replaces all users and roles by those of a mirror's source. Authentication is turned on with the source's, and never off.
+    Mirror(Box<Accounts>),
 }
 
 /// Which nodes enforce a change.
@@ -145,6 +147,7 @@ impl Accounts {
             Change::RotateKeys => self.retire_keys(now, |_| true),
             Change::DeleteKey(id) => drop(self.keys.remove(id)),
             Change::Restore { accounts, kept } => self.restore(accounts, kept, now)?,
+            Change::Mirror(source) => self.mirror(source, now)?,
         }
         Ok(())
     }
@@ -165,6 +168,22 @@ impl Accounts {
         let mut barred =
             backup.revoked.iter().filter(|name| name.starts_with(EXTERNAL) && *name != kept);
         barred.try_for_each(|name| self.delete_user(name))
+    }
+
+    fn mirror(&mut self, source: &Self, now: u64) -> Result<(), Refusal> {
+        self.roles.clear();
+        for (name, role) in &source.roles {
+            self.apply(&Change::PutRole(name.clone(), role.clone()), now)?;
+        }
+        // Without `root`, no user could repair this cluster.
+        self.users.retain(|name, _| name == ROOT || source.users.contains_key(name));
+        for (name, user) in &source.users {
+            self.put_user(name, Some(user.password.as_ref()), Some(&user.roles))?;
+        }
+        self.revoked.clone_from(&source.revoked);
+        self.is_enabled |= source.is_enabled && self.users.contains_key(ROOT);
+        self.was_enabled |= self.is_enabled;
+        Ok(())
     }
 
     fn put_user(
@@ -259,6 +278,12 @@ impl fmt::Display for Change {
                 "restore {} users and {} roles from a backup",
                 accounts.users.len(),
                 accounts.roles.len()
+            ),
+            Self::Mirror(source) => write!(
+                f,
+                "take {} users and {} roles from the primary",
+                source.users.len(),
+                source.roles.len()
             ),
             Self::RotateKeys => f.write_str("rotate the signing keys"),
             Self::DeleteKey(id) => write!(f, "delete signing key {id}"),

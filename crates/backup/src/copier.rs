@@ -198,7 +198,7 @@ impl<'a> Copier<'a> {
             cursor,
             bytes_max: PAGE_BYTES,
             keep_ms: self.keep_ms,
-            listed: None,
+            ..BackupRead::default()
         };
         let (calls, number) = (self.calls.clone(), u32::try_from(shard).unwrap_or(u32::MAX));
         self.reads.push(Box::pin(async move {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use http::StatusCode;
 use ringfort_request::{Condition, Done, Found, Operation, OperationResult, Step};
-use ringfort_types::{Code, FeatureLevel, Outcome, Refusal, Version, format_duration};
+use ringfort_types::{FeatureLevel, Outcome, Refusal, Version, format_duration};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Answer;
@@ -147,6 +147,7 @@ impl OperationRequest {
             Operation::Check { .. } => base,
             Operation::DeleteListed { .. }
             | Operation::Restore { .. }
+            | Operation::Mirror { .. }
             | Operation::Consume { .. } => {
                 return Err("a batch cannot have this operation".into());
             }
@@ -239,6 +240,7 @@ impl generated::OperationResult {
             | Operation::Expire { .. }
             | Operation::Publish { .. }
             | Operation::Restore { .. }
+            | Operation::Mirror { .. }
             | Operation::Consume { .. }
             | Operation::Check { .. } => Done::Put(needed()?),
             Operation::Append { .. } => Done::Appended(needed()?.0),
@@ -262,8 +264,11 @@ impl generated::OperationResult {
             .ok()
             .and_then(|status| StatusCode::from_u16(status).ok())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let code =
-            self.code.as_deref().and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
+        let code = self
+            .code
+            .as_deref()
+            .and_then(crate::wire::parse_code)
+            .unwrap_or_else(|| code_of_status(status));
         let outcome = outcome(self.outcome.as_deref(), status);
         let refusal = Refusal {
             current_version: self.current_version.map(Version),

@@ -47,6 +47,9 @@ pub struct ClusterOverview {
     /// The schedule of backups and how they went, as in `GET /v1/backup/schedule`. `None`: there has been neither.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<serde_json::Value>,
+    /// Its part in a mirror, as in `GET /v1/mirror`. `None`: it has never had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<serde_json::Value>,
 }
 
 /// One zone of a cluster.

@@ -61,7 +61,7 @@ pub struct Client {
     pub(crate) current_trace: Option<CurrentTrace>,
     pub(crate) tokens: Option<Tokens>,
     retries: Retries,
-    options: Options,
+    pub(crate) options: Options,
 }
 
 impl Client {

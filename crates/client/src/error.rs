@@ -152,11 +152,18 @@ impl Error {
         self.refusal().map(|refusal| refusal.code)
     }
 
+    /// Whether the cluster is a mirror, or has been fenced. [`Error::code`] has that as a conflict.
+    #[must_use]
+    pub fn is_not_primary(&self) -> bool {
+        self.refusal().is_some_and(|refusal| ringfort_request::is_not_primary(&refusal.detail))
+    }
+
     /// The code as the SDKs of all languages name it: that of the refusal, or else `invalid_argument`, `unavailable`, `timeout`, `tls` or
     /// `invalid_response`.
     #[must_use]
     pub fn code_name(&self) -> &'static str {
         match &self.failure {
+            Failure::Refused(_) if self.is_not_primary() => "not_primary",
             Failure::Refused(rejection) => {
                 let is_foreign = rejection.status < 400
                     || rejection.refusal.code == Code::RouteNotFound
@@ -235,7 +242,9 @@ impl fmt::Display for Failure {
                 write!(f, "{what} within {} ms", after.as_millis())
             }
             Self::Malformed(detail) => write!(f, "the response is malformed: {detail}"),
-            Self::Refused(rejection) => rejection.refusal.fmt(f),
+            Self::Refused(rejection) => {
+                ringfort_request::Refusal::from(rejection.refusal.clone()).fmt(f)
+            }
         }
     }
 }

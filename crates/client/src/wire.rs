@@ -84,7 +84,7 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
     let problem: Problem = serde_json::from_slice(&answer.body).unwrap_or_default();
     let status = answer.status;
     let text = problem.code.as_deref().or_else(|| answer.header("ringfort-code"));
-    let code = text.and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
+    let code = text.and_then(parse_code).unwrap_or_else(|| code_of_status(status));
     let detail = problem.detail.or(problem.title).unwrap_or_else(|| {
         let reason = status.canonical_reason().unwrap_or("no reason given");
         format!("HTTP status {} ({reason})", status.as_u16())
@@ -146,6 +146,12 @@ pub(crate) fn code_of_status(status: StatusCode) -> Code {
     }
     let known = Code::ALL.into_iter().find(|code| code.status() == status.as_u16());
     known.unwrap_or(if status.is_client_error() { Code::InvalidArgument } else { Code::Internal })
+}
+
+/// The released codes lack `not_primary`. It is a conflict that [`Error::code_name`](crate::Error::code_name) tells apart.
+pub(crate) fn parse_code(text: &str) -> Option<Code> {
+    let is_not_primary = text == ringfort_request::Code::NotPrimary.as_str();
+    Code::parse(text).or(is_not_primary.then_some(Code::Conflict))
 }
 
 /// The version in `ETag: "17"`, or in `W/"17"`, as compressing proxies write it.

@@ -38,6 +38,7 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
         | Operation::Check { .. }
         | Operation::DeleteListed { .. }
         | Operation::Restore { .. }
+        | Operation::Mirror { .. }
         | Operation::Consume { .. } => {
             return Err(Error::invalid("it is not a write of one key", true));
         }

@@ -80,6 +80,8 @@ pub enum Input {
     Stream(StreamId, StreamInput),
     /// Something for the node's member of the catalog.
     Member(MemberInput),
+    /// The wall clock, in milliseconds of Unix time. The lag of a mirror is measured by it.
+    WallClock(u64),
     /// The disk and the memory were measured. The host sends this about every 500 ms, and gets an [`Output::Admission`].
     Measured(Measurement),
     /// For the first worker: from now on the node evicts keys when it is short of room.
@@ -379,6 +381,7 @@ impl<W: Waiter> Driver<W> {
                     input.pass_to(now, member);
                 }
             }
+            Input::WallClock(unix_ms) => worker.stale.set_wall_clock(now, unix_ms),
             Input::Measured(measurement) => self.handle_measurement(measurement),
             Input::StartEviction => self.coordinator.start_eviction(now),
             Input::MeasuredForEviction(measured) => {

@@ -228,6 +228,10 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
             Refusal { failed_op: operation, ..Refusal::not_applied(Code::Conflict, LOCKED) }
         }
         Reply::Restoring => Refusal::not_applied(Code::Unavailable, ringfort_request::RESTORING),
+        Reply::NotPrimary(primary) => Refusal {
+            outcome: Some(ringfort_types::Outcome::NotApplied),
+            ..ringfort_request::not_primary(&primary)
+        },
         Reply::TooManyLocks => Refusal::not_applied(
             Code::Overloaded,
             "the shard has too many locks, or too many requests that wait for one",

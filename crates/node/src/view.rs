@@ -7,7 +7,7 @@ use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, 
 
 use crate::forward::ForwardStats;
 use crate::space::Holdings;
-use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards};
+use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards, replica_of};
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
 pub struct WorkerView<'a, W>(pub(crate) &'a Worker<W>);
@@ -33,6 +33,18 @@ impl<'a, W> WorkerView<'a, W> {
     #[must_use]
     pub fn restoring(&self) -> Option<bytes::Bytes> {
         open_shards(self.0).find_map(|(_, replica)| replica.restoring().cloned())
+    }
+
+    /// Whether it leads the first shard of a cluster that has ever been a mirror, or has had one.
+    #[must_use]
+    pub fn runs_mirror(&self) -> bool {
+        replica_of(self.0, ShardId(0)).is_some_and(|first| first.leads() && first.knows_mirror())
+    }
+
+    /// Whether one of its replicas has ever had a part in a mirror.
+    #[must_use]
+    pub fn knows_mirror(&self) -> bool {
+        open_shards(self.0).any(|(_, replica)| replica.knows_mirror())
     }
 
     /// The room of all nodes for which it is known. Only the first worker knows that of others.

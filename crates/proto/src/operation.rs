@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
-    Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, Operation, RestoreStep, Step,
+    Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, MirrorStep, Operation, RestoreStep,
+    Step,
 };
 use ringfort_types::limits::{BATCH_OPERATIONS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{Key, SessionId, Version};
@@ -36,6 +37,7 @@ impl From<Operation> for peer::Operation {
             Operation::Append { value, .. } => What::Append(peer::Put { value, ttl_ms, condition }),
             Operation::Consume { consume, .. } => What::Consume(consume.encode_to_vec().into()),
             Operation::Restore { step, .. } => What::Restore(step.encode_to_vec().into()),
+            Operation::Mirror { step, .. } => What::Mirror(step.encode_to_vec().into()),
             Operation::Check { .. } => What::Check(peer::Check { condition }),
             Operation::DeleteListed { listed, .. } => What::DeleteListed(peer::DeleteListed {
                 range: listed.range,
@@ -90,6 +92,11 @@ impl TryFrom<peer::Operation> for Operation {
                 let step = RestoreStep::decode_bounded(wire);
                 let step = step.ok_or(DecodeError::invalid("operation.restore", "is malformed"))?;
                 Self::Restore { key, step: step.into() }
+            }
+            What::Mirror(wire) => {
+                let step = MirrorStep::decode_bounded(wire);
+                let step = step.ok_or(DecodeError::invalid("operation.mirror", "is malformed"))?;
+                Self::Mirror { key, step: step.into() }
             }
             What::Check(check) => {
                 Self::Check { key, condition: condition_of_wire(check.condition)? }

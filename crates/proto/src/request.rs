@@ -145,12 +145,13 @@ pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, D
         ));
     }
     let of_batch = |wire: peer::Operation| match wire.try_into()? {
-        Operation::DeleteListed { .. } | Operation::Restore { .. } | Operation::Consume { .. } => {
-            Err(DecodeError::invalid(
-                "operations.operations",
-                "contains the delete of a range, or a step of a consumer or a restore",
-            ))
-        }
+        Operation::DeleteListed { .. }
+        | Operation::Restore { .. }
+        | Operation::Mirror { .. }
+        | Operation::Consume { .. } => Err(DecodeError::invalid(
+            "operations.operations",
+            "contains the delete of a range, or a step of a consumer, a restore or a mirror",
+        )),
         operation => Ok(operation),
     };
     wire.into_iter().map(of_batch).collect()

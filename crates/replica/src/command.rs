@@ -25,6 +25,7 @@
 //!            0a append       ttl  value(v,…)
 //!            0b consume      `Consume` in protobuf(v,…)
 //!            0c restore      `RestoreStep` in protobuf(v,…)
+//!            0d mirror       `MirrorStep` in protobuf(v,…)
 //! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
 //!            05 value is     value(v,…)
@@ -41,7 +42,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use ringfort_request::{Condition, Consume, Identity, Operation, RestoreStep, Step, TxnStep};
+use ringfort_request::{
+    Condition, Consume, Identity, MirrorStep, Operation, RestoreStep, Step, TxnStep,
+};
 use ringfort_types::idempotency::written_otherwise;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
 
@@ -164,6 +167,8 @@ pub enum Action {
     Message(MessageAction),
     /// Closes, loads or opens a range.
     Restore(Box<RestoreStep>),
+    /// Changes the role of the shard, or what it has of its source.
+    Mirror(Box<MirrorStep>),
 }
 
 /// The effect of an operation on a channel or a stream.
@@ -426,6 +431,7 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::Append { .. } => (10, true),
         Operation::Consume { .. } => (11, false),
         Operation::Restore { .. } => (12, false),
+        Operation::Mirror { .. } => (13, false),
     };
     let namespace = if kind < 9 { namespace } else { operation.namespace() };
     out.put_u8(kind);
@@ -445,6 +451,9 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         put_bytes(out, &consume.encode_to_vec());
     }
     if let Operation::Restore { step, .. } = operation {
+        step.encode_length_delimited(out).expect("the buffer grows");
+    }
+    if let Operation::Mirror { step, .. } = operation {
         step.encode_length_delimited(out).expect("the buffer grows");
     }
     if has_ttl {

@@ -7,13 +7,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::{Change, ConsumeStep, MESSAGES_MAX, Operation};
+use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
+use ringfort_request::{
+    Change, ChangeKind, ConsumeStep, MESSAGES_MAX, MirrorAction, MirrorShard, MirrorStep, Operation,
+};
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{
     Action, Command, CommandIdentity, MessageAction, PayloadReader, SessionWrite,
 };
+use crate::machine::decode_page;
 use crate::messages::{self, Group, Stream};
 use crate::read::ListQuery;
 use crate::session::Session;
@@ -168,16 +171,37 @@ impl<'a> Fetcher<'a> {
         Some(())
     }
 
-    /// Adds what a restore replaces.
+    /// Adds what a restore or a mirror replaces.
     fn restored(&mut self, group: GroupId, changes: &[Change]) {
         for change in changes {
-            if !change.kind().is_of_stream() {
+            if change.kind() == ChangeKind::Answer {
+                self.key(group, change.key.clone(), false);
+            } else if !change.kind().is_of_stream() {
                 self.key(group, layout::data_key(NamespaceId::default(), &change.key), false);
             } else if let Some(stream) =
                 self.record::<Stream>(group, &layout::stream_key(&change.key))
             {
                 self.key(group, stream.message_key(change.version, &change.key), false);
             }
+        }
+    }
+
+    /// Adds what a step of a mirror replaces, after the staged page that has those changes.
+    fn mirrored(&mut self, group: GroupId, step: &MirrorStep, shard: &MirrorShard) {
+        match &step.action {
+            Some(MirrorAction::Load(page)) => self.restored(group, &page.changes),
+            Some(MirrorAction::Apply(_)) if shard.first_page < shard.next_page => {
+                let key = layout::staged_key(shard.first_page);
+                let is_ready = self.engine.fetch(group, &key);
+                // An error is reported when the entry is applied.
+                let stored = self
+                    .note(group, is_ready)
+                    .then(|| self.engine.get(group, &key).ok()?.map(Value::into_bytes));
+                if let Some((_, changes)) = stored.flatten().and_then(decode_page) {
+                    self.restored(group, &changes);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -242,6 +266,7 @@ pub(crate) fn fetch_entries(
     entries: &[Entry],
     known: FeatureLevel,
     next_forget: Option<ShardTime>,
+    mirror: &MirrorShard,
 ) -> bool {
     let (mut fetcher, mut newest) = (Fetcher::new(engine), None);
     for entry in entries {
@@ -253,11 +278,13 @@ pub(crate) fn fetch_entries(
         while let Ok(Some(command)) = reader.command() {
             match command {
                 Command::Operations(command) => {
-                    if let Action::DeleteListed(listed) = &command.operations[0].action {
-                        fetcher.neighbours(group, &listed.data_keys);
-                    }
-                    if let Action::Restore(step) = &command.operations[0].action {
-                        fetcher.restored(group, step.changes());
+                    match &command.operations[0].action {
+                        Action::DeleteListed(listed) => {
+                            fetcher.neighbours(group, &listed.data_keys);
+                        }
+                        Action::Restore(step) => fetcher.restored(group, step.changes()),
+                        Action::Mirror(step) => fetcher.mirrored(group, step, mirror),
+                        _ => {}
                     }
                     for each in &command.operations {
                         if let Action::Message(

@@ -5,6 +5,8 @@
 //!   00 01                                     the group's configuration at the applied position
 //!   00 02                                     the selectors that are recorded, see `recording.rs`
 //!   00 03                                     the claim of a restore: `RestoreState` in protobuf
+//!   00 04                                     the shard's part in a mirror: `MirrorShard` in protobuf
+//!   00 05                                     in the first shard, that of the cluster: `StoredRecord` in protobuf
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
@@ -18,6 +20,7 @@
 //!   0a name…                                  a stream, see `messages.rs`
 //!   0b generation(8) id(8) name…              a message of a stream
 //!   0c generation(8) group…                   a group of a stream
+//!   0d number(8)                              changes that a mirror has staged: time stamp(8), `MirrorPage` in protobuf
 //! ```
 //!
 //! Numbers in keys are big endian, so that their byte order is the numeric order. Numbers in values
@@ -36,10 +39,15 @@ pub(crate) const CONFIGURATION: &[u8] = &[0, 1];
 pub(crate) const RECORDING: &[u8] = &[0, 2];
 /// The key of the state of restores.
 pub(crate) const RESTORE: &[u8] = &[0, 3];
+/// The key of the shard's part in a mirror.
+pub(crate) const MIRROR: &[u8] = &[0, 4];
+/// The key of the cluster's part in a mirror.
+pub(crate) const MIRROR_RECORD: &[u8] = &[0, 5];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
-const IDEMPOTENCY: u8 = 3;
+/// First byte of the keys of answers to writes with an idempotency key.
+pub(crate) const IDEMPOTENCY: u8 = 3;
 const SESSION: u8 = 4;
 const SESSION_ANSWER: u8 = 5;
 const FORGET: u8 = 6;
@@ -53,6 +61,7 @@ pub(crate) const STREAM: u8 = 10;
 /// First byte of the keys of messages.
 pub(crate) const MESSAGE: u8 = 11;
 const GROUP: u8 = 12;
+const STAGED: u8 = 13;
 
 /// Length of a data key before the client's key.
 pub(crate) const DATA_PREFIX_BYTES: usize = 5;
@@ -247,6 +256,11 @@ pub(crate) fn txn_key(kind: u8, id: TxnId) -> Bytes {
 /// The key of a record of the history.
 pub(crate) fn history_key(position: u64) -> Bytes {
     [&[HISTORY][..], &position.to_be_bytes()].concat().into()
+}
+
+/// The key of a page that a mirror has staged.
+pub(crate) fn staged_key(number: u64) -> Bytes {
+    [&[STAGED][..], &number.to_be_bytes()].concat().into()
 }
 
 /// The key of a stream.

@@ -19,7 +19,7 @@ pub enum ReadResult {
     /// The value, or `None` if the key does not exist.
     Found(Option<Found>),
     /// The deadline has passed only by this replica's clock, a transaction may have changed the
-    /// key, or a restore has closed it. A linearizable read has to go through the log.
+    /// key, a restore has closed it, or the shard is not that of a primary. A linearizable read has to go through the log.
     Due,
 }
 

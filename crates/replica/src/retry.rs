@@ -68,6 +68,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) -> Option<()> {
         | Reply::Locked { .. }
         | Reply::TooManyLocks
         | Reply::Restoring
+        | Reply::NotPrimary(_)
         | Reply::Undecided
         | Reply::Mismatch
         | Reply::SessionExpired

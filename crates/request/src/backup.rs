@@ -22,6 +22,9 @@ pub struct BackupRead {
     /// It only lists the items with this prefix, for a restore. It reads no values and no changes, and nothing is recorded for it.
     #[prost(bytes = "bytes", optional, tag = 5)]
     pub listed: Option<Bytes>,
+    /// It also reads the answers to writes with idempotency keys, for a mirror.
+    #[prost(bool, tag = 6)]
+    pub has_answers: bool,
 }
 
 /// The answer to a [`BackupRead`].
@@ -45,6 +48,9 @@ pub struct BackupPage {
     /// The size of the items in the store, with their values.
     #[prost(uint64, tag = 6)]
     pub stored_bytes: u64,
+    /// The shard's time by its leader's clock.
+    #[prost(uint64, tag = 7)]
+    pub clock_ms: u64,
 }
 
 /// A group of consumers in a backup. Leases and receipts are left out.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::BackupRead;
+use crate::{BackupRead, MirrorRead};
 
 /// The media type of calls and answers.
 pub const BACKUP_MEDIA_TYPE: &str = "application/vnd.ringfort.backup.v1+protobuf";
@@ -18,7 +18,7 @@ pub struct BackupCall {
     #[prost(uint32, tag = 2)]
     pub shard: u32,
     /// What it does.
-    #[prost(oneof = "BackupStep", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "BackupStep", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub step: Option<BackupStep>,
 }
 
@@ -49,6 +49,9 @@ pub enum BackupStep {
     /// The answer is [`Remarks`].
     #[prost(message, tag = 10)]
     PutControls(Controls),
+    /// The answer is a [`MirrorAnswer`](crate::MirrorAnswer).
+    #[prost(message, tag = 11)]
+    Mirror(MirrorRead),
 }
 
 /// Positions in the history are comparable only within one origin.

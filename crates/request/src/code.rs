@@ -62,6 +62,8 @@ codes! {
     SessionExpired = ("session_expired", 409),
     /// The state of the cluster forbids the change.
     Conflict = ("conflict", 409),
+    /// The cluster is a mirror, or has been fenced.
+    NotPrimary = ("not_primary", 409),
     /// The idempotency key was used for a different request.
     IdempotencyMismatch = ("idempotency_mismatch", 422),
     /// The node has too many requests.

@@ -59,6 +59,9 @@ pub struct ShardFigures {
     /// The range that a restore has closed.
     #[prost(bytes = "bytes", optional, tag = 5)]
     pub restoring: Option<Bytes>,
+    /// In a mirror: the label of the source's cut that it has, or [`BETWEEN_CUTS`](crate::BETWEEN_CUTS).
+    #[prost(uint64, tag = 6)]
+    pub mirrored: u64,
 }
 
 /// One real moment.

@@ -2,7 +2,7 @@
 
 use ringfort_types::ShardId;
 
-use crate::{BackupRead, CutRead, HistoryRead, StreamRead};
+use crate::{BackupRead, CutRead, HistoryRead, MirrorRead, StreamRead};
 
 /// A read that may wait. Its answer is a [`Done::Encoded`](crate::Done::Encoded). It does not count among the requests of a worker.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -14,7 +14,7 @@ pub struct Follow {
     #[prost(uint64, tag = 2)]
     pub wait_ms: u64,
     /// `None`: it only waits for the feature level.
-    #[prost(oneof = "Followed", tags = "3, 4, 5, 6, 7")]
+    #[prost(oneof = "Followed", tags = "3, 4, 5, 6, 7, 8")]
     pub what: Option<Followed>,
 }
 
@@ -36,6 +36,9 @@ pub enum Followed {
     /// The answer is a [`RestoreState`](crate::RestoreState).
     #[prost(message, tag = 7)]
     Restore(()),
+    /// The answer is a [`MirrorAnswer`](crate::MirrorAnswer).
+    #[prost(message, tag = 8)]
+    Mirror(MirrorRead),
 }
 
 impl Follow {

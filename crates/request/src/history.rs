@@ -95,13 +95,15 @@ pub enum ChangeKind {
     Group = 11,
     /// The group that the value names was deleted.
     GroupDeleted = 12,
+    /// The answer to a write with an idempotency key is remembered. Key and value are those of its record. Only mirrors get this.
+    Answer = 13,
 }
 
 impl ChangeKind {
     /// Whether the key of the change is the name of a stream.
     #[must_use]
     pub fn is_of_stream(self) -> bool {
-        self as i32 >= Self::Appended as i32
+        (Self::Appended as i32..=Self::GroupDeleted as i32).contains(&(self as i32))
     }
 }
 
@@ -157,8 +159,28 @@ impl Change {
             | ChangeKind::Stream
             | ChangeKind::StreamDeleted
             | ChangeKind::Group
-            | ChangeKind::GroupDeleted => selector.has_streams,
+            | ChangeKind::GroupDeleted
+            | ChangeKind::Answer => selector.has_streams,
         }
+    }
+
+    /// Whether applying it stores something.
+    #[must_use]
+    pub fn needs_room(&self) -> bool {
+        use ChangeKind::{Answer, Appended, Group, Put, Stream};
+        matches!(self.kind(), Put | Appended | Stream | Group | Answer)
+    }
+
+    /// The change that removes an item. A stream is listed after its messages.
+    #[must_use]
+    pub fn deletion(&self) -> Self {
+        let (kind, version) = match self.kind() {
+            ChangeKind::Appended => (ChangeKind::MessageDeleted, self.version),
+            ChangeKind::Stream => (ChangeKind::StreamDeleted, 0),
+            ChangeKind::Answer => (ChangeKind::Answer, 0),
+            _ => (ChangeKind::Delete, 0),
+        };
+        Self { kind: kind.into(), key: self.key.clone(), version, ..Self::default() }
     }
 
     /// About how much memory it takes, and how long its line is.

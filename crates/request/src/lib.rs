@@ -16,6 +16,7 @@ mod cut;
 mod follow;
 mod history;
 mod messages;
+mod mirror;
 mod operation;
 pub mod pipe;
 mod range;
@@ -42,6 +43,11 @@ pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
 pub use messages::{
     Ack, Claim, Consume, ConsumeStep, GROUP_BYTES_MAX, GROUPS_MAX, GroupInfo, MARKS_STREAM,
     MESSAGES_MAX, Message, Messages, Receipt, StreamPart, StreamRead,
+};
+pub use mirror::{
+    BETWEEN_CUTS, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction, MirrorAnswer, MirrorPage,
+    MirrorRead, MirrorShard, MirrorStep, NewRole, ShardRole, StoredRecord, is_not_primary,
+    not_primary,
 };
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};

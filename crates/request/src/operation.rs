@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, Version};
 
-use crate::{Code, Consume, Found, ListedKeys, Refusal, RestoreStep};
+use crate::{Code, Consume, Found, ListedKeys, MirrorStep, Refusal, RestoreStep};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,10 +107,17 @@ pub enum Operation {
         /// What it does.
         step: Arc<RestoreStep>,
     },
+    /// A step of a mirror. It is never a part of a batch, and its result is a [`Done::Encoded`].
+    Mirror {
+        /// A key that stands for the shard. It is neither read nor changed.
+        key: Key,
+        /// What it does.
+        step: Arc<MirrorStep>,
+    },
 }
 
 impl Operation {
-    /// The namespace of the keys that stand for the shard of a restore.
+    /// The namespace of the keys that stand for the shard of a restore or a mirror.
     pub const RESTORES: NamespaceId = NamespaceId(u32::MAX - 2);
     /// The namespace of the names of channels.
     pub const CHANNELS: NamespaceId = NamespaceId(u32::MAX - 1);
@@ -124,7 +131,7 @@ impl Operation {
         match self {
             Self::Publish { .. } => Self::CHANNELS,
             Self::Append { .. } | Self::Consume { .. } => Self::STREAMS,
-            Self::Restore { .. } => Self::RESTORES,
+            Self::Restore { .. } | Self::Mirror { .. } => Self::RESTORES,
             _ => NamespaceId::default(),
         }
     }
@@ -144,6 +151,7 @@ impl Operation {
             | Self::Publish { key, .. }
             | Self::Append { key, .. }
             | Self::Restore { key, .. }
+            | Self::Mirror { key, .. }
             | Self::Consume { key, .. } => key,
         }
     }
@@ -153,7 +161,7 @@ impl Operation {
     pub fn keys(&self) -> &[Key] {
         match self {
             Self::DeleteListed { listed, .. } => &listed.keys,
-            Self::Restore { .. } => &[],
+            Self::Restore { .. } | Self::Mirror { .. } => &[],
             _ => std::slice::from_ref(self.key()),
         }
     }
@@ -167,6 +175,7 @@ impl Operation {
             | Self::Publish { .. }
             | Self::Append { .. }
             | Self::Restore { .. }
+            | Self::Mirror { .. }
             | Self::Consume { .. } => &Condition::Always,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
@@ -185,6 +194,7 @@ impl Operation {
             | Self::Publish { .. }
             | Self::Append { .. }
             | Self::Restore { .. }
+            | Self::Mirror { .. }
             | Self::Consume { .. } => None,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
@@ -205,6 +215,7 @@ impl Operation {
             | Self::Append { value, .. } => Some(value),
             Self::Get { .. }
             | Self::Restore { .. }
+            | Self::Mirror { .. }
             | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::Increment { .. }
@@ -225,6 +236,7 @@ impl Operation {
             Self::Get { .. }
             | Self::Publish { .. }
             | Self::Restore { .. }
+            | Self::Mirror { .. }
             | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::PutKeepingTtl { .. }
@@ -240,6 +252,9 @@ impl Operation {
             return listed.keys.iter().map(|key| key.as_bytes().len()).sum();
         }
         if let Self::Restore { step, .. } = self {
+            return prost::Message::encoded_len(&**step);
+        }
+        if let Self::Mirror { step, .. } = self {
             return prost::Message::encoded_len(&**step);
         }
         self.value().map_or(0, Bytes::len) + self.condition().value().map_or(0, <[u8]>::len)
@@ -360,7 +375,7 @@ pub enum Done {
     },
     /// An append, with the id of its message.
     Appended(u64),
-    /// The protobuf message that answers an [`Operation::Consume`], an [`Operation::Restore`] or a [`Follow`](crate::Follow).
+    /// The protobuf message that answers an [`Operation::Consume`], a step of a restore or a mirror, or a [`Follow`](crate::Follow).
     Encoded(Bytes),
 }
 

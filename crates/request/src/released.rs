@@ -111,8 +111,10 @@ impl From<ReleasedRefusal> for Refusal {
     fn from(refusal: ReleasedRefusal) -> Self {
         let ReleasedRefusal { code, detail, outcome, current_version, failed_op, replayed } =
             refusal;
+        // The released codes lack this one, so the client has it as a conflict.
+        let is_not_primary = code == ReleasedCode::Conflict && crate::is_not_primary(&detail);
         Self {
-            code: code.into(),
+            code: if is_not_primary { Code::NotPrimary } else { code.into() },
             detail,
             outcome,
             current_version,

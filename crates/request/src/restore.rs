@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_types::limits::VERSION_MAX;
 
-use crate::{Change, ChangeKind, Code, MARKS_STREAM, Refusal};
+use crate::{Change, Code, MARKS_STREAM, Refusal};
 
 /// No restore raises a revision this high, so a shard has at least 2^44 versions left.
 pub const FLOOR_LIMIT: u64 = VERSION_MAX + 1 - (1 << 44);
@@ -122,10 +122,7 @@ impl RestoreStep {
 
     /// The sizes of those that need room.
     pub fn stored_bytes(&self) -> impl Iterator<Item = usize> {
-        let stores = |change: &&Change| {
-            use ChangeKind::{Appended, Group, Put, Stream};
-            matches!(change.kind(), Put | Appended | Stream | Group)
-        };
-        self.changes().iter().filter(stores).map(|change| change.key.len() + change.value.len())
+        let stored = self.changes().iter().filter(|change| change.needs_room());
+        stored.map(|change| change.key.len() + change.value.len())
     }
 }

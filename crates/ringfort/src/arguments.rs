@@ -20,6 +20,7 @@ mod doctor;
 pub(crate) mod in_place;
 mod lock;
 pub(crate) mod messages;
+pub(crate) mod mirror;
 pub(crate) mod txn;
 
 pub(crate) use auth::{
@@ -100,6 +101,9 @@ pub(crate) enum Command {
     /// Make, list, verify, restore and schedule backups
     #[command(subcommand, after_help = backup::EXAMPLES)]
     Backup(backup::BackupCommand),
+    /// Follow another cluster, and take its place
+    #[command(subcommand, after_help = mirror::EXAMPLES)]
+    Mirror(mirror::MirrorCommand),
     /// Ask every node, and list what is wrong or soon will be, with evidence and remedy
     #[command(after_help = doctor::DOCTOR_EXAMPLES)]
     Doctor(DoctorArguments),

@@ -157,6 +157,7 @@ fn options(settings: &Settings, diagnostics: Diagnostics) -> ServerOptions {
         limits,
         history: settings.history,
         backup: settings.backup.clone(),
+        mirror: settings.mirror.clone(),
         raft,
         peer_tls,
         client_tls,

@@ -18,6 +18,7 @@ mod library;
 mod lock;
 mod logs;
 mod messages;
+mod mirror;
 mod monitoring;
 mod offline;
 mod reference;

@@ -41,6 +41,7 @@ mod cluster;
 mod directory;
 mod fatal;
 mod metrics;
+mod mirror;
 mod options;
 mod peers;
 mod phase;
@@ -63,8 +64,8 @@ pub use fatal::EXIT_DISK_FAILED;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
     AuthOptions, BackupOptions, ClientTlsOptions, ClusterOptions, EngineKind, HistoryLimits,
-    LimitOptions, ListenOptions, NodeOptions, ProcessOptions, RaftOptions, Reads, ServerOptions,
-    StorageOptions, WhenFull,
+    LimitOptions, ListenOptions, MirrorOptions, NodeOptions, ProcessOptions, RaftOptions, Reads,
+    ServerOptions, StorageOptions, WhenFull,
 };
 pub use peers::{PeerTlsFiles, TlsError};
 pub use ringfort_listener::certificates::Certificates;

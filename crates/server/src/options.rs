@@ -34,6 +34,8 @@ pub struct ServerOptions {
     pub history: HistoryLimits,
     /// `[backup]`
     pub backup: BackupOptions,
+    /// `[mirror]`
+    pub mirror: MirrorOptions,
     /// `[raft]`
     pub raft: RaftOptions,
     /// Mutual TLS between nodes. `None`: nodes talk in plain text, and do not verify who the other one is.
@@ -71,6 +73,21 @@ impl Default for BackupOptions {
             point_every: Duration::from_secs(10),
         }
     }
+}
+
+/// How this node connects to the other cluster of a mirror. The files are read again when that refuses them.
+#[derive(Clone, Debug, Default)]
+pub struct MirrorOptions {
+    /// A user of the other cluster that has the permission `backup`.
+    pub user: Option<String>,
+    /// Its password.
+    pub password_file: Option<PathBuf>,
+    /// The authorities of the other cluster. `None`: those of the system.
+    pub ca: Option<PathBuf>,
+    /// A client certificate.
+    pub cert: Option<PathBuf>,
+    /// Its key.
+    pub key: Option<PathBuf>,
 }
 
 impl ServerOptions {

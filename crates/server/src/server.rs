@@ -104,6 +104,7 @@ impl Server {
             info,
             accounts,
             refusals,
+            mirror: crate::mirror::state::Mirror::new(options),
             laggards: Mutex::default(),
             catch_up: Mutex::default(),
             certificates: certificates.clone(),

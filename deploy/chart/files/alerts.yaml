@@ -141,6 +141,20 @@ groups:
         annotations:
           summary: 'A continuous backup has lost its position'
           runbook: docs/operate/alerts.md#ringfortbackupgap
+      - alert: RingfortMirrorLag
+        expr: 'max by (job, namespace) (ringfort_mirror_lag_seconds) > 30'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The mirror is more than 30 seconds behind its source'
+          runbook: docs/operate/alerts.md#ringfortmirrorlag
+      - alert: RingfortMirrorProblem
+        expr: 'max by (job, namespace) (ringfort_mirror_problem) == 1'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A mirror or its primary needs an operator'
+          runbook: docs/operate/alerts.md#ringfortmirrorproblem
       - alert: RingfortRestoreUnfinished
         expr: 'max by (job, namespace) (ringfort_restore_under_way) == 1'
         for: 1h

@@ -9,6 +9,7 @@
 {{- $sections := dict "listen" $listen "cluster" $cluster "security" $security -}}
 {{- with .Values.backup.target }}{{ $_ := set $sections "backup" (dict "target" .) }}{{ end -}}
 {{- if .Values.backup.keySecret }}{{ $_ := merge $sections (dict "backup" (dict "key_file" "/backup-key/key")) }}{{ end -}}
+{{- if .Values.mirror.secret }}{{ $_ := set $sections "mirror" (dict "user" .Values.mirror.user "password_file" "/mirror/password" "ca" "/mirror/ca.crt") }}{{ end -}}
 {{- include "ringfort.toml" (list $sections .Values.nodes.config) -}}
 {{- end -}}
 

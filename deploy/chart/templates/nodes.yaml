@@ -102,12 +102,18 @@ spec:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config, readOnly: true}
             {{- include "ringfort.mounts" (list . "node") | nindent 12 }}
+            {{- if .Values.mirror.secret }}
+            - {name: mirror, mountPath: /mirror, readOnly: true}
+            {{- end }}
             {{- if .Values.backup.keySecret }}
             - {name: backup-key, mountPath: /backup-key, readOnly: true}
             {{- end }}
       volumes:
         {{- include "ringfort.configVolume" . | nindent 8 }}
         {{- include "ringfort.volumes" (list . "node") | nindent 8 }}
+        {{- with .Values.mirror.secret }}
+        - {name: mirror, secret: {secretName: {{ quote . }}}}
+        {{- end }}
         {{- with .Values.backup.keySecret }}
         - {name: backup-key, secret: {secretName: {{ quote . }}}}
         {{- end }}

@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 30] = [
+const ARROWS: [(&str, &[&str]); 31] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -24,15 +24,16 @@ const ARROWS: [(&str, &[&str]); 30] = [
     ("dial", &[]),
     ("auth", &["request", "tls"]),
     ("tls", &[]),
-    ("api", &["request", "auth", "proto"]),
+    ("api", &["request", "auth", "proto", "mirror"]),
     ("listener", &["request", "auth", "tls", "api"]),
     ("otlp", &["request", "api"]),
-    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup"]),
+    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup", "mirror", "client"]),
     ("client", &["request", "tls", "retry", "dial", "proto"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
     ("backup", &["request"]),
+    ("mirror", &["request"]),
 ("bench", &["client", "proto"]),
-    ("ringfort", &["api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup"]),
+    ("ringfort", &["request", "api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "mirror"]),
     ("check", &[]),
     ("sim", ANY),
     ("testkit", &["client", "check"]),

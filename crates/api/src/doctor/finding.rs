@@ -4,7 +4,7 @@ use serde::Serialize;
 
 /// The words with which the remedies of servers begin.
 const IMPERATIVES: &str = "add change check choose correct create delete enlarge free give look lower make move open put raise remove \
-    renew replace restart run see set start stop use";
+    renew repair replace restart run see set start stop use";
 
 /// How much a finding weighs, the heaviest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -18,6 +18,7 @@ pub(super) fn of(refusal: &Refusal) -> Status {
         ("outcome", refusal.outcome.map(|outcome| outcome.as_str().to_owned())),
         ("current_version", refusal.current_version.map(|version| version.to_string())),
         (refusal.position_name(), refusal.failed_op.map(|position| position.to_string())),
+        ("primary", refusal.primary().map(str::to_owned)),
         ("replayed", refusal.replayed.then(|| "true".to_owned())),
     ];
     let present = metadata.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
@@ -66,7 +67,7 @@ fn code_of(code: Code) -> tonic::Code {
         Code::Unauthenticated => tonic::Code::Unauthenticated,
         Code::PermissionDenied => tonic::Code::PermissionDenied,
         Code::PreconditionFailed | Code::Conflict => tonic::Code::Aborted,
-        Code::SessionExpired => tonic::Code::FailedPrecondition,
+        Code::SessionExpired | Code::NotPrimary => tonic::Code::FailedPrecondition,
         Code::Overloaded | Code::StorageFull => tonic::Code::ResourceExhausted,
         Code::Internal => tonic::Code::Internal,
         Code::Unavailable => tonic::Code::Unavailable,

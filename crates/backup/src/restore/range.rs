@@ -69,7 +69,7 @@ pub(super) async fn clear(
             let page = list(&claims.calls, shard, mapping, cursor).await?;
             let longest = page.changes.iter().map(Change::bytes).max().unwrap_or(1);
             for items in page.changes.chunks((claims.batch_bytes / longest).max(1)) {
-                let changes = items.iter().map(deletion).collect();
+                let changes = items.iter().map(Change::deletion).collect();
                 claims
                     .load(shard, 0, Load { after: state.loaded, through: state.loaded, changes })
                     .await?;
@@ -99,14 +99,4 @@ async fn list(
     let mut page: BackupPage = calls.call(shard, BackupStep::Read(read)).await?;
     page.changes.retain(|item| mapping.covers(&item.key));
     Ok(page)
-}
-
-/// A stream is listed after its messages.
-fn deletion(item: &Change) -> Change {
-    let (kind, version) = match item.kind() {
-        ChangeKind::Appended => (ChangeKind::MessageDeleted, item.version),
-        ChangeKind::Stream => (ChangeKind::StreamDeleted, 0),
-        _ => (ChangeKind::Delete, 0),
-    };
-    Change { kind: kind.into(), key: item.key.clone(), version, ..Change::default() }
 }

@@ -211,7 +211,7 @@ fn metadata_of(status: &Status) -> HashMap<String, String> {
 fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
     let metadata = metadata_of(&status);
     let field = |name| metadata.get(name).map(String::as_str);
-    let code = field("code").and_then(Code::parse).unwrap_or(Code::Internal);
+    let code = field("code").and_then(crate::wire::parse_code).unwrap_or(Code::Internal);
     let outcome = if field("outcome") == Some("not_applied") {
         Outcome::NotApplied
     } else {

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use prost::Message;
 use ringfort_request::{
-    Code, Context, Cut, CutRead, Done, Follow, Followed, HOLD_MAX, Refusal, Request, RequestResult,
-    Response, ShardCut, ShardState,
+    BETWEEN_CUTS, Code, Context, Cut, CutRead, Done, Follow, Followed, HOLD_MAX, Refusal, Request,
+    RequestResult, Response, ShardCut, ShardState,
 };
 use ringfort_types::{Monotonic, ShardId};
 
@@ -202,6 +202,13 @@ impl<W> Open<W> {
                 "the leaders took {:?} to answer, which is longer than a hold",
                 now.since(self.began)
             ));
+        }
+        let mut labels = self.cut.shards.iter().map(|shard| shard.figures.mirrored);
+        let first = labels.next();
+        if self.round == Round::Hold
+            && (first == Some(BETWEEN_CUTS) || labels.any(|label| Some(label) != first))
+        {
+            self.failure.get_or_insert("this mirror is between two cuts of its source".into());
         }
         // Holds are released also after a failure.
         if let Some(why) = self.failure.take_if(|_| self.round != Round::Hold) {

@@ -10,7 +10,7 @@ use ringfort_proto::RequestId;
 use ringfort_replica::{Attempt, Attempted};
 use ringfort_request::{
     Code, Context, Done, Follow, Followed, Refusal, RequestResult, Response, RestoreClaim,
-    StreamPart, StreamRead,
+    StreamPart, StreamRead, not_primary,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Monotonic};
@@ -219,6 +219,7 @@ fn try_read<W>(
         Err(error) => return Some(Err(worker.close(group, &error))),
         Ok(Attempted::Answer(answer)) => return Some(Ok(Response::done(Done::Encoded(answer)))),
         Ok(Attempted::Restoring) => return Some(Err(RestoreClaim::refusal())),
+        Ok(Attempted::NotPrimary(primary)) => return Some(Err(not_primary(&primary))),
         Ok(Attempted::Unchanged) => read.seen = Some(news),
         Ok(Attempted::Later) if now >= read.deadline => {
             let detail = "the read has waited for a lock, for the disk or for a majority until its time passed";

@@ -359,6 +359,11 @@ impl<W> Worker<W> {
             if replica.is_range_restoring(&range) {
                 return Err(ListError::Refused(ringfort_request::RestoreClaim::refusal()));
             }
+            if stale {
+                self.stale.lag(now, replica).map_err(ListError::Refused)?;
+            } else if let Some(shard) = replica.not_primary() {
+                return Err(ListError::Refused(shard.refusal()));
+            }
             let readable = match stale {
                 true => replica.staleness_of_range(now, &range).is_some(),
                 // Only a leader can stamp the log.
@@ -430,8 +435,10 @@ impl<W> Worker<W> {
     /// How old the applied state of a listing's shards may be; the largest of their bounds.
     fn bound_of(&self, now: Monotonic, listing: &Listing) -> Duration {
         let range = range_of(listing.list());
-        let of =
-            |shard| self.replicas.of_shard(shard).ok()?.replica.staleness_of_range(now, &range);
+        let of = |shard| {
+            let replica = &self.replicas.of_shard(shard).ok()?.replica;
+            replica.staleness_of_range(now, &range).max(self.stale.lag(now, replica).ok())
+        };
         listing.shards().filter_map(of).max().unwrap_or_default()
     }
 

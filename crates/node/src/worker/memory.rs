@@ -227,6 +227,8 @@ fn put_bytes(entry: &Entry) -> u64 {
                 Action::SetTtl(_) => 0,
                 Action::Restore(step) if step.stored_bytes().next().is_none() => continue,
                 Action::Restore(step) => step.stored_bytes().sum(),
+                Action::Mirror(step) if step.stored_bytes().next().is_none() => continue,
+                Action::Mirror(step) => step.stored_bytes().sum(),
                 Action::Get
                 | Action::Check
                 | Action::Delete

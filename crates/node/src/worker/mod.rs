@@ -36,7 +36,7 @@ pub(crate) use retention::trims;
 use stale::StaleReads;
 pub use status::Reach;
 use submissions::Submissions;
-pub(crate) use transactions::{Arrived, TxnAccess, open_shards};
+pub(crate) use transactions::{Arrived, TxnAccess, open_shards, replica_of};
 
 use crate::batching::ProposalBatching;
 use crate::clocks::Clocks;
@@ -211,7 +211,7 @@ pub struct Worker<W> {
     requests: RequestTable<W>,
     large: LargeWrites<W>,
     fetches: Fetches<W>,
-    stale: StaleReads,
+    pub(crate) stale: StaleReads,
     listings: Listings,
     /// Requests forwarded to other nodes.
     forwarder: Forwarder<Option<Forwarding<W>>>,

@@ -3,12 +3,11 @@
 use std::borrow::Cow;
 
 use ringfort_log::Headroom;
-use ringfort_replica::ReadResult;
-use ringfort_replica::Submitted;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
+use ringfort_replica::{ReadResult, Replica, Submitted};
 use ringfort_request::{
-    Code, Consistency, Context, Got, MARKS_STREAM, Operation, RESTORING, Refusal, Request,
-    RequestResult, Response, Step, TxnStep, Write,
+    Code, Consistency, Context, Got, MARKS_STREAM, MirrorShard, Operation, Refusal, Request,
+    RequestResult, Response, RestoreClaim, Step, TxnStep, Write,
 };
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
@@ -292,10 +291,10 @@ impl<W> Worker<W> {
             .get(group)
             .map_err(|refusal| refused(kind, refusal.code, refusal.detail))?;
         let engine = self.replicas.engine.as_ref();
-        if open.replica.is_restoring(operations)
+        if let Some(Refusal { code, detail, .. }) = closed_to(&open.replica, now, operations)
             && !open.replica.remembers(engine, identity, operations)
         {
-            return Err(refused(kind, Code::Unavailable, RESTORING));
+            return Err(refused(kind, code, detail));
         }
         let growth = growth_of(&self.replicas, group, operations, step);
         let elsewhere =
@@ -372,6 +371,19 @@ impl<W> Worker<W> {
     }
 }
 
+/// Why the state of a shard refuses operations, if that is known before they enter its log.
+#[inline]
+fn closed_to(replica: &Replica, now: Monotonic, operations: &[Operation]) -> Option<Refusal> {
+    if matches!(operations, [] | [Operation::Mirror { .. }]) {
+        return None;
+    }
+    // A client takes this refusal as proof that no earlier attempt was executed. A former leader cannot know that.
+    let not_primary = replica.not_primary().filter(|_| replica.can_read_now(now));
+    not_primary
+        .map(MirrorShard::refusal)
+        .or_else(|| replica.is_restoring(operations).then(RestoreClaim::refusal))
+}
+
 /// Bytes that a command's writes add to a store.
 pub(super) fn growth_of(
     replicas: &Replicas,
@@ -394,6 +406,10 @@ pub(super) fn growth_of(
             | Operation::Append { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
             Operation::Restore { step, .. } => {
+                let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
+                return (1 + u64::from(is_recorded)) * stored;
+            }
+            Operation::Mirror { step, .. } => {
                 let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
                 return (1 + u64::from(is_recorded)) * stored;
             }

@@ -24,11 +24,37 @@ const BOUND_RENEW_QUIESCED: Duration = Duration::from_secs(1);
 
 /// A tenth of a read's limit, and at most this, is left for the time until its answer is sent.
 const HEADROOM_MAX: Duration = Duration::from_millis(50);
+const NO_COPY: &str = "this mirror has no complete copy yet: see `ringfort mirror status`";
 
 /// Reads that wait for a bound, by group. They are limited like all requests under way.
 #[derive(Debug, Default)]
-pub(super) struct StaleReads {
+pub(crate) struct StaleReads {
     waiting: BTreeMap<GroupId, Vec<Waiting>>,
+    /// A reading of the wall clock, in milliseconds of Unix time.
+    wall_clock: Option<(Monotonic, u64)>,
+}
+
+impl StaleReads {
+    pub(crate) fn set_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
+        self.wall_clock = Some((now, unix_ms));
+    }
+
+    /// How far a replica of a mirror may be behind the primary.
+    ///
+    /// # Errors
+    /// There is no bound.
+    #[inline]
+    pub(super) fn lag(&self, now: Monotonic, replica: &Replica) -> Result<Duration, Refusal> {
+        // The reading was rounded down.
+        let unix_ms =
+            || self.wall_clock.map(|(at, unix_ms)| unix_ms + 1 + milliseconds(now.since(at)));
+        match replica.not_primary() {
+            None => Ok(Duration::ZERO),
+            Some(_) => {
+                replica.lag(now, unix_ms()).ok_or_else(|| Refusal::new(Code::Unavailable, NO_COPY))
+            }
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -85,6 +111,7 @@ impl<W> Worker<W> {
             return Err(ringfort_request::RestoreClaim::refusal());
         }
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
+        let bound = bound.max(self.stale.lag(now, &open.replica)?);
         match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(Got { found, staleness_ms: Some(milliseconds(bound)) }),
             Err(error) => Err(self.close(group, &error)),

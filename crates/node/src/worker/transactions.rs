@@ -21,7 +21,7 @@ pub(crate) struct Arrived {
     pub(crate) ticket: Ticket,
     pub(crate) context: Context,
     pub(crate) txn: TxnRequest,
-    /// The home has an answer for its identity.
+    /// The home answers by itself: it has an answer for its identity, or is not that of a primary.
     pub(crate) is_remembered: bool,
 }
 
@@ -99,11 +99,12 @@ impl<W> TxnAccess<'_, W> {
         let first = txn.operations.iter().find(|each| worker.shard_of(each.key()) == txn.shard);
         let is_remembered =
             worker.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {
-                open.replica.remembers(
-                    worker.replicas.engine.as_ref(),
-                    identity,
-                    std::slice::from_ref(first),
-                )
+                open.replica.not_primary().is_some()
+                    || open.replica.remembers(
+                        worker.replicas.engine.as_ref(),
+                        identity,
+                        std::slice::from_ref(first),
+                    )
             });
         let kind =
             if txn.operations.iter().any(Operation::is_write) { Kind::Write } else { Kind::Read };
@@ -136,7 +137,7 @@ impl<W> TxnAccess<'_, W> {
     }
 
     pub(crate) fn replica(&self, shard: ShardId) -> Option<&Replica> {
-        self.0.replicas.of_shard(shard).ok().map(|open| &open.replica)
+        replica_of(self.0, shard)
     }
 
     /// See [`Replica::begin_attempt`].
@@ -161,6 +162,10 @@ impl<W> TxnAccess<'_, W> {
 
 /// The replicas of a worker's shards that are open.
 pub(crate) fn open_shards<W>(worker: &Worker<W>) -> impl Iterator<Item = (ShardId, &Replica)> {
-    let open = |shard| Some((shard, &worker.replicas.of_shard(shard).ok()?.replica));
-    worker.shards_of(b"").into_iter().filter_map(open)
+    worker.shards_of(b"").into_iter().filter_map(|shard| Some((shard, replica_of(worker, shard)?)))
+}
+
+/// The replica of a shard, if it is open.
+pub(crate) fn replica_of<W>(worker: &Worker<W>, shard: ShardId) -> Option<&Replica> {
+    worker.replicas.of_shard(shard).ok().map(|open| &open.replica)
 }

@@ -472,7 +472,7 @@ pub struct Write {
 pub struct Operation {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "operation::What", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub what: ::core::option::Option<operation::What>,
 }
 /// Nested message and enum types in `Operation`.
@@ -510,6 +510,9 @@ pub mod operation {
         /// A `RestoreStep`, see `docs/formats/backup.md`. `key` stands for the shard.
         #[prost(bytes, tag = "13")]
         Restore(::prost::bytes::Bytes),
+        /// A `MirrorStep`, see `docs/formats/mirror.md`. `key` stands for the shard.
+        #[prost(bytes, tag = "14")]
+        Mirror(::prost::bytes::Bytes),
     }
 }
 /// The keys that one shard deletes for the delete of a range.

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use ringfort_request::{Condition, Consume, RestoreStep, Step, TxnStep};
+use ringfort_request::{Condition, Consume, MirrorStep, RestoreStep, Step, TxnStep};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{FeatureLevel, SessionId, ShardTime, Version};
 
@@ -181,6 +181,7 @@ fn read_operation(rest: &mut Bytes) -> Option<CommandOperation> {
             Consume::decode(read_bytes(rest)?).ok()?,
         ))),
         12 => Action::Restore(Box::new(RestoreStep::decode(read_bytes(rest)?).ok()?)),
+        13 => Action::Mirror(Box::new(MirrorStep::decode(read_bytes(rest)?).ok()?)),
         7 => {
             let (range, more) = (rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()? != 0);
             let count = read_count(rest, 1 + DATA_PREFIX_BYTES)?;

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_request::ChangeKind;
 use ringfort_types::ShardTime;
 
 use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
 use crate::command::{CommandIdentity, CommandOperation, Operations};
 use crate::fetch::FORGET_MAX;
-use crate::{layout, retry};
+use crate::layout::{self, Head};
+use crate::retry;
 
 /// Limits how many remembered answers one entry deletes: this number, plus one for each
 /// [`FORGET_PER_BYTES`] of the entry. A command with an idempotency key is longer than that, so
@@ -69,12 +71,16 @@ impl Machine {
         Ok(fresh(reply))
     }
 
-    fn remember(&mut self, key: Bytes, record: Bytes) {
+    pub(super) fn remember(&mut self, key: Bytes, record: Bytes) {
+        if self.recording.has_streams() {
+            let head = Head { due: Some(retry_due(self.meta.time)), ..Head::default() };
+            self.add_change(ChangeKind::Answer, key.clone(), head, record.clone());
+        }
         self.meta.retry_bytes += record_bytes(&key, record.len());
         self.staged.put(key, record, Bytes::new());
     }
 
-    fn forget_record(
+    pub(super) fn forget_record(
         &mut self,
         engine: &dyn StorageEngine,
         key: Bytes,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
-use ringfort_request::{Done, RestoreState, TxnId};
+use ringfort_request::{Done, MirrorShard, RestoreState, StoredRecord, TxnId};
 use ringfort_types::{
     Applied, Entry, FeatureLevel, GroupId, Key, Monotonic, ShardId, ShardTime, Term, Version,
 };
@@ -27,6 +27,7 @@ use crate::recording::Recording;
 use crate::staged::StagedWrites;
 pub use due::ExpiredKeys;
 pub(crate) use history::TRIM_MAX;
+pub(crate) use mirror::decode_page;
 pub(crate) use operate::READ_BYTES_MAX;
 pub use recovery::NewHistory;
 
@@ -35,6 +36,7 @@ mod due;
 mod history;
 mod identity;
 mod messages;
+mod mirror;
 mod operate;
 mod records;
 mod recovery;
@@ -81,6 +83,8 @@ pub enum Reply {
     },
     /// A restore has closed a key, and nothing changed.
     Restoring,
+    /// The shard is not that of a primary, and nothing changed. With the address of the primary, or empty.
+    NotPrimary(Box<str>),
     /// The shard has too many locks, or too many commands that wait for one.
     TooManyLocks,
     /// A decision came too late, or an inquiry found its attempt running or committed. Nothing changed.
@@ -198,11 +202,19 @@ pub struct Machine {
     /// No key was removed at a higher revision. It is not a part of the state.
     last_removal: Version,
     pub(crate) recording: Recording,
-    restore: RestoreState,
+    pub(crate) intake: Intake,
     /// The transaction whose changes are being applied.
     applied_txn: Option<TxnId>,
     /// Rises when a stream changes. It is not a part of the state.
     pub(crate) stream_changes: crate::messages::Changes,
+}
+
+/// What the shard takes from other clusters, by a restore or as a mirror.
+#[derive(Debug, Default)]
+pub(crate) struct Intake {
+    restore: RestoreState,
+    pub(crate) mirror: MirrorShard,
+    pub(crate) record: StoredRecord,
 }
 
 /// The time, the feature level and the term of the entry that is being applied.
@@ -268,12 +280,13 @@ impl Machine {
             prepared_since: None,
             last_removal: Version(meta.revision),
             recording: Recording::default(),
-            restore: RestoreState::default(),
+            intake: Intake::default(),
             applied_txn: None,
             stream_changes: crate::messages::Changes::default(),
         };
         machine.load_recording(engine)?;
         machine.load_restore(engine)?;
+        machine.load_mirror(engine)?;
         machine.load_transactions(engine)?;
         while !machine.find_next_due(engine)? {}
         machine.next_forget = machine.first_forget(engine)?;

@@ -18,6 +18,12 @@ impl Machine {
         at: EntryContext,
         command: Operations,
     ) -> Result<Reply, MachineError> {
+        if let [CommandOperation { action: Action::Mirror(step), .. }] = &command.operations[..] {
+            return self.mirror_step(engine, at, step);
+        }
+        if !self.is_primary() {
+            return Ok(Reply::NotPrimary(self.intake.mirror.primary.as_str().into()));
+        }
         if self.touches_closed(&command.operations) {
             return Ok(Reply::Restoring);
         }
@@ -134,7 +140,10 @@ impl Machine {
                 Done::Put(self.put(data_key, old.value.clone(), deadline(at, ttl_ms), Some(&old)))
             }
             Action::Check => Done::Put(current),
-            Action::DeleteListed(_) | Action::Message(_) | Action::Restore(_) => {
+            Action::DeleteListed(_)
+            | Action::Message(_)
+            | Action::Restore(_)
+            | Action::Mirror(_) => {
                 return Err(MachineError::Malformed("atomic batch"));
             }
         }))
@@ -285,7 +294,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Removes a key if it still has this version or has expired, unless it is locked.
+    /// Removes a key if it still has this version or has expired, unless it is locked. Only a primary evicts.
     ///
     /// The leader takes the version from its store. An increment that is only in the log raises it, but keeps the deadline.
     pub(super) fn expire(
@@ -299,8 +308,9 @@ impl Machine {
             return Ok(());
         }
         let is_meant = |head: Head| {
-            let has_expired = head.due.is_some_and(|due| due <= at.stamp);
-            head.version == version || (has_expired && at.level >= FeatureLevel::OPERATIONS)
+            let has_expired = head.due.is_some_and(|due| due <= self.expiry_time(at.stamp));
+            (head.version == version && self.is_primary())
+                || (has_expired && at.level >= FeatureLevel::OPERATIONS)
         };
         let before = self.before(engine, data_key, false)?;
         if let Some(before) = before.filter(|before| is_meant(before.head)) {

@@ -19,18 +19,18 @@ use crate::messages::{Group, Stream};
 impl Machine {
     pub(super) fn load_restore(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
         let Some(stored) = engine.get(self.group, layout::RESTORE)? else { return Ok(()) };
-        self.restore = RestoreState::decode(&stored[..])
+        self.intake.restore = RestoreState::decode(&stored[..])
             .map_err(|_| MachineError::Malformed("claim of a restore"))?;
         Ok(())
     }
 
     pub(crate) fn restore_state(&self) -> RestoreState {
-        RestoreState { revision: self.meta.revision, ..self.restore.clone() }
+        RestoreState { revision: self.meta.revision, ..self.intake.restore.clone() }
     }
 
     #[inline]
     pub(crate) fn restore_claim(&self) -> Option<&RestoreClaim> {
-        self.restore.claim.as_ref()
+        self.intake.restore.claim.as_ref()
     }
 
     /// Whether a restore has closed a name.
@@ -46,7 +46,7 @@ impl Machine {
     pub(super) fn touches_closed(&self, operations: &[CommandOperation]) -> bool {
         let is_closed =
             |key: &Bytes| self.is_closed(layout::namespace_of(key), &key[DATA_PREFIX_BYTES..]);
-        self.restore.claim.is_some()
+        self.intake.restore.claim.is_some()
             && operations.iter().any(|operation| match &operation.action {
                 Action::DeleteListed(listed) => listed.data_keys.iter().any(is_closed),
                 _ => is_closed(&operation.data_key),
@@ -70,8 +70,8 @@ impl Machine {
         at: EntryContext,
         step: &RestoreStep,
     ) -> Result<Reply, MachineError> {
-        let (is_closed, loaded) = (self.restore.claim.is_some(), self.restore.loaded);
-        let applies = step.serial == self.restore.serial
+        let (is_closed, loaded) = (self.intake.restore.claim.is_some(), self.intake.restore.loaded);
+        let applies = step.serial == self.intake.restore.serial
             && step.floor < FLOOR_LIMIT
             && self.restore_claim().is_none_or(|claim| claim.prefix == step.prefix)
             && step.load.as_ref().is_none_or(|load| is_closed && load.after == loaded);
@@ -82,14 +82,15 @@ impl Machine {
             self.meta.revision = self.meta.revision.max(step.floor);
             match &step.load {
                 None => self.set_claim(step),
-                Some(load) => self.restore.loaded = load.through,
+                Some(load) => self.intake.restore.loaded = load.through,
             }
             let keys = self.meta.keys;
             for change in step.changes() {
                 self.restore_change(engine, at, change)?;
             }
-            self.restore.keys = (self.restore.keys + self.meta.keys).saturating_sub(keys);
-            self.save(Bytes::from_static(layout::RESTORE), &self.restore.clone());
+            self.intake.restore.keys =
+                (self.intake.restore.keys + self.meta.keys).saturating_sub(keys);
+            self.save(Bytes::from_static(layout::RESTORE), &self.intake.restore.clone());
         }
         Ok(Reply::Done(Done::Encoded(self.restore_state().encode_to_vec().into())))
     }
@@ -97,13 +98,15 @@ impl Machine {
     fn set_claim(&mut self, step: &RestoreStep) {
         // A slice would keep its whole entry in memory.
         let prefix = Bytes::copy_from_slice(&step.prefix);
-        if self.restore.claim.is_none() && step.plan.is_some() && !self.recording.is_empty() {
+        if self.intake.restore.claim.is_none() && step.plan.is_some() && !self.recording.is_empty()
+        {
             self.add_change(ChangeKind::Restore, prefix.clone(), Head::default(), Bytes::new());
         }
         let plan = step.plan.as_deref().map(Bytes::copy_from_slice);
-        let kept = if plan.is_some() { self.restore.clone() } else { RestoreState::default() };
+        let kept =
+            if plan.is_some() { self.intake.restore.clone() } else { RestoreState::default() };
         let claim = plan.map(|plan| RestoreClaim { prefix, plan });
-        self.restore = RestoreState { serial: step.serial + 1, claim, ..kept };
+        self.intake.restore = RestoreState { serial: step.serial + 1, claim, ..kept };
     }
 
     /// A node has checked the change. One that is out of bounds nevertheless is left out.
@@ -134,7 +137,7 @@ impl Machine {
     }
 
     /// The changes of a stream may come before its copy, so each one creates what it needs.
-    fn restore_stream(
+    pub(super) fn restore_stream(
         &mut self,
         engine: &dyn StorageEngine,
         at: EntryContext,

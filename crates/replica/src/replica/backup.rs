@@ -1,6 +1,6 @@
 //! What a backup reads at a leader: the changes behind its position, and then the next items.
 //!
-//! The items are the keys, then all messages, and then each stream with its groups. A cursor is the last key of the store that was passed.
+//! The items are the keys, then all messages, each stream with its groups, and for a mirror the remembered answers. A cursor is the last key of the store that was passed.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::Replica;
 use super::follow::{Attempt, Attempted};
 use super::history::SLACK;
 use crate::fetch::Fetcher;
-use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, MESSAGE, STREAM};
+use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, STREAM};
 use crate::machine::MachineError;
 use crate::messages::{self, DEADLINE_BYTES, Group, Stream};
 
@@ -25,7 +25,7 @@ const ITEMS_MAX: usize = 1024;
 const STREAMS_MAX: usize = 16;
 const BYTES_MAX: u64 = 1 << 20;
 /// The kinds of records that are copied, in this order.
-const KINDS: [u8; 3] = [DATA, MESSAGE, STREAM];
+const KINDS: [u8; 4] = [DATA, MESSAGE, STREAM, IDEMPOTENCY];
 
 impl Replica {
     pub(super) fn read_for_backup(
@@ -35,12 +35,15 @@ impl Replica {
         read: &BackupRead,
         attempt: &mut Attempt,
     ) -> Result<Attempted, MachineError> {
-        let mut page = BackupPage { cursor: read.cursor.clone(), ..BackupPage::default() };
+        let clock_ms = self.clock.now(now).0;
+        let mut page =
+            BackupPage { cursor: read.cursor.clone(), clock_ms, ..BackupPage::default() };
         if read.listed.is_none() {
             let Some(history) = self.changes_for_backup(engine, now, read, attempt)? else {
                 return Ok(Attempted::Later);
             };
-            let HistoryPage { changes, through, end, is_gone, .. } = history;
+            let HistoryPage { mut changes, through, end, is_gone, .. } = history;
+            changes.retain(|change| read.has_answers || change.kind() != ChangeKind::Answer);
             page = BackupPage { changes, through, end, is_gone, ..page };
         } else if self.machine.has_lock_in_claim() {
             return Ok(Attempted::Later);
@@ -142,8 +145,9 @@ impl Replica {
             self.add_item(engine, key, has_values, &mut page.changes)?;
         }
         page.stored_bytes += listed;
-        page.cursor =
-            next.or_else(|| KINDS.get(place + 1).map(|kind| Bytes::copy_from_slice(&[*kind])));
+        let next_kind =
+            KINDS.get(place + 1).filter(|kind| read.has_answers || **kind != IDEMPOTENCY);
+        page.cursor = next.or_else(|| next_kind.map(|kind| Bytes::copy_from_slice(&[*kind])));
         Ok(true)
     }
 
@@ -200,6 +204,8 @@ impl Replica {
                 value: value_from(len),
                 ..item(ChangeKind::Put, version.0)
             });
+        } else if key[0] == IDEMPOTENCY {
+            changes.push(Change { value: value_from(0), ..item(ChangeKind::Answer, 0) });
         } else if let Some((id, _)) = layout::parse_message_key(key) {
             let due_ms = messages::deadline_of(&stored)?.map(|due| due.0);
             changes.push(Change {
@@ -239,7 +245,7 @@ fn range_of(kind: u8, prefix: &[u8]) -> (Bytes, Bytes) {
     let start = match kind {
         DATA => layout::data_key(NamespaceId::default(), prefix),
         STREAM => layout::stream_key(prefix),
-        _ => Bytes::from_static(&[MESSAGE]),
+        _ => Bytes::copy_from_slice(&[kind]),
     };
     let end = ringfort_request::end_of_prefix(&start).unwrap_or_default();
     (start, end)
@@ -250,6 +256,7 @@ fn name_of(key: &[u8]) -> Option<&[u8]> {
     match *key.first()? {
         DATA => key.get(DATA_PREFIX_BYTES..),
         STREAM => key.get(1..),
+        IDEMPOTENCY => Some(key),
         _ => layout::parse_message_key(key).map(|(_, name)| name),
     }
 }

@@ -37,6 +37,7 @@ impl Replica {
                 bytes: self.size().bytes,
                 clock_ms: self.clock.now(now).0,
                 restoring: self.machine.restore_claim().map(|claim| claim.prefix.clone()),
+                mirrored: self.machine.intake.mirror.label,
             };
             (state.locked, state.committed) = (
                 locked().collect(),

@@ -48,10 +48,10 @@ pub struct Evictable {
 }
 
 impl Replica {
-    /// Whether some key may have a deadline.
+    /// Whether some key may have a deadline, and can be evicted.
     #[must_use]
     pub fn has_deadlines(&self) -> bool {
-        self.machine.next_due().is_some()
+        self.machine.next_due().is_some() && self.machine.is_primary()
     }
 
     /// Whether [`Self::evictable`] would not wait for the disk. Otherwise the engine begins to read.

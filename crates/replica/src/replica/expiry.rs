@@ -182,7 +182,7 @@ impl Replica {
             }
             self.machine.find_next_due(engine)?;
         }
-        let at = self.clock.now(now);
+        let at = self.machine.expiry_time(self.clock.now(now));
         let evict = self.expiry.evict.take_if(|_| is_idle);
         if is_idle && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
             // A round that waits for the disk begins again.

@@ -44,7 +44,14 @@ impl Replica {
         let (known, next_forget) = (self.levels.known, self.machine.next_forget());
         // The cache may be too small for all of it. Then applying waits for the disk.
         let begun = engine.reads_begun();
-        let fetched = fetch::fetch_entries(engine, self.group, &entries, known, next_forget);
+        let fetched = fetch::fetch_entries(
+            engine,
+            self.group,
+            &entries,
+            known,
+            next_forget,
+            &self.machine.intake.mirror,
+        );
         self.fetches += u32::from(engine.reads_begun() > begun);
         let ready = fetched || self.fetches > FETCHES_MAX;
         if ready {

@@ -44,6 +44,8 @@ pub enum Attempted {
     Later,
     /// A restore has closed what it reads.
     Restoring,
+    /// Only a primary serves it.
+    NotPrimary(Box<str>),
 }
 
 impl Attempted {
@@ -76,6 +78,10 @@ impl Replica {
             return Ok(Attempted::Later);
         }
         let attempted = match what {
+            Followed::History(_) | Followed::Stream(_) if !self.machine.is_primary() => {
+                Attempted::NotPrimary(self.machine.intake.mirror.primary.as_str().into())
+            }
+            Followed::Mirror(read) => self.read_for_mirror(now, *read),
             Followed::History(read) => self.read_history(engine, now, read, attempt)?,
             Followed::Backup(read) => self.read_for_backup(engine, now, read, attempt)?,
             Followed::Restore(()) => Attempted::answer(&self.machine.restore_state()),
@@ -89,16 +95,19 @@ impl Replica {
     /// A number that changes when a read may have something new.
     #[must_use]
     pub fn news(&self, what: &Followed) -> u64 {
-        match what {
+        let changes = match what {
             Followed::Stream(read) => self.machine.stream_changes.of(&read.name),
             _ => self.machine.history().end,
-        }
+        };
+        changes + self.machine.intake.mirror.serial
     }
 
     /// A number that changes when any read may have something new.
     #[must_use]
     pub fn any_news(&self) -> u64 {
-        self.machine.history().end + self.machine.stream_changes.total
+        self.machine.history().end
+            + self.machine.stream_changes.total
+            + self.machine.intake.mirror.serial
     }
 
     /// Whether the first of these keys is in memory. If not, the following ones are fetched with it.

@@ -63,6 +63,7 @@ mod locking;
 mod log_size;
 mod messages;
 mod milestones;
+mod mirror;
 mod pending_deadlines;
 mod proposals;
 mod quiesce;

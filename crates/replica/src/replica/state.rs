@@ -21,7 +21,7 @@ impl Replica {
         now: Monotonic,
         key: &Key,
     ) -> Result<ReadResult, MachineError> {
-        if self.is_key_restoring(key) {
+        if self.is_key_restoring(key) || !self.machine.is_primary() {
             return Ok(ReadResult::Due);
         }
         read::get(engine, self.group, NamespaceId::default(), key, self.times(now))
@@ -51,6 +51,9 @@ impl Replica {
         now: Monotonic,
         operations: &[Operation],
     ) -> Result<Reply, MachineError> {
+        if let Some(shard) = self.not_primary() {
+            return Ok(Reply::NotPrimary(shard.primary.as_str().into()));
+        }
         if self.is_restoring(operations) {
             return Ok(Reply::Restoring);
         }
@@ -115,7 +118,8 @@ impl Replica {
     }
 
     fn times(&self, now: Monotonic) -> Times<'_> {
-        Times { applied: self.machine.time(), now: self.clock.now(now), locks: &self.machine.locks }
+        let applied = self.machine.expiry_time(self.machine.time());
+        Times { applied, now: self.clock.now(now), locks: &self.machine.locks }
     }
 
     /// The applied position of the store and a hash of its state. Replicas with the same applied

@@ -11,6 +11,7 @@ mod history;
 mod idempotency;
 mod in_place;
 mod machine;
+mod mirror;
 mod on_disk;
 mod recovery;
 mod replica;

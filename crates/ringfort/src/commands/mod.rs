@@ -17,6 +17,7 @@ mod doctor;
 mod health;
 mod kv;
 mod lock;
+mod mirror;
 mod node_process;
 mod progress;
 mod server;
@@ -44,6 +45,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,
         Command::Backup(command) => block_on(backup::run(command))?,
+        Command::Mirror(command) => block_on(mirror::run(&command))?,
         Command::Health(arguments) => block_on(health::run(arguments))?,
         Command::Doctor(arguments) => block_on(doctor::run(arguments))?,
         Command::Requests(arguments) => block_on(doctor::requests::run(arguments))?,

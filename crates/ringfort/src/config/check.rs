@@ -150,6 +150,22 @@ static RULES: &[Rule] = &[
         with: &["security.peer_ca", "security.peer_cert"],
         what: |s| unfit_file(s, s.security.peer_key.as_deref()),
     },
+    Rule {
+        key: "mirror.password_file",
+        with: &["mirror.user"],
+        what: |s| {
+            (s.mirror.user.is_some() != s.mirror.password_file.is_some())
+                .then(|| "and mirror.user need each other".into())
+        },
+    },
+    Rule {
+        key: "mirror.key",
+        with: &["mirror.cert"],
+        what: |s| {
+            (s.mirror.cert.is_some() != s.mirror.key.is_some())
+                .then(|| "and mirror.cert need each other".into())
+        },
+    },
     Rule { key: "logging.output", with: &[], what: |s| unfit_output(&s.logging.output) },
     Rule {
         key: "raft.election_timeout",

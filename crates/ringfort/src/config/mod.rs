@@ -24,6 +24,7 @@ pub(crate) mod effective;
 pub(crate) mod layers;
 pub(crate) mod origin;
 pub(crate) mod otel;
+mod readers;
 pub(crate) mod role;
 mod rule;
 pub(crate) mod security;

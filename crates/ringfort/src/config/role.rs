@@ -24,7 +24,7 @@ impl Role {
     pub(crate) fn has_section_of(self, key: &str) -> bool {
         match key.split('.').next() {
             Some("router") => self == Self::Router,
-            Some("node" | "cluster" | "storage" | "history" | "backup" | "raft") => {
+            Some("node" | "cluster" | "storage" | "history" | "backup" | "mirror" | "raft") => {
                 self == Self::Node
             }
             _ => true,

@@ -25,6 +25,7 @@ pub(crate) struct Settings {
     pub(crate) limits: LimitOptions,
     pub(crate) history: HistoryLimits,
     pub(crate) backup: ringfort_server::BackupOptions,
+    pub(crate) mirror: ringfort_server::MirrorOptions,
     pub(crate) raft: RaftOptions,
     pub(crate) security: Security,
     /// The part of `[security]` about credentials.

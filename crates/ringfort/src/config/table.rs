@@ -1,17 +1,17 @@
 //! The table of settings: the one place that knows every key, how its value is read, and how it is shown.
 
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringfort_backup::Place;
-use ringfort_server::DnsSeed;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
 
-use super::settings::{ENGINES, JWT_ALGORITHMS, PROTOCOLS, READS, Settings, WHEN_FULL};
+use super::readers::{
+    FOUNDERS_MAX, backup_target, choice, jwt_algorithms, name_servers, node_id, seeds, zone,
+};
+use super::settings::{ENGINES, PROTOCOLS, READS, Settings, WHEN_FULL};
 use super::urls;
-use super::value::{Value, Wrong, format_size, is_host_and_port};
+use super::value::{Value, Wrong, format_size};
 use crate::logging::{Filter, Format, Output};
 
 const KIB: u64 = 1 << 10;
@@ -19,9 +19,6 @@ const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 /// What a message between nodes holds.
 const REQUEST_MAX: u64 = limits::REQUEST_BYTES_MAX as u64;
-
-/// Most nodes that form a cluster together, and most seeds; more join later.
-const FOUNDERS_MAX: i128 = 64;
 
 /// One setting.
 pub(crate) struct Setting {
@@ -43,13 +40,6 @@ pub(crate) fn sections() -> Vec<&'static str> {
     let mut sections: Vec<_> = SETTINGS.iter().map(|setting| section_of(setting.key)).collect();
     sections.dedup();
     sections
-}
-
-fn backup_target(given: &std::path::Path) -> Result<Option<Place>, Wrong> {
-    match Place::parse(given)? {
-        Place::Standard => Err("must be a directory or s3://bucket/path".into()),
-        place => Ok(Some(place)),
-    }
 }
 
 pub(crate) fn section_of(key: &str) -> &str {
@@ -290,6 +280,31 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.backup.instance_role),
     },
     Setting {
+        key: "mirror.user",
+        set: set!(mirror.user, |value| Some(value.string()?.to_owned())),
+        show: |s| json!(s.mirror.user),
+    },
+    Setting {
+        key: "mirror.password_file",
+        set: set!(mirror.password_file, |value| Some(value.path()?)),
+        show: |s| path(s.mirror.password_file.as_ref()),
+    },
+    Setting {
+        key: "mirror.ca",
+        set: set!(mirror.ca, |value| Some(value.path()?)),
+        show: |s| path(s.mirror.ca.as_ref()),
+    },
+    Setting {
+        key: "mirror.cert",
+        set: set!(mirror.cert, |value| Some(value.path()?)),
+        show: |s| path(s.mirror.cert.as_ref()),
+    },
+    Setting {
+        key: "mirror.key",
+        set: set!(mirror.key, |value| Some(value.path()?)),
+        show: |s| path(s.mirror.key.as_ref()),
+    },
+    Setting {
         key: "raft.heartbeat",
         set: set!(raft.heartbeat, |value| {
             value.duration(Duration::from_millis(10)..=Duration::from_secs(10))?
@@ -521,63 +536,6 @@ fn path(path: Option<&PathBuf>) -> serde_json::Value {
     json!(path.map(|path| path.to_string_lossy()))
 }
 
-/// One of several names, in any letter case.
-fn choice<T: Copy>(value: &Value, known: &[(&str, T)]) -> Result<T, Wrong> {
-    let names: Vec<_> = known.iter().map(|(name, _)| format!("{name:?}")).collect();
-    let expected = format!("must be one of {}", names.join(", "));
-    value.parsed(&expected, |text| {
-        known.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, value)| *value)
-    })
-}
-
 fn name_of<T: Copy + PartialEq>(value: T, known: &[(&'static str, T)]) -> &'static str {
     known.iter().find(|(_, known)| *known == value).map_or("", |(name, _)| name)
-}
-
-fn node_id(value: &Value) -> Result<NodeId, Wrong> {
-    value.read(|text| NodeId::parse(text).map_err(|error| error.to_string()))
-}
-
-fn zone(value: &Value) -> Result<String, Wrong> {
-    let expected =
-        "must be 1 to 64 letters, digits, '.', '_' or '-', beginning with a letter or digit";
-    value.parsed(expected, |text| NodeId::parse(text).ok().map(|zone| zone.as_str().to_owned()))
-}
-
-fn jwt_algorithms(value: &Value) -> Result<Vec<String>, Wrong> {
-    let names = value.strings()?;
-    if names.is_empty() {
-        return Err("must contain at least one algorithm".into());
-    }
-    let known = JWT_ALGORITHMS.map(|name| (name, name));
-    names.into_iter().map(|name| choice(&Value::Text(name), &known).map(String::from)).collect()
-}
-
-fn seeds(value: &Value) -> Result<Vec<String>, Wrong> {
-    let seeds = value.strings()?;
-    if i128::try_from(seeds.len()).is_ok_and(|count| count > FOUNDERS_MAX) {
-        return Err(format!("must be at most {FOUNDERS_MAX} seeds; got {}", seeds.len()));
-    }
-    for (position, seed) in seeds.iter().enumerate() {
-        if seed.contains("://") {
-            seed.parse::<DnsSeed>().map_err(|expected| format!("{expected}; got {seed:?}"))?;
-        } else if !is_host_and_port(seed) {
-            return Err(format!("a seed is host:port; got {seed:?}"));
-        }
-        if seeds.iter().take(position).any(|before| before == seed) {
-            return Err(format!("contains {seed:?} twice"));
-        }
-    }
-    Ok(seeds)
-}
-
-fn name_servers(value: &Value) -> Result<Vec<SocketAddr>, Wrong> {
-    const PORT: u16 = 53;
-    let address = |text: String| {
-        let alone = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
-        let address = alone.or_else(|_| text.parse()).ok().filter(|address| address.port() > 0);
-        address
-            .ok_or(format!("a name server is an IP address, with or without a port; got {text:?}"))
-    };
-    value.strings()?.into_iter().map(address).collect()
 }

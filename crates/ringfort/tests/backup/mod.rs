@@ -5,7 +5,7 @@ mod interrupted;
 mod refusals;
 mod s3;
 mod schedule;
-mod support;
+pub(crate) mod support;
 
 use std::os::unix::fs::PermissionsExt;
 

@@ -15,7 +15,7 @@ use crate::support::{Ran, command_in, executable, finish};
 
 const ACCOUNTS: u64 = 40;
 
-pub(super) fn cluster(
+pub(crate) fn cluster(
     nodes: usize,
     change: impl Fn(usize, ServerOptions) -> ServerOptions,
 ) -> Cluster {
@@ -27,29 +27,29 @@ pub(super) fn cluster(
     cluster
 }
 
-pub(super) fn single() -> Cluster {
+pub(crate) fn single() -> Cluster {
     cluster(1, |_, options| options)
 }
 
 #[track_caller]
-pub(super) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     wait_until(what, Duration::from_secs(90), || Ok(holds().then_some(()))).unwrap();
 }
 
 /// Runs commands in a directory, against some ports.
 #[derive(Clone)]
-pub(super) struct Shell<'a> {
-    pub(super) home: &'a Path,
-    pub(super) ports: Vec<u16>,
-    pub(super) environment: Vec<(&'static str, String)>,
+pub(crate) struct Shell<'a> {
+    pub(crate) home: &'a Path,
+    pub(crate) ports: Vec<u16>,
+    pub(crate) environment: Vec<(&'static str, String)>,
 }
 
 impl<'a> Shell<'a> {
-    pub(super) fn new(home: &'a Path, ports: Vec<u16>) -> Self {
+    pub(crate) fn new(home: &'a Path, ports: Vec<u16>) -> Self {
         Self { home, ports, environment: Vec::new() }
     }
 
-    pub(super) fn command(&self, line: &str) -> std::process::Command {
+    pub(crate) fn command(&self, line: &str) -> std::process::Command {
         let mut command = command_in(self.home, line);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
             command.env_remove(name);
@@ -60,16 +60,16 @@ impl<'a> Shell<'a> {
         command
     }
 
-    pub(super) fn run(&self, line: &str) -> Ran {
+    pub(crate) fn run(&self, line: &str) -> Ran {
         finish(self.command(line), b"")
     }
 
     #[track_caller]
-    pub(super) fn ok(&self, line: &str) -> Ran {
+    pub(crate) fn ok(&self, line: &str) -> Ran {
         self.run(line).exits(0)
     }
 
-    pub(super) fn spawn(&self, line: &str) -> Process {
+    pub(crate) fn spawn(&self, line: &str) -> Process {
         let log = tempfile::Builder::new()
             .suffix(".log")
             .tempfile_in(self.home)
@@ -81,7 +81,7 @@ impl<'a> Shell<'a> {
     }
 
     /// The backups of a target, which may not exist yet.
-    pub(super) fn backups(&self, target: &str) -> Vec<Value> {
+    pub(crate) fn backups(&self, target: &str) -> Vec<Value> {
         let listed = self.run(&format!("backup list {target} -o json"));
         if listed.code == 0 {
             listed.json()["backups"].as_array().unwrap().clone()
@@ -91,7 +91,7 @@ impl<'a> Shell<'a> {
     }
 
     /// Waits until a continuous backup has a point of the present state, and returns its time.
-    pub(super) fn next_point(&self, target: &str) -> String {
+    pub(crate) fn next_point(&self, target: &str) -> String {
         let (now, mut time) =
             (ringfort_backup::format_time(ringfort_backup::now_ms()), String::new());
         // A cut may have been taken before its label, but not the one behind it.
@@ -112,16 +112,16 @@ impl<'a> Shell<'a> {
         time
     }
 
-    pub(super) fn http(&self) -> HttpClient {
+    pub(crate) fn http(&self) -> HttpClient {
         HttpClient::new(self.ports[0])
     }
 
-    pub(super) fn post(&self, target: &str, body: &Value) -> Response {
+    pub(crate) fn post(&self, target: &str, body: &Value) -> Response {
         post(&mut self.http(), target, body).unwrap()
     }
 
     /// Writes keys with values that do not compress.
-    pub(super) fn fill(&self, prefix: &str, count: u64, value_bytes: usize) {
+    pub(crate) fn fill(&self, prefix: &str, count: u64, value_bytes: usize) {
         let (mut random, numbers) = (Random::new(count), Vec::from_iter(0..count));
         for batch in numbers.chunks((1_000_000 / value_bytes).clamp(1, 500)) {
             let mut put = |number| {
@@ -141,7 +141,7 @@ impl<'a> Shell<'a> {
     }
 
     /// The items with a prefix, by their names behind it.
-    pub(super) fn items(&self, prefix: &str) -> BTreeMap<String, Value> {
+    pub(crate) fn items(&self, prefix: &str) -> BTreeMap<String, Value> {
         let ran = self.ok(&format!("kv export --prefix={prefix}"));
         let item = |line| {
             let item: Value = serde_json::from_str(line).unwrap();
@@ -156,7 +156,7 @@ impl<'a> Shell<'a> {
     }
 
     /// The same without versions, and with whether they expire.
-    pub(super) fn values(&self, prefix: &str) -> BTreeMap<String, (Value, Value, bool)> {
+    pub(crate) fn values(&self, prefix: &str) -> BTreeMap<String, (Value, Value, bool)> {
         let value = |(name, item): (_, Value)| {
             (name, (item["value"].clone(), item["value_b64"].clone(), item["ttl_ms"].is_u64()))
         };
@@ -165,7 +165,7 @@ impl<'a> Shell<'a> {
 
     /// Checks a state of a [`Bank`] that was restored under a prefix. Returns the number of its transfers.
     #[track_caller]
-    pub(super) fn audit(&self, prefix: &str) -> u64 {
+    pub(crate) fn audit(&self, prefix: &str) -> u64 {
         let items = self.items(prefix);
         let numbers = |kind: &str| {
             Vec::from_iter(
@@ -204,14 +204,14 @@ fn post(client: &mut HttpClient, target: &str, body: &Value) -> Option<Response>
 }
 
 /// Clients below `bank/`. Some move amounts between accounts, and count that in a key and a stream. One writes keys in order.
-pub(super) struct Bank {
+pub(crate) struct Bank {
     stops: Arc<AtomicBool>,
     transfers: Arc<AtomicU64>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Bank {
-    pub(super) fn open(port: u16) -> Self {
+    pub(crate) fn open(port: u16) -> Self {
         let (stops, transfers) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
         let work = |number: u64| {
             let (stops, transfers) = (Arc::clone(&stops), Arc::clone(&transfers));
@@ -250,11 +250,11 @@ impl Bank {
     }
 
     /// The number of transfers that were acknowledged.
-    pub(super) fn transfers(&self) -> u64 {
+    pub(crate) fn transfers(&self) -> u64 {
         self.transfers.load(Relaxed)
     }
 
-    pub(super) fn await_more(&self, count: u64) {
+    pub(crate) fn await_more(&self, count: u64) {
         let wanted = self.transfers() + count;
         until("transfers", || self.transfers() >= wanted);
     }

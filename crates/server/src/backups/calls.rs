@@ -61,6 +61,7 @@ pub(crate) async fn answer(
         }
         BackupStep::Read(read) => follow(Some(Followed::Backup(read))),
         BackupStep::Inspect(()) => follow(Some(Followed::Restore(()))),
+        BackupStep::Mirror(read) => follow(Some(Followed::Mirror(read))),
         BackupStep::Restore(step) => {
             let malformed = || Refusal::not_applied(Code::InvalidArgument, "the step is malformed");
             let step = RestoreStep::decode_bounded(step).ok_or_else(malformed)?.into();
@@ -77,7 +78,7 @@ pub(crate) async fn answer(
     }
 }
 
-async fn execute(
+pub(crate) async fn execute(
     host: &Host,
     context: &Context,
     request: KeyRequest,
@@ -97,7 +98,7 @@ fn origin(host: &Host) -> Origin {
 }
 
 /// Some key that belongs to a shard. It takes as many tries as there are shards, on average.
-fn key_in(host: &Host, shard: ShardId) -> Key {
+pub(crate) fn key_in(host: &Host, shard: ShardId) -> Key {
     let mut keys = (0_u64..).filter_map(|number| Key::new(number.to_string()).ok());
     keys.find(|key| host.shard_of(key) == shard).expect("every shard has keys")
 }

@@ -44,7 +44,10 @@ pub(crate) async fn change(
     }
     let deadline = cluster_changes::before(deadline);
     wait(host, Wait::AccountsLevel, deadline).await?;
-    let enables = matches!(change, Change::Enable(_));
+    let enables = match change {
+        Change::Mirror(source) => source.is_enabled && !copy.authenticator.accounts().is_enabled,
+        _ => matches!(change, Change::Enable(_)),
+    };
     if enables && !copy.authenticator.accounts().is_enabled {
         wait(host, Wait::AllNodes, deadline).await?;
     }

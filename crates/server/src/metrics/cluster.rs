@@ -64,6 +64,7 @@ impl ClusterMetrics {
         });
         family(encoder, "ringfort_cluster_node_problem", help, problems)?;
         self.encode_backups(encoder)?;
+        self.encode_mirror(encoder)?;
         self.encode_traffic(encoder)
     }
 
@@ -103,6 +104,30 @@ impl ClusterMetrics {
             ),
         ];
         gauges.into_iter().try_for_each(|(name, help, value)| gauge(encoder, name, help, value))
+    }
+
+    fn encode_mirror(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+        let known = self.report.mirror.as_ref();
+        let help =
+            "The generation of a cluster that has a part in a mirror, with its `role` and `state`";
+        let series = known.map(|of| ([("role", &*of.role), ("state", &*of.state)], of.generation));
+        family(encoder, "ringfort_mirror_generation", help, series)?;
+        let help = "How far a mirror may be behind its source; 0 for a primary, and before the first copy is complete";
+        let lag = std::time::Duration::from_millis(known.and_then(|of| of.lag_ms).unwrap_or(0));
+        let lag_metric = encoder.encode_descriptor(
+            "ringfort_mirror_lag_seconds",
+            help,
+            None,
+            MetricType::Gauge,
+        )?;
+        ConstGauge::new(lag.as_secs_f64()).encode(lag_metric)?;
+        let help = "1 if `ringfort mirror status` shows a problem, otherwise 0";
+        gauge(
+            encoder,
+            "ringfort_mirror_problem",
+            help,
+            known.is_some_and(|of| of.problem.is_some()).into(),
+        )
     }
 
     fn encode_traffic(&self, encoder: &mut DescriptorEncoder<'_>) -> Encoded {

@@ -22,7 +22,6 @@ use ringfort_request::{
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
-use crate::backups;
 use crate::cluster::{
     account_changes, catalog_waits, cluster_changes, inquiries, recovery, upgrade, view,
 };
@@ -31,6 +30,7 @@ use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
 use crate::worker::watches::NodeWatch;
 use crate::worker::{locks, readiness, scrape};
+use crate::{backups, mirror};
 
 /// The backend of the client connections of one worker's thread.
 pub(crate) struct NodeBackend {
@@ -231,7 +231,12 @@ impl Administration for NodeBackend {
         caller: &Caller,
         change: Change,
     ) -> Result<Receipt, Refusal> {
-        account_changes::change(&self.host, context.deadline, Some(caller), &change).await
+        mirror::check_accounts_change(&self.host, context, &change, Outcome::NotApplied).await?;
+        let receipt =
+            account_changes::change(&self.host, context.deadline, Some(caller), &change).await?;
+        // A switchover that has begun meanwhile may have copied the users before this change.
+        mirror::check_accounts_change(&self.host, context, &change, Outcome::Unknown).await?;
+        Ok(receipt)
     }
 
     async fn backup(&self, context: &Context, call: BackupCall) -> Result<Bytes, Refusal> {
@@ -249,6 +254,14 @@ impl Administration for NodeBackend {
             }
         };
         backups::record::change(&self.host, context.deadline, set).await
+    }
+
+    async fn mirror(
+        &self,
+        context: &Context,
+        command: Option<(ringfort_mirror::Command, bool)>,
+    ) -> Result<ringfort_mirror::Status, Refusal> {
+        mirror::answer(&self.host, context, command).await
     }
 
     async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {

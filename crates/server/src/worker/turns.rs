@@ -129,6 +129,7 @@ impl Turns {
         let shards = host.with_worker(|worker| worker.shards());
         host.shared.laggards().handle_shards(host.number, &shards);
         readiness::look_at_replicas(host, &shards);
+        host.handle(Input::WallClock(unix_ms()));
         if host.number == 0 {
             let sync = host.shared.log_stats.slowest_sync(clock::now());
             let warnings = host.shared.warnings();

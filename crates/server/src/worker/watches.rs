@@ -7,8 +7,9 @@ use std::task::Poll;
 use ringfort_api::{LocalFuture, Watching};
 use ringfort_listener::clock;
 use ringfort_node::WatchId;
-use ringfort_request::{Refusal, Watch, WatchBatch};
+use ringfort_request::{Code, Refusal, Watch, WatchBatch};
 
+use crate::mirror::refusal_of;
 use crate::worker::host::Host;
 
 /// A watch that the driver knows, until this is dropped.
@@ -20,7 +21,17 @@ pub(super) struct NodeWatch {
 impl NodeWatch {
     pub(super) fn open(host: &Rc<Host>, watch: &Watch) -> Result<Self, Refusal> {
         let id = host
-            .with_driver(|driver| driver.open_watch(clock::now(), host.peers.recovery(), watch))?;
+            .with_driver(|driver| driver.open_watch(clock::now(), host.peers.recovery(), watch))
+            .map_err(|refusal| match refusal.code {
+                // The token may be the primary's, and its owner must not give it up for a mirror.
+                Code::HistoryGone => host
+                    .shared
+                    .mirror
+                    .status()
+                    .and_then(|status| refusal_of(&status))
+                    .unwrap_or(refusal),
+                _ => refusal,
+            })?;
         Ok(Self { host: Rc::clone(host), id })
     }
 }

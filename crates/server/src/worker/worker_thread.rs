@@ -20,7 +20,6 @@ use crate::cluster::account_changes;
 use crate::cluster::formation::FormationHost;
 use crate::cluster::recovery::monitor::RecoveryMonitor;
 use crate::directory::lineage_files;
-use crate::fatal;
 use crate::options::{BackupOptions, WhenFull};
 use crate::peers::{Own, PeerLinks, PeerOptions, PeerTls};
 use crate::phase::{Phase, reached};
@@ -35,6 +34,7 @@ use crate::worker::peer_connections::PeerConnections;
 use crate::worker::peer_events::PeerEvents;
 use crate::worker::turns::Turns;
 use crate::worker::{majority, samples};
+use crate::{fatal, mirror};
 
 /// What a worker opened: new groups whose creation has to be written, and findings for the log.
 pub(crate) type OpenedPart = Result<(Vec<GroupWrite>, Vec<String>), OpenError>;
@@ -150,6 +150,8 @@ impl WorkerStart {
             tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
             tokio::task::spawn_local(majority::watch(Rc::clone(&host)));
             tokio::task::spawn_local(samples::take(Rc::clone(&host)));
+            tokio::task::spawn_local(mirror::run(Rc::clone(&host)));
+            tokio::task::spawn_local(mirror::observe(Rc::clone(&host)));
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
             host.handle(Input::StartEviction);

@@ -41,6 +41,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "cluster/overview"
         | "diagnostics"
         | "backup/schedule"
+        | "mirror"
         | "cluster/settings"
         | "cluster/init"
         | "cluster/upgrade/finish"
@@ -83,6 +84,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/cluster/init", _) => (Value::Null, 503),
         ("/v1/backup", _) => (json!({}), 415),
         ("/v1/backup/schedule", "PUT") => (json!({"enabled": false}), 200),
+        ("/v1/mirror", "POST") => (json!({"action": "stop"}), 200),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),
         ("/v1/auth/disable", _) => (json!({"malformed": true}), 400),
         ("/v1/auth/users/{name}", "PUT") => (json!({}), 200),

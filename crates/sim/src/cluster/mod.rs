@@ -78,6 +78,7 @@ mod listings;
 mod machine;
 mod maps;
 mod members;
+pub mod mirrors;
 mod mix;
 mod mutants;
 mod network;

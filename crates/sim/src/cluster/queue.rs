@@ -117,6 +117,12 @@ impl Queue {
         self.heap.push(Reverse((at, self.count, place)));
     }
 
+    pub(super) fn peek(&self) -> Option<(u64, &Event)> {
+        let Reverse((at, _, place)) = self.heap.peek()?;
+        self.events[*place].as_ref().map(|event| (*at, event))
+    }
+
+    /// Takes the next event.
     pub(super) fn pop(&mut self) -> Option<(u64, Event)> {
         let Reverse((at, _, place)) = self.heap.pop()?;
         self.free.push(place);

@@ -15,7 +15,7 @@ const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled
                          --set alerts.enabled=true,dashboard.enabled=true --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
-const RENDERED: [(&str, &str); 12] = [
+const RENDERED: [(&str, &str); 13] = [
     ("--set nodes.config.cluster.shards=256", "shards = 256\n"),
     (
         "--set-json 'nodes.config.limits={\"inflight_bytes\": 300000000}'",
@@ -28,6 +28,7 @@ const RENDERED: [(&str, &str); 12] = [
     ("--set image.tag=7", "image: ringfort:7\n"),
     ("--set nodes.spread=required", "whenUnsatisfiable: DoNotSchedule"),
     ("--values deploy/chart/values-three-sites.yaml", "trafficDistribution: PreferClose\n"),
+    ("--set mirror.secret=east", "password_file = \"/mirror/password\""),
     ("--set tls.crlSecret=lists", "peer_crl = \"/crl/ca.crl\""),
     ("--set tls.mode=certManager,tls.issuerRef.name=ca", "- router:ringfort\n"),
     ("--set 'tls.extraHosts={db.example.org}'", "- --host=db.example.org\n"),

@@ -3,6 +3,7 @@
 mod availability;
 mod load;
 mod locks;
+mod mirror;
 mod nodes;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     if let Some(cluster) = &survey.cluster {
         findings.extend(availability::shards(cluster));
         findings.extend(nodes::warnings(cluster, survey));
+        findings.extend(mirror::finding(cluster));
         findings.extend(availability::tasks(cluster));
         findings.extend(availability::zones(cluster));
         findings.extend(load::findings(cluster, survey));

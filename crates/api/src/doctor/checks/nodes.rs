@@ -203,7 +203,9 @@ pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
             let full = room(what, Room { full: true, ..Room::default() }, remedy)?.on(node);
             return (!own.is_some_and(|own| own.full)).then_some(full);
         }
-        if warning.contains(" shards are closed; ") {
+        let is_of_mirror =
+            cluster.mirror.as_ref().is_some_and(|mirror| mirror.problem.as_ref() == Some(warning));
+        if is_of_mirror || warning.contains(" shards are closed; ") {
             return None;
         }
         if let Some(lagging) = Lagging::parse(warning) {

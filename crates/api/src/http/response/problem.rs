@@ -23,6 +23,7 @@ pub(crate) fn title(code: Code) -> &'static str {
         Code::TooLarge => "Larger than the limit",
         Code::SessionExpired => "The session is no longer known",
         Code::Conflict => "The present state forbids it",
+        Code::NotPrimary => "This cluster is not the primary",
         Code::IdempotencyMismatch => "The idempotency key was used for another request",
         Code::Overloaded => "Too many requests are in progress",
         Code::Internal => "An internal error",
@@ -77,6 +78,10 @@ pub(crate) fn write_members(out: &mut Vec<u8>, refusal: &Refusal) {
         out.extend_from_slice(b",\"outcome\":\"");
         out.extend_from_slice(outcome.as_str().as_bytes());
         out.push(b'"');
+    }
+    if let Some(primary) = refusal.primary() {
+        out.extend_from_slice(b",\"primary\":");
+        json::write_text(out, primary);
     }
     if let Some(version) = refusal.current_version {
         out.extend_from_slice(b",\"current_version\":");

@@ -103,6 +103,7 @@ async fn execute<B: Administration>(
             | BackupStep::Read(_)
             | BackupStep::Cut(())
             | BackupStep::Report(_)
+            | BackupStep::Mirror(_)
             | BackupStep::Inspect(()),
         )
         | None => {}

@@ -101,6 +101,15 @@ struct MapDocument<'a> {
     epoch: u64,
     nodes: Vec<MapNode<'a>>,
     shards: Vec<MapShard<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<MapMirror<'a>>,
+}
+
+#[derive(Serialize)]
+struct MapMirror<'a> {
+    peer_cluster_id: Option<&'a str>,
+    /// 0: this cluster does not serve.
+    serving_generation: u64,
 }
 
 #[derive(Serialize)]
@@ -140,6 +149,10 @@ fn map_document(view: &ClusterReport) -> MapDocument<'_> {
         epoch: view.epoch,
         nodes: nodes.collect(),
         shards: view.shards.iter().map(map_shard).collect(),
+        mirror: view.mirror.as_ref().map(|of| MapMirror {
+            peer_cluster_id: of.peer_cluster_id.as_deref(),
+            serving_generation: if of.state == "serving" { of.generation } else { 0 },
+        }),
     }
 }
 

@@ -12,6 +12,7 @@ mod in_place;
 pub(crate) mod kv;
 pub(crate) mod list;
 mod messages;
+mod mirror;
 mod overview;
 pub(crate) mod relay;
 pub(crate) mod rest;

@@ -124,6 +124,9 @@ impl<B: Backend> HttpApi<B> {
             Route::Schedule => {
                 return Box::pin(super::backup::schedule(backend, call, &head, body)).await;
             }
+            Route::Mirror => {
+                return Box::pin(super::mirror::serve(backend, call, &query, &head, body)).await;
+            }
             Route::Sessions => return session::open(backend, call, &head, body).await,
             Route::Init => return change::init(backend, call, &head, body).await,
             _ => {}

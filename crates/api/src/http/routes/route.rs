@@ -71,7 +71,9 @@ pub(crate) enum Route<'a> {
     Backup,
     /// `/v1/backup/schedule`.
     Schedule,
-    /// A route under `/v1/auth`.
+    /// `/v1/mirror`.
+    Mirror,
+    ///  A route under `/v1/auth`.
     Auth(AuthRoute<'a>),
     /// `/`.
     Index,
@@ -162,6 +164,7 @@ impl<'a> Route<'a> {
             "/v1/diagnostics" => Self::Diagnostics,
             "/v1/backup" => Self::Backup,
             "/v1/backup/schedule" => Self::Schedule,
+            "/v1/mirror" => Self::Mirror,
             "/" => Self::Index,
             "/ui" | "/ui/" => Self::Dashboard,
             "/livez" => Self::Live,
@@ -187,7 +190,7 @@ impl<'a> Route<'a> {
 
     /// Whether a router has a node answer it.
     pub(crate) fn is_relayed(self) -> bool {
-        matches!(self, Self::Auth(_) | Self::Schedule)
+        matches!(self, Self::Auth(_) | Self::Schedule | Self::Mirror)
             || self.info().path.starts_with("/v1/cluster")
     }
 
@@ -263,6 +266,7 @@ impl<'a> Route<'a> {
             Self::Diagnostics => &table::DIAGNOSTICS,
             Self::Backup => &table::BACKUP,
             Self::Schedule => &table::SCHEDULE,
+            Self::Mirror => &table::MIRROR,
             Self::Auth(route) => route.info(),
             Self::Index => &table::INDEX,
             Self::Live => &table::LIVE,

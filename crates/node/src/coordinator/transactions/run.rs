@@ -348,6 +348,15 @@ impl Run {
                 turn.stats.contended += 1;
                 self.waits = true;
             }
+            // Only the home can prove that no earlier attempt commits. Its fence follows at once.
+            Code::NotPrimary => {
+                return Some(
+                    self.refuse(Refusal::new(
+                        Code::Unavailable,
+                        "the cluster is changing its role",
+                    )),
+                );
+            }
             Code::Unavailable | Code::Timeout
                 if self.failures < FAILURES_MAX && turn.now < self.context.deadline =>
             {

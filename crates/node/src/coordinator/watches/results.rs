@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringfort_request::{
-    Change, ChangeKind, Done, HistoryPage, Messages, OperationResult, RESTORING, Refusal,
+    Change, ChangeKind, Code, Done, HistoryPage, Messages, OperationResult, RESTORING, Refusal,
     RequestResult, Response,
 };
 use ringfort_types::Monotonic;
@@ -33,6 +33,14 @@ impl Hub {
     ) {
         if let Sent::Feed { weight, .. } | Sent::Own { weight, .. } = sent {
             self.reads -= weight;
+        }
+        if let Err(refusal @ Refusal { code: Code::NotPrimary, .. }) = &result {
+            for id in Vec::from_iter(self.watchers.keys().copied()) {
+                self.watchers
+                    .entry(id)
+                    .and_modify(|watcher| _ = watcher.end.get_or_insert_with(|| refusal.clone()));
+                self.attend(id);
+            }
         }
         match sent {
             Sent::Feed { shard, number, at, .. } if self.feeds[shard].read == Some(number) => {

@@ -94,6 +94,8 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
             crate::commands::backup::schedule::summary(&backups, ringfort_backup::now_ms())
         );
     }
+    let mirror = overview.mirror.clone().and_then(|json| serde_json::from_value(json).ok());
+    text.extend(mirror.map(|of: ringfort_mirror::Status| format!("mirror: {}\n", of.summary())));
     text += &format!("\n{}", nodes(overview));
     text += &zones::text(overview);
     let conditions = conditions::text(&overview.conditions, conditions::now_unix_ms());

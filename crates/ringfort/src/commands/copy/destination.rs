@@ -10,7 +10,7 @@ use tempfile::TempPath;
 
 use crate::exit::Failure;
 
-pub(super) struct Destination {
+pub(in crate::commands) struct Destination {
     /// The name in messages.
     name: String,
     /// The temporary file, which is removed when this is dropped, and its final name. `None` for a stream.
@@ -19,7 +19,7 @@ pub(super) struct Destination {
 
 impl Destination {
     /// Opens a file, or standard output for `None`.
-    pub(super) fn open(path: Option<&Path>) -> Result<(Self, File), Failure> {
+    pub(in crate::commands) fn open(path: Option<&Path>) -> Result<(Self, File), Failure> {
         let name = path.map_or("standard output".into(), |path| path.display().to_string());
         let opened = match path {
             Some(path) => open(path),
@@ -30,12 +30,12 @@ impl Destination {
         Ok((Self { name, rename }, file))
     }
 
-    pub(super) fn is_temporary(&self) -> bool {
+    pub(in crate::commands) fn is_temporary(&self) -> bool {
         self.rename.is_some()
     }
 
     /// Makes a file durable under its name.
-    pub(super) fn finish(mut self, file: &File) -> Result<(), Failure> {
+    pub(in crate::commands) fn finish(mut self, file: &File) -> Result<(), Failure> {
         let Some((temporary, path)) = self.rename.take() else { return Ok(()) };
         let renamed = file.sync_all().and_then(|()| Ok(temporary.persist(&path)?));
         let synced = renamed.and_then(|()| File::open(directory(&path))?.sync_all());
@@ -43,7 +43,7 @@ impl Destination {
     }
 
     /// A closed pipe is a failure too: not all keys were copied.
-    pub(super) fn unwritable(&self, error: &io::Error) -> Failure {
+    pub(in crate::commands) fn unwritable(&self, error: &io::Error) -> Failure {
         Failure::not_done(format_args!("{} cannot be written: {error}", self.name))
     }
 }

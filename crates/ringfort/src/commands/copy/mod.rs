@@ -14,7 +14,7 @@
 //! - **No idempotency keys.** A large import would fill the cluster's memory for them, and other clients would get 429.
 
 mod check;
-mod destination;
+pub(super) mod destination;
 mod duplicates;
 mod export;
 mod file;

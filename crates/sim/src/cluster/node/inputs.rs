@@ -217,4 +217,11 @@ impl ClusterNode {
     pub(in crate::cluster) fn handle_log_timer(&mut self) {
         self.log_inbox.push(LogInput::Timer);
     }
+
+    /// Every worker reads the wall clock.
+    pub(in crate::cluster) fn handle_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
+        for driver in &mut self.drivers {
+            driver.handle(now, Input::WallClock(unix_ms)).expect("only a disk can fail");
+        }
+    }
 }

@@ -60,6 +60,7 @@ impl Sourced for WorkerInput {
                 | Input::Stop
                 | Input::HandOver(_)
                 | Input::Member(_)
+                | Input::WallClock(_)
                 | Input::Measured(_)
                 | Input::StartEviction
                 | Input::MeasuredForEviction(_),

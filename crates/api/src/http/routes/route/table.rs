@@ -175,6 +175,13 @@ pub(super) const SCHEDULE: RouteInfo = RouteInfo {
     methods: &[("GET", &[]), ("HEAD", &[]), ("PUT", &[])],
 };
 
+pub(super) const MIRROR: RouteInfo = RouteInfo {
+    path: "/v1/mirror",
+    permission: FOR_CLUSTER,
+    allow: "GET, HEAD, POST",
+    methods: &[("GET", &[]), ("HEAD", &[]), ("POST", &["dry_run"])],
+};
+
 pub(super) const DELETE_RANGE: RouteInfo = post("/v1/delete", Permission::Keys);
 pub(super) const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);
 pub(super) const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
@@ -243,7 +250,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 50] = [
+pub const ROUTES: [&RouteInfo; 51] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -277,6 +284,7 @@ pub const ROUTES: [&RouteInfo; 50] = [
     &DIAGNOSTICS,
     &BACKUP,
     &SCHEDULE,
+    &MIRROR,
     &INDEX,
     &DASHBOARD,
     &LIVE,

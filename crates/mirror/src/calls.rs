@@ -1,0 +1,165 @@
+//! What the core asks of its own cluster and of the other one.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_request::{
+    BackupCall, BackupStep, Code, Description, Intent, MirrorAction, MirrorAnswer, MirrorRead,
+    MirrorStep, Origin, Refusal,
+};
+
+use crate::record::{Peer, Record};
+
+/// The most characters of a text of another cluster that is kept.
+const TEXT_CHARS_MAX: usize = 400;
+
+/// Carries the calls of `POST /v1/backup`. Each ends in bounded time.
+pub trait Clusters {
+    /// Calls the own cluster.
+    fn own(&self, call: BackupCall) -> impl Future<Output = Result<Bytes, Refusal>>;
+
+    /// Calls the other cluster at one of these addresses.
+    fn other(
+        &self,
+        urls: &[String],
+        call: BackupCall,
+    ) -> impl Future<Output = Result<Bytes, Refusal>>;
+}
+
+/// A node of the own cluster.
+pub trait Host: Clusters {
+    /// The number of its shards.
+    fn shards(&self) -> u32;
+
+    /// The wall clock, in milliseconds of Unix time.
+    fn unix_ms(&self) -> u64;
+
+    /// Passes a step through the log of a shard. The answer is a [`MirrorAnswer`].
+    fn step(&self, shard: u32, step: MirrorStep) -> impl Future<Output = Result<Bytes, Refusal>>;
+
+    /// Replaces users and roles by those of the source.
+    fn put_accounts(&self, accounts: Bytes) -> impl Future<Output = Result<(), Refusal>>;
+}
+
+fn decode<M: Message + Default>(answer: Bytes) -> Result<M, Refusal> {
+    M::decode(answer).map_err(|_| malformed())
+}
+
+pub(crate) fn malformed() -> Refusal {
+    Refusal::new(
+        Code::Internal,
+        "an answer is malformed: check the address, and upgrade the mirror before its source",
+    )
+}
+
+/// A step or a change of the record has met that of another runner or command.
+pub(crate) fn overtaken() -> Refusal {
+    Refusal::not_applied(Code::Unavailable, OVERTAKEN)
+}
+
+pub(crate) const OVERTAKEN: &str = "another change of the mirror came first";
+
+pub(crate) async fn own<M: Message + Default>(
+    clusters: &impl Clusters,
+    shard: u32,
+    step: BackupStep,
+) -> Result<M, Refusal> {
+    decode(clusters.own(BackupCall { origin: None, shard, step: Some(step) }).await?)
+}
+
+/// With an origin, a cluster that has another one answers `history_gone`.
+async fn other<M: Message + Default>(
+    clusters: &impl Clusters,
+    (urls, origin): (&[String], Option<&Origin>),
+    shard: u32,
+    step: BackupStep,
+) -> Result<M, Refusal> {
+    let call = BackupCall { origin: origin.cloned(), shard, step: Some(step) };
+    let of_other = |refusal: Refusal| {
+        let detail = refusal.detail.chars().filter(|char| !char.is_control()).take(TEXT_CHARS_MAX);
+        Refusal::not_applied(
+            refusal.code,
+            format!("the other cluster: {}", String::from_iter(detail)),
+        )
+    };
+    decode(clusters.other(urls, call).await.map_err(of_other)?)
+}
+
+impl Peer {
+    pub(crate) async fn call<M: Message + Default>(
+        &self,
+        clusters: &impl Clusters,
+        shard: u32,
+        step: BackupStep,
+    ) -> Result<M, Refusal> {
+        other(clusters, (&self.urls, Some(&self.origin)), shard, step).await
+    }
+
+    pub(crate) async fn shard(
+        &self,
+        clusters: &impl Clusters,
+        shard: u32,
+    ) -> Result<MirrorAnswer, Refusal> {
+        self.call(clusters, shard, BackupStep::Mirror(MirrorRead::default())).await
+    }
+
+    pub(crate) async fn record(&self, clusters: &impl Clusters) -> Result<Record, Refusal> {
+        Record::of(&self.shard(clusters, 0).await?.record)
+    }
+}
+
+/// The cluster that answers at some addresses.
+pub(crate) struct Met {
+    pub(crate) peer: Peer,
+    pub(crate) description: Description,
+    pub(crate) record: Record,
+    /// How long ago its first shard got its last cut.
+    pub(crate) age_ms: u64,
+}
+
+pub(crate) async fn meet(clusters: &impl Clusters, urls: &[String]) -> Result<Met, Refusal> {
+    let describe = BackupStep::Describe(Intent::default());
+    let description: Description = other(clusters, (urls, None), 0, describe).await?;
+    let id = &description.origin.cluster_id;
+    if id.len() > 64 || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(malformed());
+    }
+    let peer = Peer { urls: urls.to_vec(), origin: description.origin.clone() };
+    let first = peer.shard(clusters, 0).await?;
+    Ok(Met { peer, description, record: Record::of(&first.record)?, age_ms: first.age_ms })
+}
+
+pub(crate) async fn describe(clusters: &impl Clusters) -> Result<Description, Refusal> {
+    own(clusters, 0, BackupStep::Describe(Intent::default())).await
+}
+
+pub(crate) async fn read_shard(
+    clusters: &impl Clusters,
+    shard: u32,
+) -> Result<MirrorAnswer, Refusal> {
+    own(clusters, shard, BackupStep::Mirror(MirrorRead::default())).await
+}
+
+/// The own record, with its epoch.
+pub(crate) async fn read_record(clusters: &impl Clusters) -> Result<(u64, Record), Refusal> {
+    let stored = read_shard(clusters, 0).await?.record;
+    Ok((stored.epoch, Record::of(&stored)?))
+}
+
+/// Replaces the record of one epoch by that of a later one.
+pub(crate) async fn write_record(
+    host: &impl Host,
+    (replaced, epoch): (u64, u64),
+    record: &Record,
+) -> Result<(), Refusal> {
+    let action = MirrorAction::Record(record.encode_to_vec().into());
+    step(host, 0, MirrorStep { serial: replaced, epoch, action: Some(action) }).await.map(drop)
+}
+
+pub(crate) async fn step(
+    host: &impl Host,
+    shard: u32,
+    step: MirrorStep,
+) -> Result<MirrorAnswer, Refusal> {
+    let answer: MirrorAnswer = decode(host.step(shard, step).await?)?;
+    if answer.is_applied { Ok(answer) } else { Err(overtaken()) }
+}

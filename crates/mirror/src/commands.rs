@@ -1,0 +1,333 @@
+//! The commands of operators. Each checks both clusters, and changes only the own record.
+
+use ringfort_request::{Code, Description, Refusal};
+use serde::{Deserialize, Serialize};
+
+use crate::calls::{self, Host, Met, OVERTAKEN, describe, meet};
+use crate::record::{Halt, Record, State};
+use crate::runner::{NOT_EMPTY, all_are_empty};
+use crate::shards::Shards;
+use crate::status::{LAG_MS_MAX, Status, seconds};
+
+/// The runner changes the record for each cut, so a command may have to try again.
+const ATTEMPTS_MAX: usize = 16;
+
+/// What a [`Command`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Makes an empty cluster a mirror, or lets a mirror go on.
+    Start,
+    /// Tells a primary where its mirror is.
+    Pair,
+    /// Has a primary hand its role to its mirror.
+    Switchover,
+    /// Makes a mirror the primary, without the old one.
+    Promote,
+    /// Fences an old primary whose mirror was promoted.
+    Fence,
+    /// Deletes the data of a fenced old primary, and makes it a mirror.
+    Rejoin,
+    /// Deletes the data of a mirror, and copies anew.
+    Resync,
+    /// Stops a mirror, cancels a switchover, or has a primary forget its mirror.
+    Stop,
+}
+
+/// The body of `POST /v1/mirror`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Command {
+    /// What it does.
+    pub action: Action,
+    /// The addresses of the other cluster. Empty: those that are known.
+    #[serde(default)]
+    pub peer: Vec<String>,
+    /// The caller accepts that a promotion or a rejoin loses writes.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
+fn conflict(detail: impl Into<String>) -> Refusal {
+    Refusal::not_applied(Code::Conflict, detail.into())
+}
+
+/// Executes a command, and returns the status after it. A dry run returns the present one.
+///
+/// # Errors
+/// The state of a cluster forbids it, or a cluster does not answer.
+pub async fn command(
+    host: &impl Host,
+    command: &Command,
+    dry_run: bool,
+) -> Result<Status, Refusal> {
+    let (own, (_, record)) = (describe(host).await?, calls::read_record(host).await?);
+    if matches!(command.action, Action::Promote | Action::Rejoin)
+        && !command.accept_loss
+        && !dry_run
+    {
+        return Err(Refusal::not_applied(
+            Code::InvalidArgument,
+            "this can lose writes, so it needs accept_loss",
+        ));
+    }
+    let met = match command.action {
+        Action::Promote | Action::Stop => None,
+        _ if command.peer.is_empty() => Some(meet(host, &record.peer()?.urls).await?),
+        _ => Some(meet(host, &command.peer).await?),
+    };
+    met.iter().try_for_each(|met| check_pair(&own, &met.description))?;
+    let starts = command.action == Action::Start && record.state() == State::Serving;
+    if starts && !all_are_empty(&Shards::new(host)).await? {
+        return Err(conflict(NOT_EMPTY));
+    }
+    for _ in 0..ATTEMPTS_MAX {
+        let (first, now) = (calls::read_shard(host, 0).await?, host.unix_ms());
+        let (epoch, record) = (first.record.epoch, Record::of(&first.record)?);
+        let present = Status::of(&record, now, first.age_ms);
+        let given = Given { record: &record, present: &present, own: &own, epoch, now };
+        let (next, effect) = given.decide(command.action, met.as_ref())?;
+        if dry_run || next == record && record.failure.is_empty() {
+            return Ok(Status { effect: Some(effect), ..present });
+        }
+        let next = Record { commands: record.commands + 1, failure: String::new(), ..next };
+        match calls::write_record(host, (epoch, epoch + 1), &next).await {
+            Ok(()) => return Ok(Status { effect: Some(effect), ..Status::of(&next, now, 0) }),
+            Err(refusal) if refusal.detail == OVERTAKEN => {}
+            Err(refusal) => return Err(refusal),
+        }
+    }
+    Err(calls::overtaken())
+}
+
+fn check_pair(own: &Description, other: &Description) -> Result<(), Refusal> {
+    if own.origin.cluster_id == other.origin.cluster_id {
+        return Err(conflict("that is the address of this cluster: a mirror is a second cluster"));
+    }
+    if own.shards != other.shards {
+        return Err(conflict(format!(
+            "this cluster has {} shards, and the other one {}: form the mirror anew with the same cluster.shards",
+            own.shards, other.shards
+        )));
+    }
+    Ok(())
+}
+
+/// The next record, and what it means.
+type Decision = Result<(Record, String), Refusal>;
+
+/// What a command is decided by.
+struct Given<'a> {
+    record: &'a Record,
+    present: &'a Status,
+    own: &'a Description,
+    epoch: u64,
+    now: u64,
+}
+
+impl Given<'_> {
+    fn decide(&self, action: Action, met: Option<&Met>) -> Decision {
+        match (action, met) {
+            (Action::Start, Some(met)) => self.start(met),
+            (Action::Pair, Some(met)) => self.pair(met),
+            (Action::Switchover, Some(met)) => self.switchover(met),
+            (Action::Fence | Action::Rejoin, Some(met)) => {
+                self.rejoin(met, action == Action::Rejoin)
+            }
+            (Action::Resync, Some(met)) => self.resync(met),
+            (Action::Promote, _) => self.promote(),
+            _ => self.stop(),
+        }
+    }
+
+    fn unchanged(&self, effect: &str) -> (Record, String) {
+        (self.record.clone(), effect.into())
+    }
+
+    fn wrong_state(&self, remedy: &str) -> Refusal {
+        let Status { role, state, .. } = self.present;
+        conflict(format!("this cluster is a {} ({state}): {remedy}", role.replace('_', " ")))
+    }
+
+    /// A copy begins only from a primary that serves, and whose values fit.
+    fn check_source(&self, met: &Met) -> Result<(), Refusal> {
+        if met.record.state() != State::Serving {
+            return Err(conflict(
+                "the other cluster is not a primary that serves: see its `ringfort mirror status`",
+            ));
+        }
+        let wanted = met.description.value_bytes_max;
+        if self.own.value_bytes_max < wanted {
+            return Err(conflict(format!(
+                "the source takes larger values: set limits.max_value_bytes to {wanted} here"
+            )));
+        }
+        Ok(())
+    }
+
+    fn start(&self, met: &Met) -> Decision {
+        let record = self.record;
+        match record.state() {
+            State::Serving => {
+                self.check_source(met)?;
+                let next = record.copying(State::Starting, met.peer.clone(), met.record.generation);
+                let effect = "this cluster copies the source, and then follows it. Its users and roles are replaced by those of the source";
+                Ok((next.fenced(State::Starting, self.now), effect.into()))
+            }
+            State::Starting
+            | State::Clearing
+            | State::Copying
+            | State::Following
+            | State::HandedOver => {
+                if record.peer()?.origin != met.peer.origin {
+                    return Err(conflict(match record.knows(&met.peer.origin.cluster_id) {
+                        true => {
+                            "the source was recovered from a lost majority: `ringfort mirror resync` copies it anew"
+                        }
+                        false => ANOTHER_CLUSTER,
+                    }));
+                }
+                let next =
+                    Record { peer: Some(met.peer.clone()), ..record.entering(record.state()) };
+                Ok((next, "this mirror goes on where it was".into()))
+            }
+            _ => Err(self.wrong_state("see `ringfort mirror status`")),
+        }
+    }
+
+    fn pair(&self, met: &Met) -> Decision {
+        if self.record.state() != State::Serving {
+            return Err(self.wrong_state("only a primary that serves has a mirror"));
+        }
+        if !met.record.knows(&self.own.origin.cluster_id) {
+            return Err(conflict(
+                "the other cluster is not a mirror of this one: run `ringfort mirror start` there",
+            ));
+        }
+        let next = Record { peer: Some(met.peer.clone()), ..self.record.entering(State::Serving) };
+        Ok((next, "this cluster fences itself when it finds that the mirror was promoted".into()))
+    }
+
+    fn switchover(&self, met: &Met) -> Decision {
+        let is_under_way = matches!(self.record.state(), State::HandingOver | State::HandedOver);
+        if is_under_way && self.record.knows(&met.peer.origin.cluster_id) {
+            return Ok(self.unchanged("the switchover is under way"));
+        }
+        let (paired, theirs) = (self.pair(met)?.0, &met.record);
+        let follows = (theirs.state(), theirs.halt()) == (State::Following, Halt::None)
+            && theirs.generation == paired.generation
+            && theirs.peer()?.origin == self.own.origin;
+        if !follows || met.age_ms > LAG_MS_MAX {
+            return Err(conflict(
+                "the mirror does not follow, or is more than 10 s behind: see its `ringfort mirror status`",
+            ));
+        }
+        if theirs.is_restoring {
+            return Err(conflict("a restore has closed a range: let it end first"));
+        }
+        let next =
+            Record { handover: self.epoch + 1, ..paired.fenced(State::HandingOver, self.now) };
+        let effect = format!(
+            "this cluster refuses writes, and becomes the mirror of {}, which takes over without loss",
+            next.peer_url()
+        );
+        Ok((next, effect))
+    }
+
+    fn promote(&self) -> Decision {
+        let record = self.record;
+        let lag = match (record.state(), self.present.lag_ms) {
+            (State::Serving | State::Opening, _) => return Ok(self.unchanged("this cluster is the primary already")),
+            (_, Some(lag_ms)) => seconds(lag_ms),
+            (State::HandingOver, _) => return Err(self.wrong_state("`ringfort mirror stop` cancels the switchover")),
+            _ => return Err(self.wrong_state("it has no complete copy, so it cannot be promoted. Let the copy end, or restore a backup")),
+        };
+        let mut effect = format!(
+            "this cluster becomes the primary. What {} has acknowledged in the last {lag} may be lost. Stop that cluster first, or keep clients away from it: it goes on accepting writes until it reaches this one",
+            record.peer_url()
+        );
+        if record.is_restoring {
+            effect += ". A restore was under way there, so its range is incomplete";
+        }
+        if record.state() == State::Following && self.present.problem.is_none() {
+            effect +=
+                ". It has answered a moment ago: `ringfort mirror switchover` would lose nothing";
+        }
+        // As after a recovery from a lost majority.
+        let floor = (self.now / 1000 + 1) << 20;
+        // A former primary has to pass the generation that has superseded it.
+        let generation = record.generation + 1 + u64::from(record.state() == State::Superseded);
+        Ok((record.opening(generation, floor, self.now), effect))
+    }
+
+    fn rejoin(&self, met: &Met, deletes: bool) -> Decision {
+        let (record, theirs) = (self.record, &met.record);
+        if !record.knows(&met.peer.origin.cluster_id) && !theirs.knows(&self.own.origin.cluster_id)
+        {
+            return Err(conflict("the other cluster has never been a mirror of this one"));
+        }
+        if !matches!(record.state(), State::Serving | State::HandingOver | State::Superseded) {
+            return Err(self.wrong_state("only an old primary rejoins"));
+        }
+        if theirs.generation <= record.generation {
+            return Err(conflict("the other cluster was not promoted, so this one is the primary"));
+        }
+        self.check_source(met)?;
+        let paired = Record { peer: Some(met.peer.clone()), ..record.clone() };
+        let next = match record.state() {
+            State::Superseded if deletes && record.is_fenced => {
+                record.copying(State::Clearing, met.peer.clone(), theirs.generation)
+            }
+            _ if deletes => return Err(self.wrong_state("fence it first, and save what was lost")),
+            State::Superseded => paired,
+            _ => paired.fenced(State::Superseded, theirs.opened_unix_ms),
+        };
+        let effect = if deletes { COPIES_ANEW } else { "this cluster refuses writes" };
+        Ok((next, effect.into()))
+    }
+
+    fn resync(&self, met: &Met) -> Decision {
+        if !matches!(
+            self.record.state(),
+            State::Clearing | State::Copying | State::Following | State::HandedOver
+        ) {
+            return Err(self.wrong_state(
+                "only a mirror copies anew. An old primary needs `ringfort mirror rejoin`",
+            ));
+        }
+        if !self.record.knows(&met.peer.origin.cluster_id) {
+            return Err(conflict(ANOTHER_CLUSTER));
+        }
+        self.check_source(met)?;
+        Ok((
+            self.record.copying(State::Clearing, met.peer.clone(), met.record.generation),
+            COPIES_ANEW.into(),
+        ))
+    }
+
+    fn stop(&self) -> Decision {
+        let record = self.record;
+        let (next, effect) = match record.state() {
+            State::Serving => (
+                Record { peer: None, ..record.entering(State::Serving) },
+                "this cluster forgets its mirror, and no longer fences itself when that is promoted",
+            ),
+            State::HandingOver => (record.reopening(String::new()), "the switchover is cancelled"),
+            State::Starting => (
+                Record { peer: None, ..record.reopening(String::new()) },
+                "this cluster does not become a mirror",
+            ),
+            State::Opening | State::Superseded => {
+                return Err(self.wrong_state("there is nothing to stop"));
+            }
+            _ => (
+                Record { halt: Halt::Stopped.into(), ..record.clone() },
+                "this mirror keeps what it has, and refuses writes. It can go on for as long as the source keeps its history",
+            ),
+        };
+        Ok((next, effect.into()))
+    }
+}
+
+const COPIES_ANEW: &str = "this cluster deletes all its keys and streams, and copies the primary. Until that has ended, it serves nothing and cannot be promoted";
+const ANOTHER_CLUSTER: &str = "that is not the cluster which this one has followed, and this may be the last copy of its data: promote this one, or start a mirror on an empty cluster";

@@ -1,0 +1,89 @@
+//! Empties a shard, and copies that of the source. Nothing is staged, because a copy serves nothing before its first cut.
+
+use bytes::Bytes;
+use ringfort_request::{
+    BackupPage, BackupRead, BackupStep, Change, MirrorAction, MirrorPage, Refusal, ShardCut,
+};
+
+use crate::calls::{self, Clusters, Host};
+use crate::follow::{for_mirror, read_page};
+use crate::record::Peer;
+use crate::shards::Shards;
+
+/// Of the names in a page.
+const LISTED_BYTES: u64 = 64 << 10;
+/// A shard gets so many pages before the others have their turn, or the source's history would end meanwhile.
+const PAGES_PER_ROUND: usize = 8;
+
+async fn list(
+    clusters: &impl Clusters,
+    shard: u32,
+    cursor: Option<Bytes>,
+    has_answers: bool,
+) -> Result<BackupPage, Refusal> {
+    let read = BackupRead {
+        cursor,
+        bytes_max: LISTED_BYTES,
+        listed: Some(Bytes::new()),
+        has_answers,
+        ..BackupRead::default()
+    };
+    calls::own(clusters, shard, BackupStep::Read(read)).await
+}
+
+/// Whether a shard of the own cluster has no key and no stream.
+pub(crate) async fn is_empty(clusters: &impl Clusters, shard: u32) -> Result<bool, Refusal> {
+    let mut cursor = Some(Bytes::new());
+    while cursor.is_some() {
+        let page = list(clusters, shard, cursor, false).await?;
+        if !page.changes.is_empty() {
+            return Ok(false);
+        }
+        cursor = page.cursor;
+    }
+    Ok(true)
+}
+
+/// Deletes all keys, streams and answers to idempotency keys.
+pub(crate) async fn clear<H: Host>(shards: &Shards<'_, H>, shard: u32) -> Result<(), Refusal> {
+    let mut cursor = Some(Bytes::new());
+    while cursor.is_some() {
+        let page = list(shards.host, shard, cursor, true).await?;
+        if !page.changes.is_empty() {
+            let changes = page.changes.iter().map(Change::deletion).collect();
+            let page = MirrorPage { changes, position: None, cursor: Some(Bytes::new()) };
+            shards.step(shard, MirrorAction::Load(page)).await?;
+        }
+        cursor = page.cursor;
+    }
+    Ok(())
+}
+
+/// Loads the next changes and items. Returns whether the shard has all items.
+pub(crate) async fn copy_some<H: Host>(
+    shards: &Shards<'_, H>,
+    source: &Peer,
+    shard: u32,
+) -> Result<bool, Refusal> {
+    for _ in 0..PAGES_PER_ROUND {
+        let state = shards.state(shard).await?;
+        let after = state.position.map(|last| last.position);
+        let page = read_page(shards, source, shard, (after, state.cursor.clone())).await?;
+        let is_done = page.cursor.is_none() && page.through == page.end;
+        if after != Some(page.through) || page.cursor != state.cursor {
+            let changes =
+                page.changes.into_iter().map(|change| for_mirror(change, page.clock_ms)).collect();
+            let position = Some(ShardCut { position: page.through, ..ShardCut::default() });
+            shards
+                .step(
+                    shard,
+                    MirrorAction::Load(MirrorPage { changes, position, cursor: page.cursor }),
+                )
+                .await?;
+        }
+        if is_done {
+            break;
+        }
+    }
+    Ok(shards.state(shard).await?.cursor.is_none())
+}

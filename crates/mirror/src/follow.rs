@@ -1,0 +1,88 @@
+//! Reads changes of the source, and stages them up to a cut.
+
+use bytes::Bytes;
+use ringfort_request::{
+    BackupPage, BackupRead, BackupStep, Change, Code, LOAD_CHANGES_MAX, MirrorAction, MirrorPage,
+    Refusal, ShardCut,
+};
+use ringfort_types::limits::TTL_MS_MAX;
+
+use crate::calls::{Host, malformed};
+use crate::record::Peer;
+use crate::shards::Shards;
+
+pub(crate) const PAGE_BYTES: u64 = 512 << 10;
+
+/// Reads the changes behind a position, and then the items behind a cursor. The source goes on recording.
+pub(crate) async fn read_page<H: Host>(
+    shards: &Shards<'_, H>,
+    source: &Peer,
+    shard: u32,
+    (after, cursor): (Option<u64>, Option<Bytes>),
+) -> Result<BackupPage, Refusal> {
+    let read = BackupRead {
+        after,
+        cursor,
+        bytes_max: PAGE_BYTES,
+        keep_ms: u64::MAX,
+        has_answers: true,
+        listed: None,
+    };
+    let page: BackupPage = source.call(shards.host, shard, BackupStep::Read(read)).await?;
+    if page.is_gone {
+        return Err(gone(shard));
+    }
+    if page.changes.len() > LOAD_CHANGES_MAX || !page.changes.iter().all(Change::is_mirrored) {
+        return Err(malformed());
+    }
+    shards.note_page(page.changes.iter().map(Change::bytes).sum());
+    Ok(page)
+}
+
+fn gone(shard: u32) -> Refusal {
+    let detail = format!(
+        "shard {shard} of the source no longer keeps the changes that this mirror needs (history.max_age, history.max_bytes)"
+    );
+    Refusal::new(Code::HistoryGone, detail)
+}
+
+/// A change with what is left of its time to live, when the source's shard has this time.
+pub(crate) fn for_mirror(change: Change, clock_ms: u64) -> Change {
+    let ttl_ms = change.due_ms.map(|due| due.saturating_sub(clock_ms).min(TTL_MS_MAX));
+    Change { position: 0, txn: String::new(), due_ms: None, ttl_ms, ..change }
+}
+
+/// Stages exactly the changes that a cut has, and the shard's last one has not. `keeps`: an idle shard is read too, so that it goes on recording.
+pub(crate) async fn stage<H: Host>(
+    shards: &Shards<'_, H>,
+    source: &Peer,
+    (shard, cut): (u32, &ShardCut),
+    keeps: bool,
+) -> Result<(), Refusal> {
+    let last = shards.state(shard).await?.position.filter(|last| last.position <= cut.position);
+    let last = last.ok_or_else(|| gone(shard))?;
+    let is_same =
+        cut.late_through == last.position && cut.figures.revision == last.figures.revision;
+    if is_same && !keeps {
+        return Ok(());
+    }
+    let mut after = last.position;
+    loop {
+        let page = read_page(shards, source, shard, (Some(after), None)).await?;
+        let is_last = page.through >= cut.late_through;
+        if !is_last && page.through <= after {
+            return Err(malformed());
+        }
+        after = page.through;
+        let is_new = |of: &Change| cut.has(of.position, &of.txn) && !last.has(of.position, &of.txn);
+        let new = page.changes.into_iter().filter(is_new);
+        let changes = Vec::from_iter(new.map(|change| for_mirror(change, page.clock_ms)));
+        if !changes.is_empty() || is_last && !is_same {
+            let page = MirrorPage { changes, position: Some(cut.clone()), cursor: None };
+            shards.step(shard, MirrorAction::Stage(page)).await?;
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}

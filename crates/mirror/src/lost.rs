@@ -1,0 +1,95 @@
+//! Finds the writes of an old primary that its promoted mirror lacks.
+
+use bytes::Bytes;
+use ringfort_request::{BackupPage, BackupRead, BackupStep, Change, Code, Refusal, ShardCut};
+
+use crate::calls::{self, Clusters, describe, malformed, meet};
+use crate::follow::PAGE_BYTES;
+use crate::record::State;
+
+/// A part of what was lost.
+#[derive(Debug)]
+pub enum Lost {
+    /// A write that the new primary lacks. Those of one shard come in order.
+    Change(Change),
+    /// The history of this shard is gone. Its whole state follows.
+    History(u32),
+    /// An item of that state.
+    Item(Change),
+}
+
+/// Passes all that was lost to `save`. The own cluster is the old primary, and is fenced.
+///
+/// # Errors
+/// It is not fenced, a cluster does not answer, or `save` has failed.
+pub async fn lost_writes(
+    clusters: &impl Clusters,
+    mut save: impl FnMut(Lost) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let (own, (_, record)) = (describe(clusters).await?, calls::read_record(clusters).await?);
+    if record.state() != State::Superseded || !record.is_fenced {
+        return Err(Refusal::new(Code::Conflict, "this cluster is not a fenced old primary"));
+    }
+    let met = meet(clusters, &record.peer()?.urls).await?;
+    // Positions count only in the history that the other cluster has followed until its promotion.
+    let is_known = met.record.generation == record.generation + 1
+        && met.record.peer.as_ref().is_some_and(|followed| followed.origin == own.origin);
+    for shard in 0..own.shards {
+        let kept = met.peer.shard(clusters, shard).await?.shard.position.filter(|_| is_known);
+        if let Some(kept) = kept
+            && save_changes(clusters, shard, &kept, &mut save).await?
+        {
+            continue;
+        }
+        save(Lost::History(shard))?;
+        save_state(clusters, shard, &mut save).await?;
+    }
+    Ok(())
+}
+
+async fn read(
+    clusters: &impl Clusters,
+    shard: u32,
+    after: Option<u64>,
+    cursor: Option<Bytes>,
+) -> Result<BackupPage, Refusal> {
+    let read = BackupRead { after, cursor, bytes_max: PAGE_BYTES, ..BackupRead::default() };
+    calls::own(clusters, shard, BackupStep::Read(read)).await
+}
+
+/// Returns false if the history is gone.
+async fn save_changes(
+    clusters: &impl Clusters,
+    shard: u32,
+    kept: &ShardCut,
+    save: &mut impl FnMut(Lost) -> Result<(), Refusal>,
+) -> Result<bool, Refusal> {
+    let mut after = kept.position;
+    loop {
+        let page = read(clusters, shard, Some(after), None).await?;
+        let lost =
+            page.changes.into_iter().filter(|change| !kept.has(change.position, &change.txn));
+        lost.map(Lost::Change).try_for_each(&mut *save)?;
+        if page.is_gone || page.through == page.end {
+            return Ok(!page.is_gone);
+        }
+        if std::mem::replace(&mut after, page.through) >= page.through {
+            return Err(malformed());
+        }
+    }
+}
+
+/// A fenced shard does not change, so each page can begin at the present position.
+async fn save_state(
+    clusters: &impl Clusters,
+    shard: u32,
+    save: &mut impl FnMut(Lost) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let mut cursor = Some(Bytes::new());
+    while cursor.is_some() {
+        let page = read(clusters, shard, None, cursor).await?;
+        page.changes.into_iter().map(Lost::Item).try_for_each(&mut *save)?;
+        cursor = page.cursor;
+    }
+    Ok(())
+}

@@ -1,0 +1,194 @@
+//! The record of a cluster's part in a mirror.
+
+use prost::Message;
+use ringfort_request::{Code, CompleteCut, Origin, Refusal, StoredRecord};
+
+/// What the cluster is, or is becoming.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub(crate) enum State {
+    /// It is a primary.
+    Serving = 0,
+    /// It is fenced, to make sure that it is empty.
+    Starting = 1,
+    Clearing = 2,
+    Copying = 3,
+    Following = 4,
+    /// It becomes a primary, or again after a fence.
+    Opening = 5,
+    /// It is fenced until its mirror has the final cut.
+    HandingOver = 6,
+    /// It is a mirror, and waits until the other cluster serves.
+    HandedOver = 7,
+    /// It is fenced, because the other cluster was promoted. It may have writes that this one lacks.
+    Superseded = 8,
+}
+
+/// Why a mirror does not go on. Only a command ends that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub(crate) enum Halt {
+    None = 0,
+    Stopped = 1,
+    Broken = 2,
+}
+
+/// The other cluster.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Peer {
+    #[prost(string, repeated, tag = 1)]
+    pub(crate) urls: Vec<String>,
+    #[prost(message, required, tag = 2)]
+    pub(crate) origin: Origin,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Record {
+    #[prost(enumeration = "State", tag = 1)]
+    pub(crate) state: i32,
+    #[prost(enumeration = "Halt", tag = 2)]
+    pub(crate) halt: i32,
+    /// Counts the primaries so far.
+    #[prost(uint64, tag = 3)]
+    pub(crate) generation: u64,
+    #[prost(message, optional, tag = 4)]
+    pub(crate) peer: Option<Peer>,
+    /// The newest cut that all shards have staged. After a fence, it only has the time of that.
+    #[prost(message, required, tag = 5)]
+    pub(crate) complete: CompleteCut,
+    /// All shards are fenced, and have ended their transactions.
+    #[prost(bool, tag = 6)]
+    pub(crate) is_fenced: bool,
+    /// Names the switchover that this cluster has begun last.
+    #[prost(uint64, tag = 7)]
+    pub(crate) handover: u64,
+    /// The complete cut is the final one of this switchover of the source. 0: of none.
+    #[prost(uint64, tag = 8)]
+    pub(crate) final_of: u64,
+    /// While it opens: later writes get versions above this one.
+    #[prost(uint64, tag = 9)]
+    pub(crate) floor: u64,
+    /// When it last began to open.
+    #[prost(uint64, tag = 10)]
+    pub(crate) opened_unix_ms: u64,
+    /// A restore had closed a range in the complete cut.
+    #[prost(bool, tag = 11)]
+    pub(crate) is_restoring: bool,
+    #[prost(uint32, tag = 12)]
+    pub(crate) copied_shards: u32,
+    /// Why the runner does not get on. Empty: it does.
+    #[prost(string, tag = 13)]
+    pub(crate) problem: String,
+    /// Why the last command was given up. Empty: it was not.
+    #[prost(string, tag = 14)]
+    pub(crate) failure: String,
+    /// Counts the commands.
+    #[prost(uint64, tag = 15)]
+    pub(crate) commands: u64,
+}
+
+impl Record {
+    /// A cluster without one is the first primary.
+    pub(crate) fn of(stored: &StoredRecord) -> Result<Self, Refusal> {
+        let known = |record: &Self| State::is_valid(record.state) && Halt::is_valid(record.halt);
+        let record = Self::decode(&stored.content[..]).ok().filter(known);
+        let record = record.ok_or_else(|| {
+            Refusal::new(
+                Code::Internal,
+                "the record of the mirror is malformed, or is from a newer version",
+            )
+        })?;
+        Ok(Self { generation: record.generation.max(1), ..record })
+    }
+
+    /// The same record in another state.
+    pub(crate) fn entering(&self, state: State) -> Self {
+        let (halt, problem) = (Halt::None.into(), String::new());
+        Self { state: state.into(), halt, problem, is_fenced: false, ..self.clone() }
+    }
+
+    /// The record of a cluster that begins to serve.
+    pub(crate) fn opening(&self, generation: u64, floor: u64, now: u64) -> Self {
+        Self { generation, floor, opened_unix_ms: now, ..self.entering(State::Opening) }
+    }
+
+    /// The record of a cluster that serves again after its own fence.
+    pub(crate) fn reopening(&self, failure: String) -> Self {
+        Self { floor: 0, final_of: 0, failure, ..self.entering(State::Opening) }
+    }
+
+    /// The record of a cluster whose own writes end. Its state is complete as of that time.
+    pub(crate) fn fenced(&self, state: State, as_of_unix_ms: u64) -> Self {
+        Self { complete: CompleteCut { label: 0, as_of_unix_ms }, ..self.entering(state) }
+    }
+
+    /// The record of a cluster that begins a copy.
+    pub(crate) fn copying(&self, state: State, peer: Peer, generation: u64) -> Self {
+        Self {
+            state: state.into(),
+            peer: Some(peer),
+            generation,
+            commands: self.commands,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn peer(&self) -> Result<&Peer, Refusal> {
+        let none = || {
+            Refusal::not_applied(
+                Code::Conflict,
+                "this cluster knows no other one: give its address",
+            )
+        };
+        self.peer.as_ref().ok_or_else(none)
+    }
+
+    /// The address that refusals name. Empty: there is none.
+    pub(crate) fn peer_url(&self) -> String {
+        self.peer.iter().flat_map(|peer| &peer.urls).next().cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn knows(&self, cluster_id: &str) -> bool {
+        self.peer.as_ref().is_some_and(|peer| peer.origin.cluster_id == cluster_id)
+    }
+
+    /// Whether it has a complete state that is not the primary's.
+    pub(crate) fn is_promotable(&self) -> bool {
+        matches!(self.state(), State::Following | State::HandedOver | State::Superseded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_has_the_bytes_of_its_format() {
+        let origin = Origin { cluster_id: "c".into(), recovery: 1 };
+        let record = Record {
+            state: State::Following.into(),
+            halt: Halt::Broken.into(),
+            generation: 3,
+            peer: Some(Peer { urls: vec!["u".into()], origin }),
+            complete: CompleteCut { label: 4, as_of_unix_ms: 5 },
+            is_fenced: true,
+            handover: 7,
+            final_of: 8,
+            floor: 9,
+            opened_unix_ms: 10,
+            is_restoring: true,
+            copied_shards: 12,
+            problem: "p".into(),
+            failure: "f".into(),
+            commands: 15,
+        };
+        let content = b"\x08\x04\x10\x02\x18\x03\x22\x0a\x0a\x01u\x12\x05\x0a\x01c\x10\x01\x2a\x04\x08\x04\x10\x05\x30\x01\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x01\x60\x0c\x6a\x01p\x72\x01f\x78\x0f";
+        let stored = |content: &'static [u8]| {
+            Record::of(&StoredRecord { epoch: 1, content: content.into() })
+        };
+        assert_eq!(record.encode_to_vec(), content);
+        assert_eq!(stored(content), Ok(record));
+        assert!(
+            stored(b"\x08\x63").is_err(),
+            "an unknown state must not pass for that of a primary"
+        );
+    }
+}

@@ -1,0 +1,45 @@
+//! Gives a shard the role that the record has. Each function takes a step even if the shard has that role, to shut out earlier epochs.
+
+use ringfort_request::{
+    BackupStep, MirrorAction, MirrorAnswer, MirrorRead, NewRole, Refusal, ShardRole,
+};
+
+use crate::calls::{self, Host};
+use crate::record::Record;
+use crate::shards::Shards;
+
+/// How long a promoted shard records before the old primary has to read it.
+const KEEP_MS: u64 = 15 * 60 * 1000;
+
+impl<H: Host> Shards<'_, H> {
+    /// `position`: where a mirror continues.
+    pub(crate) async fn set_role(
+        &self,
+        shard: u32,
+        record: &Record,
+        role: ShardRole,
+        position: Option<u64>,
+    ) -> Result<(), Refusal> {
+        self.catch_up(shard, record.complete).await?;
+        let opens = role == ShardRole::Primary;
+        let new = NewRole {
+            role: role.into(),
+            primary: if opens { String::new() } else { record.peer_url() },
+            as_of_unix_ms: record.complete.as_of_unix_ms,
+            position,
+            floor: record.floor,
+            keep_ms: if record.final_of > 0 { KEEP_MS } else { 0 },
+        };
+        self.step(shard, MirrorAction::Role(new)).await
+    }
+
+    /// Fences all shards, and waits until their states no longer change.
+    pub(crate) async fn fence(&self, record: &Record) -> Result<(), Refusal> {
+        self.each(|shard| self.set_role(shard, record, ShardRole::Fenced, None)).await?;
+        let settle = async |shard| {
+            let read = BackupStep::Mirror(MirrorRead { settled: true });
+            calls::own::<MirrorAnswer>(self.host, shard, read).await.map(drop)
+        };
+        self.each(&settle).await
+    }
+}

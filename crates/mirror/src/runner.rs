@@ -1,0 +1,348 @@
+//! Brings a cluster into the state of its record, and changes that record by what the other cluster says.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_request::{BackupStep, Code, CompleteCut, Controls, Cut, Refusal, ShardRole};
+
+use crate::calls::{self, Clusters, Host, OVERTAKEN, malformed, meet};
+use crate::record::{Halt, Peer, Record, State};
+use crate::shards::Shards;
+use crate::{copy, follow};
+
+/// The pauses during a switchover, between two cuts, and otherwise. Many shards make that between cuts longer.
+const QUICK: Duration = Duration::from_millis(25);
+const BETWEEN_CUTS: Duration = Duration::from_millis(400);
+const PER_SHARD: Duration = Duration::from_micros(500);
+const SLOW: Duration = Duration::from_secs(1);
+/// A primary serves again if its mirror lacks the final cut after this time.
+const HANDOVER_MS_MAX: u64 = 10_000;
+/// How often a shard without changes is read. It records for at least 15 s without a read.
+const KEEP_EVERY_MS: u64 = 5_000;
+
+/// How many commands the cluster has got. A host begins with a new runner when that changes, so that no command waits for a slow call.
+///
+/// # Errors
+/// The first shard does not answer.
+pub async fn commands_given(clusters: &impl Clusters) -> Result<u64, Refusal> {
+    Ok(calls::read_record(clusters).await?.1.commands)
+}
+
+/// One node of a cluster should have one. Several only delay each other.
+pub struct Runner<'a, H> {
+    shards: Shards<'a, H>,
+    record: Record,
+    /// It has written the record since all others, and knows what it has done to the shards since.
+    is_claimed: bool,
+    /// The users and roles that it has stored.
+    accounts: Option<Bytes>,
+    kept_unix_ms: u64,
+}
+
+impl<'a, H: Host> Runner<'a, H> {
+    /// A runner that knows nothing.
+    pub fn new(host: &'a H) -> Self {
+        Self {
+            shards: Shards::new(host),
+            record: Record::default(),
+            is_claimed: false,
+            accounts: None,
+            kept_unix_ms: 0,
+        }
+    }
+
+    /// Does the next piece of work. Returns the pause before the next call, and what has gone wrong.
+    pub async fn work(&mut self) -> (Duration, Option<Refusal>) {
+        match calls::read_record(self.shards.host).await {
+            Ok((epoch, record)) => {
+                self.is_claimed &= epoch == self.shards.epoch;
+                (self.shards.epoch, self.record) = (epoch, record);
+            }
+            Err(refusal) => return (SLOW / 4, Some(refusal)),
+        }
+        let (pause, refusal) = match self.advance().await {
+            Ok(pause) => (pause, None),
+            Err(refusal) if refusal.detail == OVERTAKEN => return (4 * QUICK, None),
+            Err(refusal) if self.is_urgent() => (4 * QUICK, Some(refusal)),
+            Err(refusal) => (SLOW, Some(refusal)),
+        };
+        let noted = self.note(refusal.as_ref()).await;
+        (pause, refusal.or(noted.err().filter(|refusal| refusal.detail != OVERTAKEN)))
+    }
+
+    fn is_urgent(&self) -> bool {
+        matches!(self.record.state(), State::HandingOver | State::Opening)
+    }
+
+    /// Keeps a failure in the record. A mirror whose source has lost its history stays where it is.
+    async fn note(&mut self, refusal: Option<&Refusal>) -> Result<(), Refusal> {
+        let mut record = self.record.clone();
+        if record.halt() == Halt::None {
+            record.problem = refusal.map(|refusal| refusal.detail.to_string()).unwrap_or_default();
+            let follows =
+                matches!(record.state(), State::Copying | State::Following | State::HandedOver);
+            if follows && refusal.is_some_and(|refusal| refusal.code == Code::HistoryGone) {
+                record.set_halt(Halt::Broken);
+            }
+        }
+        if record == self.record { Ok(()) } else { self.write(record).await }
+    }
+
+    async fn write(&mut self, record: Record) -> Result<(), Refusal> {
+        let epoch = self.shards.epoch.max(self.shards.epoch_seen.get()) + 1;
+        let written =
+            calls::write_record(self.shards.host, (self.shards.epoch, epoch), &record).await;
+        self.is_claimed &= written.is_ok();
+        written?;
+        (self.shards.epoch, self.record) = (epoch, record);
+        Ok(())
+    }
+
+    /// Takes a new epoch, unless the last work on the shards has succeeded. The caller sets the claim again when its own has.
+    async fn claim(&mut self) -> Result<(), Refusal> {
+        if !std::mem::take(&mut self.is_claimed) {
+            self.shards.forget();
+            self.write(self.record.clone()).await?;
+        }
+        Ok(())
+    }
+
+    async fn advance(&mut self) -> Result<Duration, Refusal> {
+        let state = self.record.state();
+        if matches!(state, State::Copying | State::Following) && !self.is_claimed {
+            self.claim().await?;
+            self.catch_up().await?;
+        }
+        match state {
+            _ if self.record.halt() != Halt::None => return Ok(SLOW),
+            State::Serving => return self.serve().await,
+            State::Following => return self.follow().await,
+            State::HandingOver => return self.hand_over().await,
+            State::HandedOver => return self.await_successor().await,
+            State::Superseded if self.record.is_fenced => return Ok(SLOW),
+            State::Superseded => self.fence().await?,
+            State::Starting => self.start().await?,
+            State::Clearing => self.clear().await?,
+            State::Copying => self.copy().await?,
+            State::Opening => self.open().await?,
+        }
+        Ok(Duration::ZERO)
+    }
+
+    async fn catch_up(&mut self) -> Result<(), Refusal> {
+        self.shards.each(|shard| self.shards.catch_up(shard, self.record.complete)).await?;
+        self.is_claimed = true;
+        Ok(())
+    }
+
+    async fn set_roles(&mut self, role: ShardRole) -> Result<(), Refusal> {
+        self.claim().await?;
+        self.shards.each(|shard| self.shards.set_role(shard, &self.record, role, None)).await
+    }
+
+    async fn fence(&mut self) -> Result<(), Refusal> {
+        self.claim().await?;
+        self.shards.fence(&self.record).await?;
+        self.write(Record { is_fenced: true, ..self.record.clone() }).await
+    }
+
+    // --- as a primary ---
+
+    async fn open(&mut self) -> Result<(), Refusal> {
+        self.set_roles(ShardRole::Primary).await?;
+        self.write(self.record.entering(State::Serving)).await
+    }
+
+    /// A primary fences itself when it finds that the other cluster was promoted.
+    async fn serve(&mut self) -> Result<Duration, Refusal> {
+        let Some(known) = &self.record.peer else { return Ok(SLOW) };
+        let met = meet(self.shards.host, &known.urls).await?;
+        let problem = match met.record.state() {
+            _ if !self.record.knows(&met.peer.origin.cluster_id) => {
+                "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again"
+            }
+            _ if met.record.generation > self.record.generation => {
+                self.write(self.record.fenced(State::Superseded, met.record.opened_unix_ms))
+                    .await?;
+                return Ok(Duration::ZERO);
+            }
+            State::Serving | State::HandingOver => {
+                "the other cluster accepts writes too: run `ringfort mirror rejoin` there, and keep clients away from it until then"
+            }
+            _ => return Ok(SLOW),
+        };
+        Err(Refusal::new(Code::Conflict, problem))
+    }
+
+    async fn hand_over(&mut self) -> Result<Duration, Refusal> {
+        let (host, record) = (self.shards.host, self.record.clone());
+        if host.unix_ms().abs_diff(record.complete.as_of_unix_ms) > HANDOVER_MS_MAX {
+            let why = if record.problem.is_empty() { "see its status" } else { &record.problem };
+            let failure = format!(
+                "the switchover was cancelled, because the mirror did not get the final cut within 10 s: {why}"
+            );
+            self.write(record.reopening(failure)).await?;
+        } else if !record.is_fenced {
+            self.fence().await?;
+        } else {
+            let theirs = record.peer()?.record(host).await?;
+            let next = if theirs.final_of == record.handover {
+                Record { generation: record.generation + 1, ..record.entering(State::HandedOver) }
+            } else if theirs.generation > record.generation {
+                record.fenced(State::Superseded, theirs.opened_unix_ms)
+            } else {
+                return Ok(QUICK);
+            };
+            self.write(next).await?;
+        }
+        Ok(Duration::ZERO)
+    }
+
+    /// Both clusters have the same state, so this one continues where the other's shards were promoted.
+    async fn await_successor(&mut self) -> Result<Duration, Refusal> {
+        let (host, record) = (self.shards.host, self.record.clone());
+        let (peer, theirs) = (record.peer()?, record.peer()?.record(host).await?);
+        if theirs.final_of != record.handover || theirs.generation > record.generation {
+            return Err(another_history());
+        }
+        if theirs.state() != State::Serving {
+            return Ok(4 * QUICK);
+        }
+        self.claim().await?;
+        let (shards, record) = (&self.shards, &record);
+        let turn = async |shard| {
+            let position = peer.shard(host, shard).await?.shard.opened_at;
+            shards.set_role(shard, record, ShardRole::Mirror, Some(position)).await
+        };
+        shards.each_with_pages(&turn).await?;
+        self.write(Record { final_of: 0, ..record.entering(State::Following) }).await?;
+        Ok(Duration::ZERO)
+    }
+
+    // --- as a mirror ---
+
+    /// Only the fence makes sure that no write is acknowledged and then deleted.
+    async fn start(&mut self) -> Result<(), Refusal> {
+        self.fence().await?;
+        let next = match all_are_empty(&self.shards).await? {
+            true => self.record.entering(State::Clearing),
+            false => Record { peer: None, ..self.record.reopening(NOT_EMPTY.into()) },
+        };
+        self.write(next).await
+    }
+
+    async fn clear(&mut self) -> Result<(), Refusal> {
+        self.set_roles(ShardRole::Copying).await?;
+        self.shards.each(|shard| copy::clear(&self.shards, shard)).await?;
+        self.write(self.record.entering(State::Copying)).await
+    }
+
+    async fn copy(&mut self) -> Result<(), Refusal> {
+        let source = self.record.peer()?.clone();
+        self.check_source(&source.record(self.shards.host).await?)?;
+        self.copy_accounts(&source).await?;
+        self.claim().await?;
+        let copied = Cell::new(0);
+        let copy_some = async |shard| {
+            let is_copied = copy::copy_some(&self.shards, &source, shard).await?;
+            copied.update(|shards| shards + u32::from(is_copied));
+            Ok(())
+        };
+        self.shards.each_with_pages(&copy_some).await?;
+        self.write(Record { copied_shards: copied.get(), ..self.record.clone() }).await?;
+        self.is_claimed = true;
+        if copied.get() == self.shards.host.shards() {
+            self.take_cut(&source, 0).await
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn follow(&mut self) -> Result<Duration, Refusal> {
+        let (host, source) = (self.shards.host, self.record.peer()?.clone());
+        let theirs = source.record(host).await?;
+        // A source may have further mirrors, and hands over only to the one that it knows.
+        let is_successor = matches!(theirs.state(), State::HandingOver | State::HandedOver)
+            && theirs.knows(&calls::describe(host).await?.origin.cluster_id);
+        let has_final_cut = is_successor && self.record.final_of == theirs.handover;
+        match theirs.state() {
+            State::HandedOver if has_final_cut => {
+                self.write(self.record.opening(theirs.generation, 0, host.unix_ms())).await?;
+                return Ok(Duration::ZERO);
+            }
+            State::HandingOver if has_final_cut || !theirs.is_fenced => return Ok(QUICK),
+            _ => self.check_source(&theirs)?,
+        }
+        let is_final = is_successor && theirs.state() == State::HandingOver;
+        self.take_cut(&source, if is_final { theirs.handover } else { 0 }).await?;
+        Ok(if is_final { QUICK } else { BETWEEN_CUTS.max(PER_SHARD * host.shards()) })
+    }
+
+    fn check_source(&self, theirs: &Record) -> Result<(), Refusal> {
+        match theirs.state() {
+            _ if theirs.generation != self.record.generation => Err(another_history()),
+            State::Serving | State::HandingOver | State::Opening => Ok(()),
+            _ => Err(Refusal::new(Code::Conflict, "the source is no longer a primary")),
+        }
+    }
+
+    /// Stages a cut in all shards, declares it complete, and applies it.
+    async fn take_cut(&mut self, source: &Peer, final_of: u64) -> Result<(), Refusal> {
+        let (host, as_of_unix_ms) = (self.shards.host, self.shards.host.unix_ms());
+        let cut: Cut = source.call(host, 0, BackupStep::Cut(())).await?;
+        if cut.shards.len() != host.shards() as usize {
+            return Err(malformed());
+        }
+        self.claim().await?;
+        let keeps = as_of_unix_ms.abs_diff(self.kept_unix_ms) >= KEEP_EVERY_MS;
+        let stage = |shard: u32| {
+            follow::stage(&self.shards, source, (shard, &cut.shards[shard as usize]), keeps)
+        };
+        self.shards.each_with_pages(stage).await?;
+        if keeps {
+            self.kept_unix_ms = as_of_unix_ms;
+        }
+        // Users that cannot be stored delay only a switchover, and no data.
+        let accounts = self.copy_accounts(source).await;
+        let is_restoring = cut.shards.iter().any(|shard| shard.figures.restoring.is_some());
+        let declared = Record {
+            complete: CompleteCut { label: self.shards.epoch, as_of_unix_ms },
+            final_of: if accounts.is_ok() && !is_restoring { final_of } else { 0 },
+            is_restoring,
+            state: State::Following.into(),
+            ..self.record.clone()
+        };
+        self.write(declared).await?;
+        self.catch_up().await.and(accounts)
+    }
+
+    async fn copy_accounts(&mut self, source: &Peer) -> Result<(), Refusal> {
+        let host = self.shards.host;
+        let Controls { accounts, .. } = source.call(host, 0, BackupStep::GetControls(())).await?;
+        if self.accounts.as_ref() != Some(&accounts) {
+            host.put_accounts(accounts.clone()).await?;
+            self.accounts = Some(accounts);
+        }
+        Ok(())
+    }
+}
+
+pub(crate) const NOT_EMPTY: &str = "this cluster has keys or streams, which a copy would delete: start a mirror on an empty cluster. An old primary needs `ringfort mirror rejoin`";
+
+pub(crate) async fn all_are_empty<H: Host>(shards: &Shards<'_, H>) -> Result<bool, Refusal> {
+    let all = Cell::new(true);
+    let look = async |shard| {
+        let is_empty = copy::is_empty(shards.host, shard).await?;
+        all.update(|all| all && is_empty);
+        Ok(())
+    };
+    shards.each(&look).await.map(|()| all.get())
+}
+
+fn another_history() -> Refusal {
+    Refusal::new(
+        Code::HistoryGone,
+        "the other cluster was promoted or has copied anew since this one followed it",
+    )
+}

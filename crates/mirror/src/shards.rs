@@ -1,0 +1,97 @@
+//! The shards of the own cluster, as one runner knows and changes them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+use ringfort_request::{CompleteCut, MirrorAction, MirrorShard, MirrorStep, Refusal, ShardRole};
+
+use crate::calls::{self, Host, overtaken};
+
+/// The most shards at a time, and how much their pages should take together.
+const WIDTH_MAX: usize = 64;
+const PAGES_BYTES: usize = 32 << 20;
+
+pub(crate) struct Shards<'a, H> {
+    pub(crate) host: &'a H,
+    /// That of the record which this runner has written last.
+    pub(crate) epoch: u64,
+    /// The highest epoch that a shard has had. After a recovery of this cluster, the record may have a lower one.
+    pub(crate) epoch_seen: Cell<u64>,
+    known: RefCell<BTreeMap<u32, MirrorShard>>,
+    /// The largest recent page.
+    page_bytes: Cell<usize>,
+}
+
+impl<'a, H: Host> Shards<'a, H> {
+    pub(crate) fn new(host: &'a H) -> Self {
+        let page_bytes = Cell::new(PAGES_BYTES / 4);
+        Self { host, epoch: 0, epoch_seen: Cell::new(0), known: RefCell::default(), page_bytes }
+    }
+
+    pub(crate) fn forget(&mut self) {
+        self.known.get_mut().clear();
+    }
+
+    pub(crate) fn note_page(&self, bytes: usize) {
+        self.page_bytes.update(|largest| largest.max(bytes));
+    }
+
+    /// Does something for each shard, whatever becomes of the others. Returns the first failure.
+    pub(crate) async fn each<F: Future<Output = Result<(), Refusal>>>(
+        &self,
+        work: impl Fn(u32) -> F,
+    ) -> Result<(), Refusal> {
+        let results = stream::iter(0..self.host.shards()).map(work).buffer_unordered(WIDTH_MAX);
+        results.fold(Ok(()), async |first, result| first.and(result)).await
+    }
+
+    /// The same for work that holds a page. It ends with the first failure.
+    pub(crate) async fn each_with_pages<F: Future<Output = Result<(), Refusal>>>(
+        &self,
+        work: impl Fn(u32) -> F,
+    ) -> Result<(), Refusal> {
+        let largest = self.page_bytes.replace(self.page_bytes.get() / 2);
+        let width = (PAGES_BYTES / largest.max(1)).clamp(2, WIDTH_MAX);
+        let mut results = stream::iter(0..self.host.shards()).map(work).buffer_unordered(width);
+        while let Some(result) = results.next().await {
+            result?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn state(&self, shard: u32) -> Result<MirrorShard, Refusal> {
+        let known = self.known.borrow().get(&shard).cloned();
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let state = calls::read_shard(self.host, shard).await?.shard;
+        self.epoch_seen.update(|seen| seen.max(state.epoch));
+        if state.epoch > self.epoch {
+            return Err(overtaken());
+        }
+        self.known.borrow_mut().insert(shard, state.clone());
+        Ok(state)
+    }
+
+    pub(crate) async fn step(&self, shard: u32, action: MirrorAction) -> Result<(), Refusal> {
+        let serial = self.state(shard).await?.serial;
+        let step = MirrorStep { serial, epoch: self.epoch, action: Some(action) };
+        let answer = calls::step(self.host, shard, step).await?;
+        self.known.borrow_mut().insert(shard, answer.shard);
+        Ok(())
+    }
+
+    /// Has a shard apply the complete cut, and drop whatever else it has staged.
+    pub(crate) async fn catch_up(&self, shard: u32, complete: CompleteCut) -> Result<(), Refusal> {
+        loop {
+            let state = self.state(shard).await?;
+            let lacks_cut = complete.label > 0 && state.label != complete.label;
+            let follows = matches!(state.role(), ShardRole::Mirror | ShardRole::Copying);
+            if !follows || !lacks_cut && state.staged.is_none() {
+                return Ok(());
+            }
+            self.step(shard, MirrorAction::Apply(complete)).await?;
+        }
+    }
+}

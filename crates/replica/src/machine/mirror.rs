@@ -1,0 +1,266 @@
+//! Applies the steps of a mirror: changes of the shard's role, and the changes of its source.
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use ringfort_engine::StorageEngine;
+use ringfort_request::{
+    BETWEEN_CUTS, Change, ChangeKind, CompleteCut, Done, MIRRORED_VERSION_LIMIT, MirrorAction,
+    MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreState, Selector, ShardCut,
+    ShardRole, StoredRecord,
+};
+use ringfort_types::{NamespaceId, ShardTime, Version};
+
+use super::operate::deadline;
+use super::records::retry_due;
+use super::{EntryContext, Machine, MachineError, Reply};
+use crate::layout::{self, Head};
+use crate::messages::Stream;
+use crate::recording::Record;
+use crate::retry;
+
+/// A promotion after a disaster raises the revision by more than the lost writes can have.
+const LOST_VERSIONS_MAX: u64 = 1 << 40;
+/// How often the deletion of a stream is repeated, for messages that have expired only in the source.
+const DELETIONS_MAX: usize = 1000;
+const MALFORMED: MachineError = MachineError::Malformed("record of a mirror");
+
+/// The time stamp and the changes of a staged page.
+pub(crate) fn decode_page(mut stored: Bytes) -> Option<(ShardTime, Vec<Change>)> {
+    let stamp = ShardTime(stored.try_get_u64_le().ok()?);
+    Some((stamp, MirrorPage::decode(stored).ok()?.changes))
+}
+
+impl Machine {
+    pub(super) fn load_mirror(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
+        self.intake.mirror = self.load(engine, layout::MIRROR)?.unwrap_or_default();
+        self.intake.record = self.load(engine, layout::MIRROR_RECORD)?.unwrap_or_default();
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn is_primary(&self) -> bool {
+        self.intake.mirror.role == ShardRole::Primary as i32
+    }
+
+    /// The time by which keys expire, when the shard has this time.
+    #[inline]
+    pub(crate) fn expiry_time(&self, time: ShardTime) -> ShardTime {
+        match self.intake.mirror.role() {
+            ShardRole::Primary => time,
+            ShardRole::Fenced => time.min(ShardTime(self.intake.mirror.stamp_ms)),
+            ShardRole::Mirror | ShardRole::Copying => ShardTime(0),
+        }
+    }
+
+    /// The answer has the state afterwards, also if the step had no effect.
+    pub(super) fn mirror_step(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        step: &MirrorStep,
+    ) -> Result<Reply, MachineError> {
+        let is_next =
+            step.serial == self.intake.mirror.serial && step.epoch >= self.intake.mirror.epoch;
+        let role = self.intake.mirror.role();
+        let follows = is_next && matches!(role, ShardRole::Mirror | ShardRole::Copying);
+        let is_clean = self.intake.mirror.staged.is_none();
+        match &step.action {
+            Some(MirrorAction::Record(content))
+                if step.serial == self.intake.record.epoch && step.epoch > step.serial =>
+            {
+                // A slice would keep its whole entry in memory.
+                let record =
+                    StoredRecord { epoch: step.epoch, content: Bytes::copy_from_slice(content) };
+                self.save(Bytes::from_static(layout::MIRROR_RECORD), &record);
+                self.intake.record = record;
+                return Ok(self.mirror_reply(true));
+            }
+            Some(MirrorAction::Role(new)) if is_next && is_clean => self.set_role(at, new),
+            Some(MirrorAction::Load(page)) if follows && is_clean && role == ShardRole::Copying => {
+                self.mirror_changes(engine, at, &page.changes)?;
+                self.intake.mirror.position = page.position.as_ref().map(detached);
+                self.intake.mirror.cursor = page.cursor.as_deref().map(Bytes::copy_from_slice);
+            }
+            Some(MirrorAction::Stage(page @ MirrorPage { position: Some(cut), .. }))
+                if follows && (is_clean || self.intake.mirror.staged_label == step.epoch) =>
+            {
+                (self.intake.mirror.staged, self.intake.mirror.staged_label) =
+                    (Some(detached(cut)), step.epoch);
+                self.stage_page(at, page);
+            }
+            Some(MirrorAction::Apply(cut)) if follows => self.take_page(engine, at, *cut)?,
+            _ => return Ok(self.mirror_reply(false)),
+        }
+        (self.intake.mirror.serial, self.intake.mirror.epoch) = (step.serial + 1, step.epoch);
+        self.save(Bytes::from_static(layout::MIRROR), &self.intake.mirror.clone());
+        Ok(self.mirror_reply(true))
+    }
+
+    fn mirror_reply(&self, is_applied: bool) -> Reply {
+        let answer =
+            MirrorAnswer { shard: self.intake.mirror.clone(), is_applied, ..Default::default() };
+        Reply::Done(Done::Encoded(answer.encode_to_vec().into()))
+    }
+
+    fn set_role(&mut self, at: EntryContext, new: &NewRole) {
+        let (before, role) = (std::mem::take(&mut self.intake.mirror), new.role());
+        let is_promotion = role == ShardRole::Primary && before.role() != ShardRole::Primary;
+        if is_promotion && new.floor > 0 {
+            self.raise_revision(new.floor.max(self.meta.revision + LOST_VERSIONS_MAX));
+        }
+        if is_promotion && new.keep_ms > 0 {
+            let selectors = vec![Selector::BACKUP];
+            self.record(at.stamp, &Record { selectors, is_feed: false, keep_ms: new.keep_ms });
+        }
+        if role == ShardRole::Copying && self.intake.restore.claim.is_some() {
+            // The restore has ended with the data, and a mirror would refuse the step that opens its range.
+            let serial = self.intake.restore.serial + 1;
+            self.intake.restore = RestoreState { serial, ..RestoreState::default() };
+            self.save(Bytes::from_static(layout::RESTORE), &self.intake.restore.clone());
+        }
+        let given = new.position.map(|position| ShardCut { position, ..ShardCut::default() });
+        self.intake.mirror = MirrorShard {
+            role: role.into(),
+            primary: new.primary.clone(),
+            stamp_ms: at.stamp.0,
+            as_of_unix_ms: new.as_of_unix_ms,
+            position: if role == ShardRole::Primary { before.position } else { given },
+            label: if role == ShardRole::Copying { BETWEEN_CUTS } else { 0 },
+            cursor: (role == ShardRole::Copying).then(Bytes::new),
+            opened_at: if is_promotion { self.meta.history.end } else { before.opened_at },
+            ..MirrorShard::default()
+        };
+    }
+
+    fn raise_revision(&mut self, floor: u64) {
+        self.meta.revision = self.meta.revision.max(floor.min(MIRRORED_VERSION_LIMIT));
+    }
+
+    fn stage_page(&mut self, at: EntryContext, page: &MirrorPage) {
+        if page.changes.is_empty() {
+            return;
+        }
+        let mut stored = Vec::with_capacity(size_of::<u64>() + page.encoded_len());
+        stored.put_u64_le(at.stamp.0);
+        page.encode(&mut stored).expect("the buffer grows");
+        self.meta.bytes += stored.len() as u64;
+        self.staged.put(
+            layout::staged_key(self.intake.mirror.next_page),
+            stored.into(),
+            Bytes::new(),
+        );
+        self.intake.mirror.next_page += 1;
+    }
+
+    /// Applies or drops the first staged page. After the last one, the shard has the complete cut.
+    fn take_page(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        complete: CompleteCut,
+    ) -> Result<(), MachineError> {
+        let is_meant = self.intake.mirror.staged_label == complete.label;
+        if self.intake.mirror.first_page < self.intake.mirror.next_page {
+            let key = layout::staged_key(self.intake.mirror.first_page);
+            let stored = self.staged.get(engine, self.group, &key)?.ok_or(MALFORMED)?;
+            let stored = Bytes::copy_from_slice(stored.head());
+            self.meta.bytes = self.meta.bytes.saturating_sub(stored.len() as u64);
+            self.removed.bytes += stored.len() as u64;
+            self.staged.delete(key);
+            self.intake.mirror.first_page += 1;
+            if is_meant {
+                let (stamp, changes) = decode_page(stored).ok_or(MALFORMED)?;
+                self.mirror_changes(engine, EntryContext { stamp, ..at }, &changes)?;
+                self.intake.mirror.label = BETWEEN_CUTS;
+            }
+        }
+        if self.intake.mirror.first_page < self.intake.mirror.next_page {
+            return Ok(());
+        }
+        if let Some(cut) = self.intake.mirror.staged.take().filter(|_| is_meant) {
+            self.raise_revision(cut.figures.revision);
+            self.intake.mirror.position = Some(cut);
+        }
+        if complete.label > 0 && self.intake.mirror.label != complete.label {
+            self.intake.mirror.set_role(ShardRole::Mirror);
+            (self.intake.mirror.label, self.intake.mirror.stamp_ms) = (complete.label, at.stamp.0);
+            self.intake.mirror.as_of_unix_ms = complete.as_of_unix_ms;
+        }
+        Ok(())
+    }
+
+    /// A change that is out of bounds is left out. The sender refuses a source that has one.
+    fn mirror_changes(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        changes: &[Change],
+    ) -> Result<(), MachineError> {
+        for change in changes.iter().filter(|change| change.is_mirrored()) {
+            match change.kind() {
+                ChangeKind::Answer => self.mirror_answer(engine, change)?,
+                ChangeKind::StreamDeleted => self.mirror_deletion(engine, &change.key)?,
+                kind if kind.is_of_stream() => self.restore_stream(engine, at, change)?,
+                _ => self.mirror_key(engine, at, change)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn mirror_key(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        change: &Change,
+    ) -> Result<(), MachineError> {
+        let data_key = layout::data_key(NamespaceId::default(), &change.key);
+        let (before, version) = (self.before(engine, &data_key, false)?, Version(change.version));
+        self.raise_revision(change.version);
+        if change.kind() == ChangeKind::Put {
+            let head = Head { version, due: deadline(at, change.ttl_ms) };
+            self.store(data_key, head, change.value.clone(), before.as_ref());
+        } else if let Some(before) = before {
+            self.remove(change.kind(), &data_key, &before, version);
+        }
+        Ok(())
+    }
+
+    fn mirror_deletion(
+        &mut self,
+        engine: &dyn StorageEngine,
+        name: &[u8],
+    ) -> Result<(), MachineError> {
+        for _ in 0..DELETIONS_MAX {
+            let Some(stream) = self.load::<Stream>(engine, &layout::stream_key(name))? else {
+                break;
+            };
+            self.delete_stream(engine, name, stream)?;
+        }
+        Ok(())
+    }
+
+    /// An answer that is empty or has expired only deletes the earlier one.
+    fn mirror_answer(
+        &mut self,
+        engine: &dyn StorageEngine,
+        change: &Change,
+    ) -> Result<(), MachineError> {
+        if change.key.first() != Some(&layout::IDEMPOTENCY) {
+            return Ok(());
+        }
+        let key = Bytes::copy_from_slice(&change.key);
+        self.forget_record(engine, key.clone())?;
+        if change.ttl_ms != Some(0) && retry::decode_remembered(change.value.clone()).is_some() {
+            self.forget_at(retry_due(self.meta.time), &key);
+            self.remember(key, change.value.clone());
+        }
+        Ok(())
+    }
+}
+
+/// A copy that shares no memory with its entry.
+fn detached(cut: &ShardCut) -> ShardCut {
+    let mut cut = cut.clone();
+    cut.figures.restoring = None;
+    cut
+}

@@ -1,0 +1,118 @@
+//! The steps of a mirror in one shard.
+
+use prost::Message;
+use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
+use ringfort_replica::{ApplyOutput, Reply};
+use ringfort_request::{
+    Change, ChangeKind, CompleteCut, Done, MirrorAction, MirrorAnswer, MirrorPage, MirrorStep,
+    NewRole, Operation, ShardCut, ShardRole,
+};
+use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term, Version};
+
+use crate::sessions::{hex, records};
+use crate::support::{Bench, done_put, idempotent, key, put};
+
+fn step(serial: u64, epoch: u64, action: MirrorAction) -> Operation {
+    Operation::Mirror {
+        key: key("0"),
+        step: MirrorStep { serial, epoch, action: Some(action) }.into(),
+    }
+}
+
+fn role(role: ShardRole) -> MirrorAction {
+    MirrorAction::Role(NewRole {
+        role: role.into(),
+        primary: "http://a:1".into(),
+        position: Some(3),
+        ..NewRole::default()
+    })
+}
+
+fn stage(changes: Vec<Change>) -> MirrorAction {
+    MirrorAction::Stage(MirrorPage {
+        changes,
+        position: Some(ShardCut { position: 9, ..ShardCut::default() }),
+        cursor: None,
+    })
+}
+
+fn apply(label: u64) -> MirrorAction {
+    MirrorAction::Apply(CompleteCut { label, as_of_unix_ms: 5 })
+}
+
+fn item(name: &'static str, version: u64) -> Change {
+    Change { key: name.into(), value: "v".into(), version, ..Change::default() }
+}
+
+fn takes(bench: &mut Bench, step: Operation) -> bool {
+    let Reply::Done(Done::Encoded(answer)) = bench.run(step) else { panic!("no answer") };
+    MirrorAnswer::decode(answer).unwrap().is_applied
+}
+
+#[test]
+fn only_the_complete_cut_is_applied_and_earlier_epochs_are_shut_out() {
+    let mut bench = Bench::new();
+    assert!(!takes(&mut bench, step(0, 1, stage(vec![item("of a primary", 7)]))));
+    assert!(takes(&mut bench, step(0, 1, role(ShardRole::Mirror))));
+    assert!(takes(&mut bench, step(1, 2, stage(vec![item("abandoned", 7)]))));
+    assert!(!takes(&mut bench, step(2, 3, stage(vec![item("mixed", 7)]))));
+    assert!(!takes(&mut bench, step(2, 3, role(ShardRole::Primary))));
+    assert!(takes(&mut bench, step(2, 3, apply(0))));
+    assert!(!takes(&mut bench, step(3, 2, stage(vec![item("outdated", 7)]))));
+    let bad = [
+        item("", 1),
+        item("high", u64::MAX),
+        Change { kind: ChangeKind::Answer.into(), ..item("\x03", 0) },
+    ];
+    assert!(takes(&mut bench, step(3, 3, stage([&bad[..], &[item("kept", 40)]].concat()))));
+    assert!(!takes(&mut bench, step(3, 3, stage(vec![item("repeated", 7)]))));
+    assert_eq!(bench.machine.size().keys, 0);
+    assert!(takes(&mut bench, step(4, 4, apply(3))));
+    assert!(takes(&mut bench, step(5, 4, role(ShardRole::Primary))));
+    assert_eq!(bench.value("kept"), Some((Version(40), "v".into())));
+    assert_eq!(
+        (bench.machine.size().keys, bench.machine.size().bytes, bench.machine.retry_bytes()),
+        (1, 5, 0)
+    );
+    assert_eq!(bench.run(put("next", "v")), done_put(41));
+}
+
+#[test]
+fn a_fenced_shard_repeats_its_answers_and_executes_nothing() {
+    let mut bench = Bench::new();
+    let write =
+        |bench: &mut Bench, name| bench.command(&idempotent(name), false, &[put("k", "v")]).reply;
+    assert_eq!(write(&mut bench, "before"), done_put(1));
+    assert!(takes(&mut bench, step(0, 1, role(ShardRole::Fenced))));
+    assert_eq!(write(&mut bench, "before"), done_put(1));
+    assert_eq!(write(&mut bench, "after"), Reply::NotPrimary("http://a:1".into()));
+    assert!(takes(&mut bench, step(1, 2, role(ShardRole::Primary))));
+    assert_eq!(write(&mut bench, "after"), done_put(2));
+}
+
+#[test]
+fn steps_and_their_records_are_those_of_the_fixture() {
+    let (mut bench, mut payload) = (Bench::new(), PayloadBuilder::new());
+    for operation in [
+        step(0, 1, MirrorAction::Record("record".into())),
+        step(0, 1, role(ShardRole::Copying)),
+        step(
+            1,
+            1,
+            MirrorAction::Load(MirrorPage {
+                changes: vec![item("copied", 2)],
+                ..MirrorPage::default()
+            }),
+        ),
+        step(2, 1, stage(vec![Change { ttl_ms: Some(50), ..item("applied", 7) }])),
+        step(3, 2, apply(1)),
+        step(4, 2, stage(vec![item("staged", 8)])),
+    ] {
+        payload.operations(NamespaceId::default(), &CommandIdentity::None, false, &[operation]);
+    }
+    let payload = payload.finish(bench.now, FeatureLevel::STREAMS);
+    let entry = Entry { term: Term(1), index: Index(1), payload: payload.clone() };
+    bench.machine.apply(&mut bench.engine, &[entry], &mut ApplyOutput::default()).unwrap();
+    let found = format!("{}\n{}\n", hex(&payload), records(&bench, 0).join("\n"));
+    assert_eq!(found, include_str!("../../fixtures/mirror-level5.txt"), "\n{found}");
+}

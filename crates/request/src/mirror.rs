@@ -1,0 +1,290 @@
+//! What a shard knows and does for a mirror (`docs/rfd/0034-mirrors.md`).
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_types::limits::{KEY_BYTES_MAX, VERSION_MAX};
+
+use crate::{Change, ChangeKind, Code, LOAD_CHANGES_MAX, MARKS_STREAM, Refusal, ShardCut};
+
+/// The label of a shard whose state is that of no cut.
+pub const BETWEEN_CUTS: u64 = u64::MAX;
+/// No mirror takes a version this high, so a shard has at least 2^40 left.
+pub const MIRRORED_VERSION_LIMIT: u64 = VERSION_MAX + 1 - (1 << 40);
+
+const NOT_PRIMARY: &str = "this cluster is not the primary, and serves only stale reads";
+const PRIMARY_IS: &str = ": use ";
+
+/// What a shard serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum ShardRole {
+    /// Everything.
+    Primary = 0,
+    /// Stale reads of its own last state. Transactions end, and so do the keys that had expired at the fence.
+    Fenced = 1,
+    /// Stale reads of a cut of the source. No key expires.
+    Mirror = 2,
+    /// Nothing: its copy is not complete.
+    Copying = 3,
+}
+
+/// The replicated state of a shard's part in a mirror.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MirrorShard {
+    /// Counts its steps.
+    #[prost(uint64, tag = 1)]
+    pub serial: u64,
+    /// That of its last step.
+    #[prost(uint64, tag = 2)]
+    pub epoch: u64,
+    /// What it serves.
+    #[prost(enumeration = "ShardRole", tag = 3)]
+    pub role: i32,
+    /// The address that refusals name. Empty: none is known.
+    #[prost(string, tag = 4)]
+    pub primary: String,
+    /// The shard's time when it got its role or its last cut.
+    #[prost(uint64, tag = 5)]
+    pub stamp_ms: u64,
+    /// It has all that the primary had acknowledged at this time of the wall clock.
+    #[prost(uint64, tag = 6)]
+    pub as_of_unix_ms: u64,
+    /// What it has of the source's history. `None`: nothing. It stays after a promotion.
+    #[prost(message, optional, tag = 7)]
+    pub position: Option<ShardCut>,
+    /// The label of the last cut that it has applied, or [`BETWEEN_CUTS`].
+    #[prost(uint64, tag = 8)]
+    pub label: u64,
+    /// Where its copy continues. `None`: it has all items.
+    #[prost(bytes = "bytes", optional, tag = 9)]
+    pub cursor: Option<Bytes>,
+    /// The cut whose changes are staged.
+    #[prost(message, optional, tag = 10)]
+    pub staged: Option<ShardCut>,
+    /// The label of that cut.
+    #[prost(uint64, tag = 11)]
+    pub staged_label: u64,
+    /// The number of the first staged page.
+    #[prost(uint64, tag = 12)]
+    pub first_page: u64,
+    /// The number of the next one.
+    #[prost(uint64, tag = 13)]
+    pub next_page: u64,
+    /// The end of its own history when it was last promoted.
+    #[prost(uint64, tag = 14)]
+    pub opened_at: u64,
+}
+
+impl MirrorShard {
+    /// The answer to a request that only a primary serves, without an outcome.
+    #[must_use]
+    pub fn refusal(&self) -> Refusal {
+        not_primary(&self.primary)
+    }
+}
+
+/// The refusal of a cluster that is not the primary, without an outcome. The address may be empty.
+#[must_use]
+pub fn not_primary(primary: &str) -> Refusal {
+    match primary {
+        "" => Refusal::new(Code::NotPrimary, NOT_PRIMARY),
+        _ => Refusal::new(Code::NotPrimary, format!("{NOT_PRIMARY}{PRIMARY_IS}{primary}")),
+    }
+}
+
+/// Whether a detail is that of [`not_primary`].
+#[must_use]
+pub fn is_not_primary(detail: &str) -> bool {
+    detail.starts_with(NOT_PRIMARY)
+}
+
+impl Refusal {
+    /// The address of the primary. It is a part of the detail, and so passes nodes and routers.
+    #[must_use]
+    pub fn primary(&self) -> Option<&str> {
+        self.detail.strip_prefix(NOT_PRIMARY)?.strip_prefix(PRIMARY_IS)
+    }
+}
+
+/// The record of the whole cluster's part in a mirror, as the first shard keeps it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoredRecord {
+    /// Rises with each change. 0: there is none.
+    #[prost(uint64, tag = 1)]
+    pub epoch: u64,
+    /// Shards do not read it.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub content: Bytes,
+}
+
+/// A read of a shard's part in a mirror. Its answer is a [`MirrorAnswer`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MirrorRead {
+    /// It waits until a fenced shard has no lock, and no key that had expired at the fence.
+    #[prost(bool, tag = 1)]
+    pub settled: bool,
+}
+
+/// Answers a [`MirrorRead`] and a [`MirrorStep`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MirrorAnswer {
+    /// The state of the shard.
+    #[prost(message, required, tag = 1)]
+    pub shard: MirrorShard,
+    /// The record, if the first shard is read.
+    #[prost(message, required, tag = 2)]
+    pub record: StoredRecord,
+    /// The step has had its effect.
+    #[prost(bool, tag = 3)]
+    pub is_applied: bool,
+    /// How long ago the shard got its role or its last cut, at least.
+    #[prost(uint64, tag = 4)]
+    pub age_ms: u64,
+}
+
+/// One step. It has no effect unless its serial is that of the shard, and no step of a later epoch came before.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MirrorStep {
+    /// As in [`MirrorShard`]. For a record: the epoch of the one that it replaces.
+    #[prost(uint64, tag = 1)]
+    pub serial: u64,
+    /// The epoch of the record that the sender has written. It is also the label of what the step stages.
+    #[prost(uint64, tag = 2)]
+    pub epoch: u64,
+    /// What it does.
+    #[prost(oneof = "MirrorAction", tags = "3, 4, 5, 6, 7")]
+    pub action: Option<MirrorAction>,
+}
+
+/// What a [`MirrorStep`] does.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum MirrorAction {
+    /// Replaces the content of the record.
+    #[prost(bytes = "bytes", tag = 3)]
+    Record(Bytes),
+    /// Sets the role. Nothing may be staged.
+    #[prost(message, tag = 4)]
+    Role(NewRole),
+    /// Applies changes to a shard that is being copied.
+    #[prost(message, tag = 5)]
+    Load(MirrorPage),
+    /// Keeps changes of a cut for later.
+    #[prost(message, tag = 6)]
+    Stage(MirrorPage),
+    /// Takes the first staged page. It is applied if it has this label, and dropped otherwise.
+    #[prost(message, tag = 7)]
+    Apply(CompleteCut),
+}
+
+/// A change of a shard's role.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NewRole {
+    /// The role.
+    #[prost(enumeration = "ShardRole", tag = 1)]
+    pub role: i32,
+    /// As in [`MirrorShard`].
+    #[prost(string, tag = 2)]
+    pub primary: String,
+    /// As in [`MirrorShard`].
+    #[prost(uint64, tag = 3)]
+    pub as_of_unix_ms: u64,
+    /// For a mirror: where it continues in the source's history.
+    #[prost(uint64, optional, tag = 4)]
+    pub position: Option<u64>,
+    /// For a promotion: later writes get versions above this one.
+    #[prost(uint64, tag = 5)]
+    pub floor: u64,
+    /// For a promotion: how long the shard records for the old primary without a read.
+    #[prost(uint64, tag = 6)]
+    pub keep_ms: u64,
+}
+
+/// Changes of the source, in order.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MirrorPage {
+    /// Each has a time to live instead of a deadline.
+    #[prost(message, repeated, tag = 1)]
+    pub changes: Vec<Change>,
+    /// The cut that they belong to. In a copy: how far they reach.
+    #[prost(message, optional, tag = 2)]
+    pub position: Option<ShardCut>,
+    /// In a copy: where it continues.
+    #[prost(bytes = "bytes", optional, tag = 3)]
+    pub cursor: Option<Bytes>,
+}
+
+/// A cut that all shards have staged.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CompleteCut {
+    /// Its label. 0: there is none.
+    #[prost(uint64, tag = 1)]
+    pub label: u64,
+    /// When the mirror asked for it.
+    #[prost(uint64, tag = 2)]
+    pub as_of_unix_ms: u64,
+}
+
+impl MirrorStep {
+    /// Decodes a step. `None`: it is malformed, or has more than [`LOAD_CHANGES_MAX`] changes.
+    #[must_use]
+    pub fn decode_bounded(bytes: Bytes) -> Option<Self> {
+        #[derive(Message)]
+        struct Outline {
+            #[prost(message, required, tag = 5)]
+            load: Counted,
+            #[prost(message, required, tag = 6)]
+            stage: Counted,
+        }
+
+        #[derive(Message)]
+        struct Counted {
+            #[prost(message, repeated, tag = 1)]
+            changes: Vec<()>,
+        }
+
+        let Outline { load, stage } = Outline::decode(bytes.clone()).ok()?;
+        (load.changes.len() + stage.changes.len() <= LOAD_CHANGES_MAX)
+            .then(|| Self::decode(bytes).ok())?
+    }
+
+    /// The changes that it brings.
+    #[must_use]
+    pub fn changes(&self) -> &[Change] {
+        match &self.action {
+            Some(MirrorAction::Load(page) | MirrorAction::Stage(page)) => &page.changes,
+            _ => &[],
+        }
+    }
+
+    /// The sizes of those that need room. A staged page frees its room when it is applied.
+    pub fn stored_bytes(&self) -> impl Iterator<Item = usize> {
+        let stored = self.changes().iter().filter(|change| change.needs_room());
+        stored.map(|change| change.key.len() + change.value.len())
+    }
+}
+
+impl Change {
+    /// Whether a mirror can apply it.
+    #[must_use]
+    pub fn is_mirrored(&self) -> bool {
+        let is_name = (1..=KEY_BYTES_MAX).contains(&self.key.len());
+        self.version < MIRRORED_VERSION_LIMIT
+            && match ChangeKind::try_from(self.kind) {
+                Ok(ChangeKind::Put) => is_name && self.version > 0,
+                Ok(ChangeKind::Delete | ChangeKind::Expire) => is_name,
+                Ok(ChangeKind::Answer) => self.key.len() <= 2 * KEY_BYTES_MAX,
+                Ok(kind) => kind.is_of_stream() && is_name && self.key != MARKS_STREAM,
+                Err(_) => false,
+            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_primary_if_it_is_known() {
+        assert_eq!(not_primary("https://a:7400").primary(), Some("https://a:7400"));
+        assert_eq!(not_primary("").primary(), None);
+    }
+}

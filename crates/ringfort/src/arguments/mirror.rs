@@ -1,0 +1,89 @@
+//! The arguments of `ringfort mirror`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::{ChangeArguments, Connection};
+use crate::paths;
+
+pub(super) const EXAMPLES: &str = "\
+Examples, with --endpoint for the second cluster:
+  ringfort mirror start --from https://east1:7400 --from https://east2:7400
+  ringfort mirror status
+  ringfort mirror switchover
+  ringfort mirror promote --accept-loss";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MirrorCommand {
+    /// Make this empty cluster a mirror of another one, or let a mirror go on
+    Start(StartArguments),
+    /// Show the role of this cluster, and its lag
+    Status(Connection),
+    /// Exchange the roles of a primary and its mirror, without loss; at either of them
+    Switchover(SwitchoverArguments),
+    /// Make this mirror the primary, after the loss of the old one
+    Promote(PromoteArguments),
+    /// Save the writes that this old primary has lost, and make it a mirror of the new one
+    Rejoin(RejoinArguments),
+    /// Delete the data of this mirror, and copy its source anew
+    Resync(ResyncArguments),
+    /// Stop this mirror. On a primary: cancel a switchover, or else forget the mirror
+    Stop(ChangeArguments),
+}
+
+/// The addresses of the primary. They are text, because clap would repeat a URL with a password in its error.
+#[derive(Debug, Args)]
+pub(crate) struct MirrorSource {
+    /// A node or router of the primary, as the nodes of this cluster reach it; repeat it for others [default: the known ones]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    pub(crate) from: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StartArguments {
+    #[command(flatten)]
+    pub(crate) source: MirrorSource,
+    /// A node or router of this cluster, as the nodes of the primary reach it; repeat it for others [default: the endpoints]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    pub(crate) advertise: Vec<String>,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SwitchoverArguments {
+    /// The cluster that becomes the primary, as the present one reaches it. If it is the primary already, nothing changes
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    pub(crate) to: Vec<String>,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PromoteArguments {
+    /// Accept that the last writes of the old primary may be lost; without it, the command only says which
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RejoinArguments {
+    /// A new file for the lost writes, as JSON lines
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    pub(crate) save_lost: PathBuf,
+    #[command(flatten)]
+    pub(crate) source: MirrorSource,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResyncArguments {
+    #[command(flatten)]
+    pub(crate) source: MirrorSource,
+    #[command(flatten)]
+    pub(crate) change: ChangeArguments,
+}

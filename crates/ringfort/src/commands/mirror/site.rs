@@ -1,0 +1,78 @@
+//! One of the two clusters, as a command calls it.
+
+use std::time::{Duration, Instant};
+
+use ringfort_client::{Client, Endpoint};
+use ringfort_mirror::{Action, Command, Status};
+use serde_json::json;
+
+use crate::access::Access;
+use crate::arguments::Connection;
+use crate::exit::{Exit, Failure};
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) struct Site<'a> {
+    connection: &'a Connection,
+    pub(super) client: Client,
+}
+
+impl<'a> Site<'a> {
+    /// The cluster at the endpoints.
+    pub(super) fn own(connection: &'a Connection) -> Result<Self, Failure> {
+        Ok(Self { connection, client: connection.client()? })
+    }
+
+    /// The other cluster, with the same credentials: a mirror has the users of its source.
+    pub(super) fn at(&self, urls: &[String]) -> Result<Self, Failure> {
+        let endpoints = urls.iter().map(|url| url.parse::<Endpoint>()).collect::<Result<_, _>>();
+        let endpoints = endpoints
+            .map_err(|_| Failure::usage("an address looks like https://db1.example.org:7400"))?;
+        let access = Access { endpoints, ..self.connection.access()?.clone() };
+        Ok(Self { connection: self.connection, client: self.connection.client_at(&access)? })
+    }
+
+    pub(super) fn urls(&self) -> Vec<String> {
+        self.client.endpoints().map(ToString::to_string).collect()
+    }
+
+    pub(super) async fn status(&self) -> Result<Status, Failure> {
+        self.connection.call(&self.client, async || self.client.document("/v1/mirror").await).await
+    }
+
+    /// The caller has made sure that a loss is accepted.
+    pub(super) async fn command(
+        &self,
+        action: Action,
+        peer: &[String],
+        dry_run: bool,
+    ) -> Result<Status, Failure> {
+        let command = json!(Command { action, peer: peer.to_vec(), accept_loss: true });
+        self.connection
+            .call(&self.client, async || self.client.mirror_command(&command, dry_run).await)
+            .await
+    }
+
+    /// Waits until the cluster has left some states. Fails if it has given up the command.
+    pub(super) async fn leaves(&self, states: &[&str]) -> Result<Status, Failure> {
+        let (began, mut looks) = (Instant::now(), tokio::time::interval(LOOK_EVERY));
+        loop {
+            looks.tick().await;
+            let why = match self.status().await {
+                Ok(Status { failure: Some(failure), .. }) => {
+                    return Err(Failure::not_done(failure));
+                }
+                Ok(status) if !states.contains(&&*status.state) => return Ok(status),
+                Ok(status) => status.problem.clone().unwrap_or_else(|| status.summary()),
+                Err(failure) => failure.into_message(),
+            };
+            if began.elapsed() > PATIENCE {
+                let message = format!(
+                    "it has not ended within a minute, and goes on; see `ringfort mirror status`: {why}"
+                );
+                return Err(Failure::new(Exit::Unknown, message));
+            }
+        }
+    }
+}

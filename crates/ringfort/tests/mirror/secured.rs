@@ -1,0 +1,76 @@
+//! A mirror over TLS, with users.
+
+use ringfort_testkit::ServerOptions;
+
+use crate::backup::support::until;
+use crate::support::{executable, run_in};
+
+#[test]
+fn a_mirror_takes_the_users_of_its_source_over_tls() {
+    let home = tempfile::tempdir().unwrap();
+    let file = |name: &str| home.path().join(name).to_str().unwrap().to_owned();
+    run_in(home.path(), "certs init east west --dir .").exits(0);
+    for name in ["root", "mirror", "app"] {
+        std::fs::write(file(name), format!("the password of {name}\r\n")).unwrap();
+    }
+    let nodes = ["east", "west"].map(|name| {
+        let options = ServerOptions::new()
+            .binary(executable())
+            .set("node.id", name)
+            .set("mirror.user", "mirror");
+        let files = [
+            ("security.client_cert", format!("{name}.pem")),
+            ("security.client_key", format!("{name}.key")),
+            ("mirror.ca", "ca.pem".into()),
+            ("mirror.password_file", "mirror".into()),
+        ];
+        let mut node = files
+            .iter()
+            .fold(options, |options, (key, name)| options.set(key, &file(name)))
+            .prepare()
+            .unwrap();
+        node.spawn().unwrap();
+        node
+    });
+    let urls = [0, 1].map(|site| format!("https://127.0.0.1:{}", nodes[site].port()));
+    let run = |site: usize, user: &str, line: &str| {
+        run_in(
+            home.path(),
+            &format!(
+                "{line} --user {user} --password-file {user} --ca ca.pem --endpoint {}",
+                urls[site]
+            ),
+        )
+    };
+    until("the nodes", || (0..2).all(|site| run(site, "root", "health").code == 0));
+    run_in(
+        home.path(),
+        &format!("auth enable --password-file root --ca ca.pem --endpoint {}", urls[0]),
+    )
+    .exits(0);
+    let start = format!("mirror start --from {}", urls[0]);
+    run(1, "root", &start).exits(3).says("mirror.user");
+    for line in [
+        "auth role add mirror --allow backup",
+        "auth role add app --read-write app/ --allow cluster",
+        "auth user add mirror --role mirror --new-password-file mirror",
+        "auth user add app --role app --new-password-file app",
+        "auth user add leaver --role app --new-password-file app",
+        "kv put app/k v",
+    ] {
+        run(0, "root", line).exits(0);
+    }
+    assert!(!run(1, "root", &start).exits(0).stderr.contains("warning"));
+    until("the copy", || run(1, "app", "kv get app/k --stale").code == 0);
+    run_in(home.path(), &format!("kv get app/k --stale --ca ca.pem --endpoint {}", urls[1]))
+        .exits(3)
+        .says("credentials");
+    run(1, "app", "mirror resync --yes").exits(3).says("backup");
+    run(1, "mirror", "mirror promote --accept-loss").exits(3).says("cluster");
+    run(1, "root", "auth user remove leaver --yes").exits(3).says("not_primary");
+    run(0, "root", "auth user remove leaver --yes").exits(0);
+    run(1, "app", "mirror switchover --yes").exits(0);
+    run(1, "root", "auth user show leaver").exits(1);
+    run(1, "app", "kv put app/k w").exits(0);
+    until("the way back", || run(0, "app", "kv get app/k --stale").text() == "w");
+}

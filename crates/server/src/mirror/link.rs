@@ -1,0 +1,128 @@
+//! The connections to the other cluster, with this node's credentials.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_client::{Client, Credentials, Endpoint, Error, Failure, Options, Security, Tls};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::text_file;
+
+use crate::options::MirrorOptions;
+
+const URLS_MAX: usize = 16;
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+type Connected = Option<(Vec<String>, Arc<Client>)>;
+
+pub(super) struct Link {
+    options: MirrorOptions,
+    /// This node protects its own clients, so it sends and takes nothing in plain text.
+    needs_tls: bool,
+    connected: Mutex<Connected>,
+}
+
+fn invalid(detail: String) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}
+
+impl Link {
+    pub(super) fn new(options: MirrorOptions, needs_tls: bool) -> Self {
+        Self { options, needs_tls, connected: Mutex::default() }
+    }
+
+    /// Returns the addresses as they are stored.
+    pub(super) fn check(&self, urls: &[String]) -> Result<Vec<String>, Refusal> {
+        Ok(self.endpoints(urls)?.iter().map(ToString::to_string).collect())
+    }
+
+    fn endpoints(&self, urls: &[String]) -> Result<Vec<Endpoint>, Refusal> {
+        if urls.len() > URLS_MAX {
+            return Err(invalid(format!("the other cluster has at most {URLS_MAX} addresses")));
+        }
+        let parse = |url: &String| match url.parse::<Endpoint>() {
+            Ok(endpoint) if endpoint.is_tls() || !self.needs_tls => Ok(endpoint),
+            Ok(endpoint) => Err(invalid(format!("{endpoint} has no TLS: use https://"))),
+            // The text may have a password.
+            Err(_) => Err(invalid(
+                "an address looks like https://db1.example.org:7400, and has no user and no path"
+                    .into(),
+            )),
+        };
+        urls.iter().map(parse).collect()
+    }
+
+    pub(super) async fn call(
+        &self,
+        urls: &[String],
+        body: Bytes,
+        time: Duration,
+    ) -> Result<Bytes, Refusal> {
+        let answer = self.client(urls).await?.backup_call_within(body, time).await;
+        answer.map_err(|error| {
+            if !error.is_transient() {
+                *self.connected() = None;
+            }
+            refusal_of(&error)
+        })
+    }
+
+    async fn client(&self, urls: &[String]) -> Result<Arc<Client>, Refusal> {
+        let known = self.connected().clone().filter(|(known, _)| known == urls);
+        if let Some((_, client)) = known {
+            return Ok(client);
+        }
+        let (endpoints, options) = (self.endpoints(urls)?, self.options.clone());
+        let built = tokio::task::spawn_blocking(move || connect(&endpoints, &options)).await;
+        let built = built.map_err(|error| error.to_string()).flatten();
+        let client = Arc::new(built.map_err(|why| Refusal::not_applied(Code::Conflict, why))?);
+        *self.connected() = Some((urls.to_vec(), Arc::clone(&client)));
+        Ok(client)
+    }
+
+    fn connected(&self) -> MutexGuard<'_, Connected> {
+        // Changed by single assignments: valid even after a panic.
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn connect(endpoints: &[Endpoint], options: &MirrorOptions) -> Result<Client, String> {
+    let [ca, cert, key] = [&options.ca, &options.cert, &options.key].map(Option::as_deref);
+    let mut security = Security::default();
+    let tls = ca.or(cert).map(|_| Tls::from_files(ca, cert.zip(key))).transpose();
+    security.tls = tls.map_err(|error| format!("[mirror]: {error}"))?;
+    if let Some((user, path)) = options.user.as_ref().zip(options.password_file.as_ref()) {
+        let password = password(path).map_err(|why| format!("mirror.password_file {why}"))?;
+        let credentials = Credentials::password(user, &password);
+        security.credentials = Some(credentials.map_err(|error| format!("mirror.user: {error}"))?);
+    }
+    Client::with_security(endpoints, Options::default(), security)
+        .map_err(|error| error.to_string())
+}
+
+fn password(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| format!("cannot be read: {error}"))?;
+    text_file::only_line(&bytes).map_err(str::to_owned)
+}
+
+/// A status of the other cluster must not pass for one of this cluster, such as 401.
+fn refusal_of(error: &Error) -> Refusal {
+    let status =
+        if let Failure::Refused(rejection) = &error.failure { rejection.status } else { 0 };
+    let (code, remedy) = match status {
+        410 => (Code::HistoryGone, ""),
+        401 | 403 => (
+            Code::Conflict,
+            "; set mirror.user and mirror.password_file to a user that has `backup` there",
+        ),
+        404 => (Code::Conflict, "; it needs version 0.2 or later on all nodes and routers"),
+        _ if error.is_transient() => (Code::Unavailable, ""),
+        _ => (Code::Conflict, ""),
+    };
+    Refusal::not_applied(code, format!("{error}{remedy}"))
+}

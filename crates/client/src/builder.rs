@@ -40,7 +40,7 @@ pub struct Builder {
 
 impl Client {
     /// Begins the recommended client for applications. It sends requests to leaders, retries writes in sessions, and checks the nodes in a
-    /// background task. The endpoints are some nodes of one cluster, or its routers.
+    /// background task. The endpoints are some nodes of one cluster, or its routers. With those of its mirror too, it follows the primary.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {

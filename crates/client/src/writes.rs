@@ -61,6 +61,20 @@ impl Requester<'_> {
         identity: &Identity,
     ) -> Result<BatchResults, Error> {
         let mut results = self.attempt_batch(operations, atomic, identity).await?;
+        loop {
+            let refused = positions_for_primary(&results);
+            let routing = self.client.routing.as_ref().filter(|_| !refused.is_empty());
+            // Only a whole batch keeps the positions that belong to the caller's identity.
+            let may_repeat = *identity == Identity::None || refused.len() == results.len();
+            match routing.filter(|_| may_repeat) {
+                Some(routing) if Box::pin(routing.await_primary(self.bounds.deadline)).await => {}
+                _ => break,
+            }
+            let rest: Vec<_> = refused.iter().map(|index| operations[*index].clone()).collect();
+            let repeated = Box::pin(self.attempt_batch(&rest, atomic, identity)).await;
+            let repeated = repeated.unwrap_or_else(|error| all_refused(&rest, error));
+            refused.into_iter().zip(repeated).for_each(|(index, result)| results[index] = result);
+        }
         let lost = lost_reads(operations, &results);
         if !lost.is_empty() {
             let reads: Vec<_> = lost.iter().map(|index| operations[*index].clone()).collect();
@@ -177,6 +191,15 @@ fn handle_refusal(ticket: &Ticket, refusal: &mut Refusal) {
         refusal.code = Code::Unavailable;
         refusal.detail = "the session for retries expired during the write".into();
     }
+}
+
+/// The positions that a cluster has refused because it is not the primary. A fence refuses all later operations of a key too.
+fn positions_for_primary(results: &BatchResults) -> Vec<usize> {
+    let is_refused = |refusal: &Refusal| {
+        ringfort_request::is_not_primary(&refusal.detail)
+            && refusal.outcome != Some(Outcome::Unknown)
+    };
+    (0..results.len()).filter(|index| results[*index].as_ref().is_err_and(is_refused)).collect()
 }
 
 fn all_refused(operations: &[Operation], error: Error) -> BatchResults {

@@ -108,7 +108,9 @@ impl Routing {
             } else {
                 self.handle_failure(&node, key, &failure);
             }
-            if !execution.handle_failure(&node, &attempt, failure) {
+            if !execution.handle_failure(&node, &attempt, failure)
+                && !execution.awaits_primary().await
+            {
                 break;
             }
         }
@@ -181,6 +183,17 @@ impl<'a> Execution<'a> {
         let RetryDecision::Retry { after } = decision else { return false };
         self.backoff = after;
         true
+    }
+
+    /// After a final refusal: whether the call goes on, because another cluster may become the primary.
+    async fn awaits_primary(&mut self) -> bool {
+        let Some(error) = &self.error else { return false };
+        if error.code() == Some(Code::SessionExpired) {
+            // It may come from a router of the other cluster.
+            self.routing.seek_primary();
+        }
+        self.round = Round::default();
+        error.is_not_primary() && self.routing.await_primary(self.bounds.deadline).await
     }
 
     /// Returns the pause before the next round. `None`: there is none.

@@ -10,6 +10,7 @@ use ringfort_types::{
 };
 
 use super::node::{Node, Status};
+use super::primary::Standing;
 use crate::cluster::{Cluster, ReplicaStatus, ShardStatus};
 use crate::endpoint::Endpoint;
 use crate::node_address::NodeAddress;
@@ -21,6 +22,7 @@ const NEAR_SLACK: Duration = Duration::from_millis(2);
 pub(super) struct Map {
     /// The id in the first map that had one. Earlier versions of the server send none.
     cluster_id: String,
+    standing: Standing,
     routes: Routes,
     /// The number of shards. 0 if no map was received yet.
     pub(super) shards: u32,
@@ -79,6 +81,7 @@ impl Map {
     pub(super) fn new(seeds: Vec<Arc<Node>>, node_address: Option<NodeAddress>) -> Self {
         Self {
             cluster_id: String::new(),
+            standing: Standing::default(),
             // The seed is for pauses, which these routes do not choose.
             routes: Routes::new(None, 0),
             shards: 0,
@@ -103,6 +106,24 @@ impl Map {
 
     pub(super) fn id_of(&self, node: &Arc<Node>) -> Option<&String> {
         self.members.iter().find(|(_, member)| Arc::ptr_eq(member, node)).map(|(id, _)| id)
+    }
+
+    /// Whether an endpoint may belong to another cluster.
+    pub(super) fn has_strangers(&self) -> bool {
+        self.seeds.len() > 1 && self.seeds.iter().any(|seed| self.id_of(seed).is_none())
+    }
+
+    /// Forgets its cluster if the one of a received map has taken its place.
+    pub(super) fn follow(&mut self, id: &str, standing: Standing) {
+        if id != self.cluster_id && standing.succeeds(id, (&self.standing, &self.cluster_id)) {
+            self.seeds
+                .iter()
+                .for_each(|seed| seed.status().is_foreign = self.id_of(seed).is_some());
+            *self = Self::new(std::mem::take(&mut self.seeds), self.node_address.take());
+        }
+        if id == self.cluster_id || self.cluster_id.is_empty() {
+            self.standing = standing;
+        }
     }
 
     pub(super) fn is_any_up(&self) -> bool {

@@ -11,6 +11,7 @@ mod health;
 mod map;
 mod monitor;
 mod node;
+mod primary;
 mod refresh;
 mod state;
 

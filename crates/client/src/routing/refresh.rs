@@ -14,9 +14,11 @@ use tokio::time::Instant;
 
 use super::map::{Map, Unusable, rotated};
 use super::node::{Check, Node};
-use super::state::{Routing, State};
+use super::primary::Standing;
+use super::state::{Mode, Routing, State};
 use crate::attempt::Attempt;
 use crate::call::{Answer, Bounds, Call};
+use crate::cluster::Cluster;
 use crate::wire;
 
 /// The interval between two refreshes after failures.
@@ -46,6 +48,8 @@ pub(super) struct Schedule {
     /// The number of refreshes from this node.
     refreshes: u32,
     next_source: usize,
+    /// The next refresh asks an endpoint that is no member.
+    asks_stranger: bool,
 }
 
 impl Schedule {
@@ -60,6 +64,7 @@ impl Schedule {
             source: None,
             refreshes: 0,
             next_source: 0,
+            asks_stranger: false,
         }
     }
 
@@ -67,6 +72,12 @@ impl Schedule {
     pub(super) fn handle_change(&mut self) {
         (self.tag, self.source, self.failures) = (None, None, 0);
         self.due = self.due.min(self.ended + FAILURE_INTERVAL);
+    }
+
+    /// Handles a sign that another cluster may be the primary.
+    pub(super) fn handle_stranger(&mut self) {
+        self.asks_stranger = true;
+        self.handle_change();
     }
 
     /// Handles a call that cannot go to its leader. Returns true if the refresh is now due earlier.
@@ -87,7 +98,9 @@ impl Schedule {
                 Check::Down => 2,
             }
         };
+        let asks_stranger = std::mem::take(&mut self.asks_stranger);
         if let Some(source) = self.source.take()
+            && !asks_stranger
             && self.refreshes < SAME_SOURCE_MAX
             && doubt(&source) == 0
         {
@@ -96,7 +109,8 @@ impl Schedule {
         }
         self.refreshes = 1;
         self.next_source = self.next_source.wrapping_add(1);
-        let known: Vec<_> = map.nodes().collect();
+        let strangers = if asks_stranger && map.has_strangers() { map.members.len() } else { 0 };
+        let known: Vec<_> = map.nodes().skip(strangers).collect();
         let best = rotated(&known, self.next_source).min_by_key(|node| doubt(node));
         best.map(|node| Arc::clone(node))
     }
@@ -146,11 +160,15 @@ impl Routing {
         if !answer.status.is_success() {
             return Err(wire::refused(answer, RetrySafety::Read, 0).to_string());
         }
-        let cluster = wire::json(&answer.body)?;
+        let cluster: Cluster = wire::json(&answer.body)?;
+        let standing = Standing::of_map(&answer.body)?;
         let names_router =
             |via: &HeaderValue| via.to_str().is_ok_and(|via| via.contains("ringfort-router"));
         let is_router = answer.headers.get_all(VIA).iter().any(names_router);
         let mut state = self.lock();
+        if self.settings.mode == Mode::Monitored {
+            state.map.follow(&cluster.cluster_id, standing);
+        }
         let taken = state.map.take(&cluster, !is_router);
         source.status().is_foreign =
             self.is_monitored() && matches!(taken, Err(Unusable::Foreign(_)));

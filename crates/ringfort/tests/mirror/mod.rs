@@ -1,5 +1,6 @@
 //! `ringfort mirror` against real clusters.
 
+mod clients;
 mod disasters;
 mod refusals;
 mod secured;

@@ -1,0 +1,51 @@
+//! A client that knows both clusters.
+
+use std::time::Duration;
+
+use ringfort_client::{Config, Event, Store};
+
+use super::support::Pair;
+use crate::backup::support::single;
+
+#[test]
+fn the_rust_client_follows_a_switchover_and_a_promotion() {
+    let (home, east, mut west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let [east_port, west_port] = [&east, &west].map(|nodes| nodes.ports()[0]);
+    let config = Config::from_url(&format!(
+        "http://127.0.0.1:{west_port},127.0.0.1:{east_port}?timeout=30s"
+    ))
+    .unwrap();
+    let store = config.build().unwrap();
+    let count = async |rounds| {
+        for _ in 0..rounds {
+            store.increment("single", 1).await.unwrap();
+            let results = store.batch().increment("a", 1).increment("b", 1).await.unwrap();
+            assert!(results.iter().all(Result::is_ok), "{results:?}");
+        }
+    };
+    runtime.block_on(count(5));
+    let mut watch = runtime.block_on(store.watch_key("single")).unwrap();
+    let (mut switchover, mut rounds) = (pair.east.spawn("mirror switchover --yes"), 5);
+    while pair.east.mirror()["state"] != "following" {
+        runtime.block_on(count(1));
+        rounds += 1;
+    }
+    assert!(switchover.wait(Duration::from_secs(60)).unwrap().success());
+    runtime.block_on(async { while !matches!(watch.next().await.unwrap(), Event::Reset) {} });
+    let mirror = Store::from_url(&format!("http://127.0.0.1:{east_port}")).unwrap();
+    assert_eq!(
+        runtime.block_on(async { mirror.put("k", "v").await }).unwrap_err().code_name(),
+        "not_primary"
+    );
+
+    pair.east.catches_up();
+    west.kill(0).unwrap();
+    pair.east.ok("mirror promote --accept-loss");
+    runtime.block_on(async { store.get("single").await }).unwrap();
+    runtime.block_on(count(1));
+    for key in ["single", "a", "b"] {
+        assert_eq!(pair.east.ok(&format!("kv get {key}")).text(), (rounds + 1).to_string());
+    }
+}

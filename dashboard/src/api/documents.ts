@@ -145,6 +145,7 @@ export interface Overview {
     conditions?: Condition[];
     engines: Record<string, string | undefined>;
     backups?: Backups;
+    mirror?: { role: string; state: string; lag_ms: number | null };
   };
 }
 

@@ -41,6 +41,13 @@ function OfCluster(): JSX.Element {
   return <Loaded from={useOverview()}>{(overview) => <State overview={overview} />}</Loaded>;
 }
 
+function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, string> {
+  if (mirror === undefined) return {};
+  const role = { Role: `${mirror.role}, ${mirror.state}`.replaceAll("_", " ") };
+  if (mirror.lag_ms === null) return role;
+  return { ...role, "Behind the primary": `${(mirror.lag_ms / 1000).toFixed(1)} s` };
+}
+
 function State({ overview }: { overview: Overview }): JSX.Element {
   const { state, summary, findings, totals, cluster } = overview;
   const names = cluster.nodes.map((node) => node.id);
@@ -61,6 +68,7 @@ function State({ overview }: { overview: Overview }): JSX.Element {
             Data: size(totals.bytes),
             Copies: cluster.replication_factor,
             "Last backup": backup ? ago(backup.unix_ms) : "none",
+            ...mirrorFacts(cluster.mirror),
           }}
         />
       </section>

@@ -17,38 +17,40 @@ const (
 	attemptTimeMin = 10 * time.Millisecond
 	// callAgeMax ends a call that a suspension of the machine has interrupted. The servers may have forgotten its first attempt.
 	callAgeMax = 5 * time.Minute
+	// renewalInterval lets a call ask again: during a switchover, the token function may begin to give tokens of the other cluster.
+	renewalInterval = time.Second
 )
 
 // attempts sends the requests of one call or batch, and decides whether and when they are repeated.
 type attempts struct {
-	client *Client
-	ctx    context.Context
+	search
+	ctx context.Context
 	// The calls that wait for the answer end between these two.
 	earliest, deadline time.Time
 	begun              stamp
 
 	// These describe the latest attempt.
-	turn     uint64
 	auth     *authorization
 	patience time.Duration
 
 	expired     time.Duration // the patience of the latest attempt that has timed out
 	pauseBound  time.Duration
 	tlsRefusals int
-	hasRenewed  bool
+	renewed     time.Time
 }
 
 func (c *Client) newAttempts(ctx context.Context, deadline time.Time) *attempts {
-	return &attempts{client: c, ctx: ctx, earliest: deadline, deadline: deadline, begun: stampNow()}
+	return &attempts{search: search{client: c}, ctx: ctx, earliest: deadline, deadline: deadline, begun: stampNow()}
 }
 
 // run repeats a request that has one result.
 func (a *attempts) run(r *request) (f *failure, inDoubt bool) {
 	for {
+		a.hasDoubt = inDoubt
 		if f = a.send(r); f == nil {
 			return nil, false
 		}
-		inDoubt = (inDoubt || f.mayApply) && !f.isRemembered
+		inDoubt = f.leavesDoubt(inDoubt) && !f.isRemembered
 		a.note(f)
 		if inDoubt && r.effect == unrepeatable {
 			return f, true
@@ -61,19 +63,23 @@ func (a *attempts) run(r *request) (f *failure, inDoubt bool) {
 
 // runInSession is run for a write that needs a number.
 func (a *attempts) runInSession(r *request) (*failure, bool) {
-	for moves := 0; ; moves++ {
+	for moves := 0; ; {
 		number, f := a.client.sessions.take(a)
 		if f != nil {
 			return f, false
 		}
+		a.enterSession(number)
 		r.session = number.header
 		f, inDoubt := a.run(r)
 		hasExpired := f != nil && f.err.Code == ErrSessionExpired
-		a.client.sessions.close(number, hasExpired)
+		a.client.sessions.close(number, hasExpired && !a.isAbroad())
 		if hasExpired && inDoubt {
 			return expiredInDoubt, true
 		}
-		if !hasExpired || moves == sessionMovesMax {
+		if !a.isAbroad() {
+			moves++
+		}
+		if !hasExpired || moves > sessionMovesMax {
 			return f, inDoubt
 		}
 	}
@@ -82,12 +88,10 @@ func (a *attempts) runInSession(r *request) (*failure, bool) {
 // send makes one attempt.
 func (a *attempts) send(r *request) *failure {
 	c := a.client
-	a.turn = c.turn.Load()
+	a.beginAttempt()
 	auth, f := c.credentials.get(a.ctx, a.deadline)
 	switch {
 	case f != nil:
-		// The token function has just failed, so it is not asked again.
-		a.hasRenewed = true
 		return f
 	case a.ctx.Err() != nil:
 		return interruption(nil, reasonOf(a.ctx))
@@ -98,10 +102,9 @@ func (a *attempts) send(r *request) *failure {
 	}
 	defer c.tasks.Done()
 	a.auth, a.patience = auth, a.nextPatience(r)
-	endpoint := c.endpoints[a.turn%uint64(len(c.endpoints))]
-	answer, f := endpoint.exchange(a.ctx, r, r.header(auth, a.patience), a.patience+r.wait(), a.deadline)
+	answer, f := a.endpoint().exchange(a.ctx, r, r.header(auth, a.patience), a.patience+r.wait(), a.deadline)
 	if f != nil {
-		return f
+		return a.judge(f)
 	}
 	if err := r.decode(answer); err != nil {
 		return malformed(err)
@@ -125,13 +128,13 @@ func (a *attempts) nextPatience(r *request) time.Duration {
 	return min(patience, all)
 }
 
-// note learns from a failed attempt. Concurrent failures at one endpoint move the client only once.
+// note learns from a failed attempt.
 func (a *attempts) note(f *failure) {
 	if f.timedOut {
 		a.expired = a.patience
 	}
 	if f.repeats() || f.err.Code == ErrTLS || f.err.Code == ErrInvalidResponse {
-		a.client.turn.CompareAndSwap(a.turn, a.turn+1)
+		a.leave(f)
 	}
 }
 
@@ -139,7 +142,7 @@ func (a *attempts) note(f *failure) {
 func (a *attempts) prepareRetry(f *failure) *failure {
 	switch {
 	case f.err.Code == ErrUnauthenticated:
-		return a.renewToken(f)
+		return a.handleRefusedLogin(f)
 	case f.err.Code == ErrTLS:
 		if a.tlsRefusals++; a.tlsRefusals >= len(a.client.endpoints) {
 			return f
@@ -149,7 +152,7 @@ func (a *attempts) prepareRetry(f *failure) *failure {
 	}
 	reason := a.pause(max(rand.N(a.pauseBound+1), f.retryAfter))
 	a.pauseBound = min(max(2*a.pauseBound, pauseFirst), pauseMax)
-	for reason == nil && f.wasSent && !a.client.budget.take() {
+	for reason == nil && f.wasSent && f.turnedAway == "" && !a.client.budget.take() {
 		reason = a.pause(jittered(time.Second / budgetPerSecond))
 	}
 	if reason != nil {
@@ -158,16 +161,22 @@ func (a *attempts) prepareRetry(f *failure) *failure {
 	return nil
 }
 
-func (a *attempts) renewToken(f *failure) *failure {
-	if a.hasRenewed || a.client.credentials.token == nil {
+// handleRefusedLogin tries another token or endpoint. A password is the same in both clusters, but a token may be valid only in one.
+func (a *attempts) handleRefusedLogin(f *failure) *failure {
+	// If nothing was sent, the token function has just failed.
+	if a.client.credentials.token == nil || !f.wasSent {
 		return f
 	}
-	a.hasRenewed = true
-	renewed, end := a.client.credentials.renew(a.ctx, a.deadline, a.auth)
-	if end == nil && renewed.header == a.auth.header {
-		return f
+	if time.Since(a.renewed) >= renewalInterval {
+		renewed, end := a.client.credentials.renew(a.ctx, a.deadline, a.auth)
+		if a.renewed = time.Now(); end != nil || renewed.header != a.auth.header {
+			return end
+		}
 	}
-	return end
+	if a.passTokenOn(f) {
+		return nil
+	}
+	return f
 }
 
 // pause returns the reason why no attempt can follow, or nil.

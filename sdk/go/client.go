@@ -86,7 +86,7 @@ func New(url string, options ...ClientOption) (*Client, error) {
 		c.endpoints = append(c.endpoints, newEndpoint(host, s.path, config))
 	}
 	c.turn.Store(rand.Uint64N(uint64(len(c.endpoints))))
-	c.sessions.opening = make(chan struct{}, 1)
+	c.sessions.opening, c.sessions.current = make(chan struct{}, 1), map[*endpoint]*session{}
 	c.gets.client, c.writes.client = c, c
 	c.life, c.cancel = context.WithCancelCause(context.Background())
 	return c, nil
@@ -116,6 +116,13 @@ func (c *Client) String() string {
 
 // GoString is the same as String.
 func (c *Client) GoString() string { return c.String() }
+
+func (c *Client) endpointOf(turn uint64) *endpoint {
+	return c.endpoints[turn%uint64(len(c.endpoints))]
+}
+
+// present returns the endpoint at which the client stays.
+func (c *Client) present() *endpoint { return c.endpointOf(c.turn.Load()) }
 
 // enter registers work that Close waits for. It returns false if the client is closed; otherwise tasks.Done must follow.
 func (c *Client) enter() bool {

@@ -32,20 +32,20 @@ func TestTheBudgetRefillsByCallsAndByTime(t *testing.T) {
 }
 
 func TestASessionEndsAtItsWindowAndWhenIdle(t *testing.T) {
-	var s sessions
-	oldest := s.next(&session{id: 9})
+	s := sessions{current: map[*endpoint]*session{}}
+	oldest := s.next(nil, &session{id: 9})
 	for range sessionWindow - 1 {
-		s.close(s.next(nil), false)
+		s.close(s.next(nil, nil), false)
 	}
-	if n := s.next(nil); n != nil {
+	if n := s.next(nil, nil); n != nil {
 		t.Fatalf("%s is beyond the window", n.header)
 	}
 	s.close(oldest, false)
-	if n := s.next(nil); n == nil || n.header != "9, 1025, 1025" {
+	if n := s.next(nil, nil); n == nil || n.header != "9, 1025, 1025" {
 		t.Fatalf("the next number is %v", n)
 	}
-	s.current.used.wall = s.current.used.wall.Add(-sessionIdleMax)
-	if n := s.next(nil); n != nil {
+	oldest.session.used.wall = oldest.session.used.wall.Add(-sessionIdleMax)
+	if n := s.next(nil, nil); n != nil {
 		t.Fatalf("%s is in an idle session", n.header)
 	}
 }

@@ -20,6 +20,7 @@ const (
 	ErrMethodNotAllowed     Code = "method_not_allowed"     // the path has other methods
 	ErrSessionExpired       Code = "session_expired"        // the servers have refused three sessions in a row
 	ErrConflict             Code = "conflict"               // the state of the key or the cluster forbids the change
+	ErrNotPrimary           Code = "not_primary"            // all endpoints belong to a mirror, which serves only stale reads
 	ErrHistoryGone          Code = "history_gone"           // the changes behind a token are no longer kept
 	ErrPreconditionFailed   Code = "precondition_failed"    // a condition or a bound does not hold
 	ErrTooLarge             Code = "too_large"              // a key, value or request exceeds its limit
@@ -74,6 +75,8 @@ type Error struct {
 	FailedOp, FailedCheck *int
 	// Key is the key of that part.
 	Key string
+	// Primary is a URL of the primary, if a mirror has refused the call and knows one. The client goes only to its own endpoints.
+	Primary string
 	// RequestID identifies the request in the logs of the server.
 	RequestID string
 

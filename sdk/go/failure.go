@@ -22,9 +22,15 @@ type failure struct {
 	mayApply bool
 	// isRemembered means that the servers give this answer to every attempt. It ends the doubt.
 	isRemembered bool
-	timedOut     bool
-	retryAfter   time.Duration
+	// clearsEarlier means that no earlier attempt of the write was applied.
+	clearsEarlier bool
+	// turnedAway is the server's code if the attempt has met the wrong cluster. err then has ErrUnavailable.
+	turnedAway Code
+	timedOut   bool
+	retryAfter time.Duration
 }
+
+func (f *failure) leavesDoubt(hadDoubt bool) bool { return f.mayApply || hadDoubt && !f.clearsEarlier }
 
 func (f *failure) repeats() bool { return f.err.Code.isTransient() }
 
@@ -38,6 +44,7 @@ type problem struct {
 	FailedCheck    *int    `json:"failed_check"`
 	Key            string  `json:"key"`
 	KeyBytes       []byte  `json:"key_b64"`
+	Primary        string  `json:"primary"`
 	Replayed       bool    `json:"replayed"`
 }
 
@@ -45,7 +52,7 @@ func (p *problem) failure(header http.Header) *failure {
 	f := &failure{
 		err: Error{
 			Code: p.Code, Message: p.Detail, CurrentVersion: p.CurrentVersion, FailedOp: p.FailedOp, FailedCheck: p.FailedCheck,
-			Key: p.Key + string(p.KeyBytes), RequestID: header.Get("Ringfort-Request-Id"),
+			Key: p.Key + string(p.KeyBytes), Primary: p.Primary, RequestID: header.Get("Ringfort-Request-Id"),
 		},
 		wasSent:  true,
 		mayApply: p.Outcome != NotApplied && p.Code != ErrUnauthenticated,

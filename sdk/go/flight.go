@@ -114,19 +114,23 @@ func (f *flight) round(a *attempts, calls []*call) {
 		number, refused := f.client.sessions.take(a)
 		if refused != nil {
 			f.recordFailure(calls, refused)
-			f.conclude(calls, refused)
+			f.conclude(a, calls, refused)
 			return
 		}
-		defer func() { f.client.sessions.close(number, hasExpired) }()
+		defer func() { f.client.sessions.close(number, hasExpired && !a.isAbroad()) }()
+		a.enterSession(number)
 		r.session = number.header
 	}
 	for f.beginAttempt(a) {
 		cause := a.send(r)
+		if cause == nil && f.isOrdered && writes {
+			cause = commonRefusal(a, ops, results, header)
+		}
 		isWhole := cause != nil
 		if isWhole {
 			f.recordFailure(calls, cause)
 		} else {
-			cause = f.recordResults(calls, results, header, writes)
+			cause = f.recordResults(a, calls, results, header, writes)
 		}
 		var end *failure
 		if cause != nil {
@@ -137,16 +141,33 @@ func (f *flight) round(a *attempts, calls []*call) {
 				continue
 			}
 		}
-		hasExpired = f.conclude(calls, end)
+		hasExpired = f.conclude(a, calls, end)
 		return
 	}
+}
+
+// commonRefusal returns the refusal of all writes if another session or another cluster may take them, and otherwise nil.
+func commonRefusal(a *attempts, ops []Op, results []wireResult, header http.Header) *failure {
+	var common *wireResult
+	for i, op := range ops {
+		switch result := &results[i]; {
+		case !op.writes():
+		case result.Outcome != NotApplied, result.Code != ErrNotPrimary && result.Code != ErrSessionExpired:
+			return nil
+		case common == nil, result.Code == ErrSessionExpired:
+			// Only ErrNotPrimary for each write may end their doubt.
+			common = result
+		}
+	}
+	return a.judge(common.failure(header))
 }
 
 // beginAttempt returns false if the round is over.
 func (f *flight) beginAttempt(a *attempts) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.isSending = !f.hasShrunk && len(f.waiting(a)) > 0
+	waiting := f.waiting(a)
+	f.isSending, a.hasDoubt = !f.hasShrunk && len(waiting) > 0, slices.ContainsFunc(waiting, func(c *call) bool { return c.inDoubt })
 	return f.isSending
 }
 
@@ -157,13 +178,13 @@ func (f *flight) recordFailure(calls []*call, cause *failure) {
 	f.isSending = false
 	for _, call := range calls {
 		if !call.isOver {
-			call.latest, call.inDoubt = cause, call.inDoubt || cause.mayApply && call.op.writes()
+			call.latest, call.inDoubt = cause, call.op.writes() && cause.leavesDoubt(call.inDoubt)
 		}
 	}
 }
 
 // recordResults finishes the calls whose result is final. It returns a failure that asks for another attempt, or nil.
-func (f *flight) recordResults(calls []*call, results []wireResult, header http.Header, writes bool) (cause *failure) {
+func (f *flight) recordResults(a *attempts, calls []*call, results []wireResult, header http.Header, writes bool) (cause *failure) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// Without a write, the next attempt needs only the open gets.
@@ -178,11 +199,11 @@ func (f *flight) recordResults(calls []*call, results []wireResult, header http.
 			call.finish(result.result(call.op))
 			continue
 		}
-		refused := result.failure(header)
-		call.latest, call.inDoubt = refused, call.op.writes() && (call.inDoubt || refused.mayApply) && !refused.isRemembered
+		refused := a.judge(result.failure(header))
+		call.latest, call.inDoubt = refused, call.op.writes() && refused.leavesDoubt(call.inDoubt) && !refused.isRemembered
 		if refused.repeats() && (cause == nil || refused.timedOut || refused.retryAfter > cause.retryAfter) {
 			cause = refused
-		} else if !refused.repeats() && (refused.isRemembered || !call.op.writes()) {
+		} else if !refused.repeats() && (refused.isRemembered || !call.op.writes() && refused.err.Code != ErrSessionExpired) {
 			f.settle(call, len(calls))
 		}
 	}
@@ -190,7 +211,7 @@ func (f *flight) recordResults(calls []*call, results []wireResult, header http.
 }
 
 // conclude ends a round, and reports whether its session has expired. end is the failure that has ended the attempts, or nil.
-func (f *flight) conclude(calls []*call, end *failure) (hasExpired bool) {
+func (f *flight) conclude(a *attempts, calls []*call, end *failure) (hasExpired bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	moved := map[string]bool{}
@@ -203,7 +224,7 @@ func (f *flight) conclude(calls []*call, end *failure) (hasExpired bool) {
 			hasExpired = true
 			if call.inDoubt {
 				call.latest = expiredInDoubt
-			} else if f.moves < sessionMovesMax {
+			} else if f.moves < sessionMovesMax || a.isAbroad() {
 				moved[call.op.key] = true
 				continue
 			}
@@ -214,7 +235,7 @@ func (f *flight) conclude(calls []*call, end *failure) (hasExpired bool) {
 		}
 		f.settle(call, len(calls))
 	}
-	if hasExpired {
+	if hasExpired && !a.isAbroad() {
 		f.moves++
 	}
 	for _, call := range calls {

@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// Get reads a key. An absent key is not an error. It takes [Stale].
+// Get reads a key. An absent key is not an error. It takes [Stale] and [MaxStaleness].
 func (c *Client) Get(ctx context.Context, key string, options ...Option) (item Item, found bool, err error) {
-	chosen, refused := choose(options, takesStale)
+	query, refused := consistency(options)
 	if refused != nil {
 		return Item{}, false, refused
 	}
 	op := OpGet(key)
-	if chosen.kinds&takesStale != 0 && op.err == nil && !changesInPath(key, c.hasPath) {
-		return c.getStale(ctx, key)
+	if len(query) > 0 && op.err == nil && !changesInPath(key, c.hasPath) {
+		return c.getStale(ctx, key, query)
 	}
 	result := c.do(ctx, op)
 	return result.Item, result.Found, result.Err
@@ -80,7 +80,7 @@ func (c *Client) Publish(ctx context.Context, channel string, value []byte, opti
 	return result.Version, result.Err
 }
 
-func (c *Client) getStale(ctx context.Context, key string) (Item, bool, error) {
+func (c *Client) getStale(ctx context.Context, key string, query url.Values) (Item, bool, error) {
 	var found wireItem
 	decode := func(a answer) (err error) {
 		// A proxy may have made the tag weak.
@@ -93,7 +93,7 @@ func (c *Client) getStale(ctx context.Context, key string) (Item, bool, error) {
 		}
 		return err
 	}
-	err := c.execute(ctx, &request{method: http.MethodGet, target: "/v1/kv/" + url.PathEscape(key) + "?consistency=stale", decode: decode})
+	err := c.execute(ctx, &request{method: http.MethodGet, target: "/v1/kv/" + url.PathEscape(key) + "?" + query.Encode(), decode: decode})
 	switch {
 	case err == nil:
 		return found.item(key), true, nil

@@ -2,6 +2,7 @@ package ringfort
 
 import (
 	"encoding/base64"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -12,7 +13,7 @@ type Option struct {
 	kind   optionKind
 	name   string
 	member string // the JSON that it adds, with a leading comma
-	text   string // the idempotency key
+	text   string // the idempotency key, or the greatest staleness
 	err    *Error
 }
 
@@ -27,6 +28,7 @@ const (
 	takesMax
 	takesIdempotencyKey
 	takesStale
+	takesMaxStaleness
 	takesAtomic
 )
 
@@ -80,9 +82,17 @@ func IdempotencyKey(key string) Option {
 	return Option{kind: takesIdempotencyKey, name: "IdempotencyKey", text: key}
 }
 
-// Stale lets any replica answer [Client.Get] from its own state.
+// Stale lets any replica answer [Client.Get], [Client.Scan] or [Client.Count] from its own state.
 func Stale() Option {
 	return Option{kind: takesStale, name: "Stale"}
+}
+
+// MaxStaleness limits the age of the state that answers with [Stale]. If no replica qualifies, the call fails with [ErrUnavailable].
+func MaxStaleness(age time.Duration) Option {
+	if age <= 0 {
+		return Option{err: invalid("the greatest staleness must be above zero")}
+	}
+	return Option{kind: takesMaxStaleness, name: "MaxStaleness", text: milliseconds(age)}
 }
 
 // Atomic makes all operations of [Client.Batch] take effect at one point, or none. Their keys need the same hash tag.
@@ -95,6 +105,7 @@ type chosen struct {
 	kinds          optionKind
 	members        string
 	idempotencyKey string
+	maxStaleness   string
 }
 
 func choose(options []Option, allowed optionKind) (chosen, *Error) {
@@ -110,7 +121,25 @@ func choose(options []Option, allowed optionKind) (chosen, *Error) {
 		}
 		c.kinds |= option.kind
 		c.members += option.member
-		c.idempotencyKey += option.text
+		if option.kind == takesMaxStaleness {
+			c.maxStaleness = option.text
+		} else {
+			c.idempotencyKey += option.text
+		}
 	}
 	return c, nil
+}
+
+// consistency returns the query for the options of a read. It is empty unless the read is stale.
+func consistency(options []Option) (url.Values, *Error) {
+	c, err := choose(options, takesStale|takesMaxStaleness)
+	if err == nil && c.kinds == takesMaxStaleness {
+		err = invalid("the option MaxStaleness needs Stale")
+	}
+	query := url.Values{}
+	if c.kinds&takesStale != 0 {
+		query.Set("consistency", "stale")
+	}
+	setUnlessZero(query, "max_staleness", c.maxStaleness)
+	return query, err
 }

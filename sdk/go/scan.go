@@ -24,9 +24,15 @@ type ScanOptions struct {
 }
 
 // Scan lists keys in byte order. It is not a snapshot. Each page has its own timeout. An error is the last element.
-func (c *Client) Scan(ctx context.Context, options ScanOptions) iter.Seq2[Item, error] {
+// It takes [Stale] and [MaxStaleness].
+func (c *Client) Scan(ctx context.Context, options ScanOptions, staleness ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		query := url.Values{"encoding": {"base64"}}
+		query, refused := consistency(staleness)
+		if refused != nil {
+			yield(Item{}, refused)
+			return
+		}
+		query.Set("encoding", "base64")
 		setUnlessZero(query, "prefix", options.Prefix)
 		setUnlessZero(query, "start", options.Start)
 		setUnlessZero(query, "end", options.End)
@@ -56,10 +62,15 @@ func (c *Client) Scan(ctx context.Context, options ScanOptions) iter.Seq2[Item, 
 	}
 }
 
-// Count returns the number of keys with a prefix. It is not a snapshot. Each page has its own timeout.
-func (c *Client) Count(ctx context.Context, prefix string) (int64, error) {
-	query, sum := url.Values{"prefix": {prefix}}, int64(0)
-	for {
+// Count returns the number of keys with a prefix. It is not a snapshot. Each page has its own timeout. It takes [Stale] and
+// [MaxStaleness].
+func (c *Client) Count(ctx context.Context, prefix string, options ...Option) (int64, error) {
+	query, refused := consistency(options)
+	if refused != nil {
+		return 0, refused
+	}
+	query.Set("prefix", prefix)
+	for sum := int64(0); ; {
 		var page struct {
 			Count  *int64
 			Cursor string `json:"next_cursor"`

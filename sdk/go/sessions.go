@@ -21,11 +21,13 @@ var expiredInDoubt = &failure{err: Error{Code: ErrUnavailable, Message: "the ses
 type sessions struct {
 	opening chan struct{} // full while a call opens a session
 	mu      sync.Mutex    // guards current and all sessions
-	current *session
+	// Each endpoint has its own session, because a client cannot tell which are of one cluster.
+	current map[*endpoint]*session
 }
 
 type session struct {
 	id   uint64
+	home *endpoint // has opened it
 	last uint64
 	open []uint64 // the numbers that may still be sent, in ascending order
 	used stamp
@@ -39,7 +41,7 @@ type number struct {
 
 // take returns the next number, which must be closed. It opens a session if necessary, within the time of the caller's attempts.
 func (s *sessions) take(caller *attempts) (*number, *failure) {
-	if n := s.next(nil); n != nil {
+	if n := s.next(caller.client.present(), nil); n != nil {
 		return n, nil
 	}
 	ctx, cancel := context.WithDeadline(caller.ctx, caller.deadline)
@@ -50,7 +52,7 @@ func (s *sessions) take(caller *attempts) (*number, *failure) {
 	case <-ctx.Done():
 		return nil, interruption(nil, reasonOf(ctx))
 	}
-	if n := s.next(nil); n != nil {
+	if n := s.next(caller.client.present(), nil); n != nil {
 		return n, nil
 	}
 	var opened struct {
@@ -63,17 +65,17 @@ func (s *sessions) take(caller *attempts) (*number, *failure) {
 		// The caller's write was not sent.
 		return nil, &failure{err: f.err}
 	}
-	return s.next(&session{id: *opened.ID, used: stampNow()}), nil
+	return s.next(a.endpoint(), &session{id: *opened.ID, used: stampNow()}), nil
 }
 
-// next returns nil if a new session is needed. A session that is given replaces the current one.
-func (s *sessions) next(opened *session) *number {
+// next returns nil if a new session is needed. A session that is given replaces that of the endpoint.
+func (s *sessions) next(home *endpoint, opened *session) *number {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	current := s.current
+	current := s.current[home]
 	switch {
 	case opened != nil:
-		current, s.current = opened, opened
+		current, s.current[home], opened.home = opened, opened, home
 	case current == nil, current.used.age() >= sessionIdleMax, len(current.open) > 0 && current.last+1-current.open[0] >= sessionWindow:
 		return nil
 	}
@@ -87,7 +89,7 @@ func (s *sessions) close(n *number, hasExpired bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n.session.open = slices.DeleteFunc(n.session.open, func(open uint64) bool { return open == n.sequence })
-	if hasExpired && s.current == n.session {
-		s.current = nil
+	if hasExpired && s.current[n.session.home] == n.session {
+		delete(s.current, n.session.home)
 	}
 }

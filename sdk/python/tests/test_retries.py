@@ -61,7 +61,7 @@ def test_no_write_is_repeated_after_a_long_suspension(
 
 
 def test_a_session_ends_at_its_window_and_when_idle(suspend: Callable[[float], None]) -> None:
-    session = Session("s")
+    session = Session("s", 0)
     lowest = session.take()
     while session.is_usable:
         latest = session.take()

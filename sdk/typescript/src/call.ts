@@ -142,8 +142,8 @@ export class Part<S = unknown> {
   note(failure: Failure): void {
     this.failure = failure;
     this.isReplayed = failure.isReplayed === true;
-    this.inDoubt =
-      this.writes && !isRemembered(failure) && (this.inDoubt || failure.mayBeApplied === true);
+    const isOpen = failure.mayBeApplied === true || (this.inDoubt && !failure.clearsEarlier);
+    this.inDoubt = this.writes && isOpen && !isRemembered(failure);
   }
 
   succeed({ value, isReplayed = false }: Success): void {

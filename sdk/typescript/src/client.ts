@@ -20,7 +20,7 @@ import {
   prepareCheck,
   prepareGiven,
 } from "./operations.js";
-import { getStale } from "./stale.js";
+import { type GetOptions, getStale } from "./stale.js";
 import { Stream } from "./stream.js";
 import { type Transaction, transact, type Updater, update } from "./transaction.js";
 import {
@@ -30,11 +30,6 @@ import {
   Watch,
   type WatchOptions,
 } from "./watch.js";
-
-export interface GetOptions extends CallOptions {
-  /** Lets any replica answer from its own state. */
-  stale?: boolean;
-}
 
 /** One result for each operation, in their order. */
 export type Effects<Ops extends readonly Operation[], Else = never> = {
@@ -60,7 +55,9 @@ export class Client implements Disposable {
 
   /** Returns nothing if the key is absent. */
   get(key: Data, options: GetOptions = {}): Promise<Item | undefined> {
-    if (options?.stale) return getStale(this.#core, key, options);
+    if (options?.stale || options?.maxStalenessMs !== undefined) {
+      return getStale(this.#core, key, options);
+    }
     return this.#core.operate({ op: "get", key }, options);
   }
 

@@ -14,6 +14,7 @@ export type ErrorCode =
   | "lock_refused"
   | "method_not_allowed"
   | "misdirected"
+  | "not_primary"
   | "overloaded"
   | "permission_denied"
   | "precondition_failed"
@@ -36,6 +37,7 @@ export interface ErrorDetails {
   currentVersion?: number;
   failedOp?: number;
   failedCheck?: number;
+  primary?: string;
   requestId?: string;
   cause?: unknown;
 }
@@ -52,6 +54,8 @@ export class RingfortError extends Error {
   declare readonly failedOp?: number;
   /** The position of the check that has failed a transaction. */
   declare readonly failedCheck?: number;
+  /** A URL of the primary, if a mirror has refused. The client goes only to its own endpoints. */
+  declare readonly primary?: string;
   /** Identifies the latest request in the servers' logs. */
   declare readonly requestId?: string;
 

@@ -18,6 +18,10 @@ export interface Failure {
   /** The server itself says that the outcome is unknown. */
   isOpen?: boolean;
   isReplayed?: boolean;
+  /** No earlier attempt of the write was applied. */
+  clearsEarlier?: boolean;
+  /** The server's code, if the attempt has met the wrong cluster. `code` is then `unavailable`. */
+  turnedAway?: ErrorCode;
   retryAfterMs?: number;
   /** The position of the endpoint, and the header `Authorization` that it got. */
   endpoint?: number;
@@ -53,6 +57,7 @@ export function fromProblem(problem: json.Json, headers: Headers): Failure {
       currentVersion: json.optional(json.number, problem.current_version),
       failedOp: json.optional(json.number, problem.failed_op),
       failedCheck: json.optional(json.number, problem.failed_check),
+      primary: json.optional(json.string, problem.primary),
       requestId: headers.get("ringfort-request-id") ?? undefined,
     },
     mayBeApplied: (problem.outcome !== "not_applied" && code !== "unauthenticated") || mayHideCopy,

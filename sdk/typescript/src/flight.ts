@@ -50,13 +50,21 @@ export class Flight<S> implements Carrier {
   #isAwaitingAnswer = false;
   /** The endpoint at which the latest attempt has begun. */
   #endpoint?: number;
+  /** A write of the session was in doubt when the latest attempt began. */
+  #hasDoubt = false;
 
-  constructor(context: FlightContext, plan: Plan<S>, parts: Part<S>[], moves = 0) {
+  constructor(
+    context: FlightContext,
+    plan: Plan<S>,
+    parts: Part<S>[],
+    moves = 0,
+    retries = new Retries(context),
+  ) {
     this.#context = context;
     this.#plan = plan;
     this.#parts = parts;
     this.#moves = moves;
-    this.#retries = new Retries(context);
+    this.#retries = retries;
     for (const part of parts) part.carrier = this;
   }
 
@@ -85,7 +93,7 @@ export class Flight<S> implements Carrier {
   async #attempt(): Promise<Failure | undefined> {
     const { transport } = this.#context;
     const { signal } = this.#abandoned;
-    this.#endpoint = transport.current;
+    this.#endpoint = this.#retries.search.endpoint;
     const headers = await this.#prepare();
     if (signal.aborted) return undefined;
     if ("code" in headers) return this.#noteForAll(headers);
@@ -96,13 +104,17 @@ export class Flight<S> implements Carrier {
     const takesAll = this.#plan.safety === "once" || (request.body?.length ?? 0) >= LARGE_BYTES;
     const limits = this.#limits(waitLeftMs(request), takesAll);
     this.#isAwaitingAnswer = true;
-    const answer = await transport.send(request, { headers: headers.value, signal, ...limits });
+    this.#hasDoubt = this.#ticket !== undefined && this.#waiting().some((part) => part.inDoubt);
+    const { endpoint } = this.#retries.search;
+    const attempt = { endpoint, headers: headers.value, signal, ...limits };
+    const answer = await transport.send(request, attempt);
     this.#isAwaitingAnswer = false;
     if (signal.aborted) return undefined;
     if ("value" in answer || !answer.isUnsent) this.#sent = request;
-    return "code" in answer
-      ? this.#noteForAll(answer)
-      : this.#noteEach(answer.value, answer.endpoint);
+    if ("code" in answer) return this.#noteForAll(answer);
+    const refusal = this.#plan.isOrdered && this.#commonRefusal(answer.value);
+    if (refusal) return this.#noteForAll({ ...refusal, endpoint });
+    return this.#noteEach(answer.value, endpoint);
   }
 
   /** Obtains the credentials and the number, and returns the headers. */
@@ -119,7 +131,9 @@ export class Flight<S> implements Carrier {
     const needsNumber = this.#plan.safety === "numbered" && waiting.some((part) => part.writes);
     if (needsNumber && !this.#ticket && !headers["idempotency-key"]) {
       // Other flights may join the opening, so it outlasts this one.
-      const ticket = await sessions.take(() => ({
+      const { endpoint } = this.#retries.search;
+      const ticket = await sessions.take(endpoint, () => ({
+        endpoint,
         headers: login,
         signal: closing,
         ...this.#limits(),
@@ -139,7 +153,22 @@ export class Flight<S> implements Carrier {
     return { patienceMs: this.#retries.patience(leftMs, takesAll), deadline };
   }
 
-  #noteForAll(failure: Failure): Failure {
+  /** The refusal of all writes, if another session or another cluster may take them. */
+  #commonRefusal(results: Result[]): Failure | undefined {
+    const writes = results.filter((_, at) => this.#parts[at]?.writes);
+    const mayMove = (it: Result): it is Failure =>
+      "code" in it && !it.mayBeApplied && ["not_primary", "session_expired"].includes(it.code);
+    if (!writes.every(mayMove)) return undefined;
+    // Only `not_primary` for each write may end their doubt.
+    return writes.find(({ code }) => code === "session_expired") ?? writes[0];
+  }
+
+  #judge(failure: Failure): Failure {
+    return this.#retries.search.judge(failure, this.#ticket?.home, this.#hasDoubt);
+  }
+
+  #noteForAll(refusal: Failure): Failure {
+    const failure = this.#judge(refusal);
     for (const part of this.#waiting()) part.note(failure);
     this.#learn(failure);
     return failure;
@@ -154,12 +183,13 @@ export class Flight<S> implements Carrier {
         part.succeed(result);
         continue;
       }
-      const failure = { ...result, endpoint, isPartial: true };
+      const failure = this.#judge({ ...result, endpoint, isPartial: true });
+      const isHeld = part.writes || failure.code === "session_expired";
       part.note(failure);
       this.#learn(failure);
       if (isRepeatable(failure)) {
         if (!reason || failure.code === "overloaded") reason = failure;
-      } else if (isRemembered(failure) || !(part.writes || this.#goesAlone(part, failure))) {
+      } else if (isRemembered(failure) || !(isHeld || this.#goesAlone(part, failure))) {
         part.fail(failure);
       }
     }
@@ -167,10 +197,14 @@ export class Flight<S> implements Carrier {
   }
 
   #learn(failure: Failure): void {
-    if (failure.code === "session_expired") this.#ticket?.expire();
+    if (failure.code === "session_expired" && !this.#isAbroad(failure)) this.#ticket?.expire();
     if (isRepeatable(failure) || failure.code === "tls" || failure.code === "invalid_response") {
-      this.#context.transport.leave(failure.endpoint);
+      this.#retries.search.leave(failure);
     }
+  }
+
+  #isAbroad({ endpoint }: Failure): boolean {
+    return this.#ticket !== undefined && endpoint !== this.#ticket.home;
   }
 
   async #pause(failure: Failure): Promise<boolean> {
@@ -182,21 +216,23 @@ export class Flight<S> implements Carrier {
   #conclude(): Flight<S>[] {
     const groups: Part<S>[][] = [];
     const moved: Part<S>[] = [];
+    let moves = this.#moves;
     for (const part of this.#waiting()) {
       const failure = part.failure as Failure;
       const isExpired = failure.code === "session_expired";
       const keepsOrder = !(this.#plan.isOrdered && failure.isPartial);
+      if (isExpired && !this.#isAbroad(failure)) moves = this.#moves + 1;
       if (isExpired && part.inDoubt) {
         const message = "the session has expired before the write was confirmed";
         part.fail({ ...failure, code: "unavailable", message });
-      } else if (isExpired && keepsOrder && this.#moves < SESSION_MOVES_MAX) moved.push(part);
+      } else if (isExpired && keepsOrder && moves <= SESSION_MOVES_MAX) moved.push(part);
       else if (this.#goesAlone(part, failure)) groups.push([part]);
       else part.fail(failure);
     }
-    const follow = (parts: Part<S>[], moves: number) =>
-      new Flight(this.#context, this.#plan, parts, moves);
-    const flights = groups.map((parts) => follow(parts, this.#moves));
-    return moved.length > 0 ? [...flights, follow(moved, this.#moves + 1)] : flights;
+    const [context, plan] = [this.#context, this.#plan];
+    const flights = groups.map((parts) => new Flight(context, plan, parts, this.#moves));
+    if (moved.length > 0) flights.push(new Flight(context, plan, moved, moves, this.#retries));
+    return flights;
   }
 
   /** Whether another call of the batch may be the cause of a failure. */

@@ -2,7 +2,7 @@
 
 export { Bytes, type Data } from "./bytes.js";
 export type { CallOptions, TraceContext, WriteOptions } from "./call.js";
-export { Client, type Effects, type GetOptions } from "./client.js";
+export { Client, type Effects } from "./client.js";
 export type { ClientOptions } from "./core.js";
 export type { TokenFunction } from "./credentials.js";
 export { type ErrorCode, type Outcome, RingfortError } from "./errors.js";
@@ -21,6 +21,7 @@ export type {
   Operation,
   PutSettings,
 } from "./operations.js";
+export type { GetOptions } from "./stale.js";
 export type {
   ClaimOptions,
   ConsumeOptions,

@@ -7,15 +7,14 @@ import { invalid, RingfortError } from "./errors.js";
 import * as json from "./json.js";
 import { CALL, checkMembers } from "./members.js";
 import { type Item, readItem } from "./operations.js";
+import { consistency, type GetOptions } from "./stale.js";
 
-export interface RangeOptions extends CallOptions {
+export interface RangeOptions extends GetOptions {
   prefix?: Data;
   /** The first key. */
   start?: Data;
   /** The first key behind the range. */
   end?: Data;
-  /** Lets any replica answer from its own state. */
-  stale?: boolean;
 }
 
 export interface ScanOptions extends RangeOptions {
@@ -25,7 +24,7 @@ export interface ScanOptions extends RangeOptions {
   pageSize?: number;
 }
 
-const RANGE = [...CALL, "prefix", "start", "end", "stale"];
+const RANGE = [...CALL, "prefix", "start", "end", "stale", "maxStalenessMs"];
 
 export async function* scan(core: Core, options: ScanOptions): AsyncGenerator<Item, void> {
   checkMembers(options, [...RANGE, "reverse", "keysOnly", "pageSize"]);
@@ -99,7 +98,8 @@ function pageReader<T>(content: (page: json.Json) => T) {
 
 /** Each parameter ends with `&`. */
 function rangeQuery(options: RangeOptions): string {
-  let query = options.stale ? "consistency=stale&" : "";
+  let query = consistency(options);
+  if (query !== "") query += "&";
   for (const name of ["prefix", "start", "end"] as const) {
     const data = options[name];
     if (data !== undefined) query += `${name}=${percentEncode(toBytes(data, name))}&`;

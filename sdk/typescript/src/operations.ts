@@ -90,7 +90,7 @@ function settings(own: string[], optional: string[], call = WRITE) {
 }
 
 export const SETTINGS: Record<Operation["op"], { members: string[]; options: string[] }> = {
-  get: settings([], [], [...CALL, "stale"]),
+  get: settings([], [], [...CALL, "stale", "maxStalenessMs"]),
   put: settings(["value"], [...CONDITION, "ttlMs", "keepTtl"]),
   delete: settings([], CONDITION),
   increment: settings([], [...CONDITION, "ttlMs", "by", "min", "max"]),

@@ -20,6 +20,8 @@ const OPEN: Request<string> = {
 
 /** The number of one request. */
 export interface Ticket {
+  /** The endpoint that has opened the session. */
+  readonly home: number;
   /** The value of `Ringfort-Session` for the next attempt. */
   header(): string;
   /** The servers no longer know the session. */
@@ -30,14 +32,16 @@ export interface Ticket {
 
 class Session {
   readonly #id: string;
+  readonly #home: number;
   /** In ascending order. */
   readonly #open = new Set<number>();
   #next = 1;
   #usedAt = now();
   #isExpired = false;
 
-  constructor(id: string) {
+  constructor(id: string, home: number) {
     this.#id = id;
+    this.#home = home;
   }
 
   take(): Ticket | undefined {
@@ -47,6 +51,7 @@ class Session {
     this.#open.add(number);
     this.#usedAt = now();
     return {
+      home: this.#home,
       header: () => `${this.#id}, ${number}, ${this.#lowestOpen()}`,
       expire: () => {
         this.#isExpired = true;
@@ -60,30 +65,32 @@ class Session {
   }
 }
 
+/** Each endpoint has its own session, because a client cannot tell which are of one cluster. */
 export class Sessions {
   readonly #transport: Transport;
-  #session?: Session;
-  #opening?: Promise<Result>;
+  readonly #sessions: (Session | undefined)[] = [];
+  readonly #openings: (Promise<Result> | undefined)[] = [];
 
   constructor(transport: Transport) {
     this.#transport = transport;
   }
 
   /** Makes or joins one attempt to open a session, if that is needed. The caller repeats it. */
-  async take(attempt: () => Attempt): Promise<Result<Ticket>> {
+  async take(endpoint: number, attempt: () => Attempt): Promise<Result<Ticket>> {
     for (;;) {
-      const ticket = this.#session?.take();
+      const ticket = this.#sessions[endpoint]?.take();
       if (ticket) return { value: ticket };
-      this.#opening ??= this.#open(attempt());
-      const opened = await this.#opening;
+      this.#openings[endpoint] ??= this.#open(attempt());
+      const opened = await this.#openings[endpoint];
       if ("code" in opened) return { ...opened, mayBeApplied: false };
     }
   }
 
   async #open(attempt: Attempt): Promise<Result> {
     const result = await this.#transport.send(OPEN, attempt);
-    if ("value" in result) this.#session = new Session(result.value);
-    this.#opening = undefined;
+    const { endpoint } = attempt;
+    if ("value" in result) this.#sessions[endpoint] = new Session(result.value, endpoint);
+    this.#openings[endpoint] = undefined;
     return result;
   }
 }

@@ -1,4 +1,4 @@
-// One attempt at the present endpoint.
+// One attempt at one endpoint.
 
 import { fromException, fromRefusal, type Result } from "./failure.js";
 import { Malformed } from "./json.js";
@@ -29,6 +29,8 @@ export interface Request<T> {
 }
 
 export interface Attempt {
+  /** Its position. */
+  endpoint: number;
   headers: Record<string, string>;
   /** The limit for the head of the answer, besides the request's wait. */
   patienceMs: number;
@@ -54,19 +56,19 @@ export class Transport {
     this.#current = Math.floor(Math.random() * endpoints.length);
   }
 
-  /** The position of the endpoint that gets the next attempt. */
+  /** The position of the endpoint at which the client stays. */
   get current(): number {
     return this.#current;
   }
 
   /** Moves on from the endpoint of a failure. Concurrent failures move only once. */
-  leave(endpoint: number | undefined): void {
-    if (endpoint === this.#current) this.#current = (endpoint + 1) % this.endpoints.length;
+  leave(endpoint: number | undefined, next = this.#current + 1): void {
+    if (endpoint === this.#current) this.#current = next % this.endpoints.length;
   }
 
   /** Never throws. The result names the endpoint that was used. */
   async send<T>(request: Request<T>, attempt: Attempt): Promise<Result<T> & { endpoint: number }> {
-    const endpoint = this.#current;
+    const { endpoint } = attempt;
     const result = await this.#exchange(this.endpoints[endpoint] as string, request, attempt);
     return { ...result, endpoint, authorization: attempt.headers.authorization };
   }

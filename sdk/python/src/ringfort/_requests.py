@@ -40,14 +40,14 @@ def txn(checks: Sequence[Check], operations: Sequence[Operation[T]]) -> Request[
     return _all_or_nothing("/v1/txn?encoding=base64", operations, f',"checks":[{encoded}]')
 
 
-def stale_get(key: bytes) -> Request[Item]:
+def stale_get(key: bytes, parameters: Mapping[str, str]) -> Request[Item]:
     def decode(answer: Answer) -> Item:
         version = int(answer.headers["etag"].removeprefix("W/").strip('"'))
         ttl_ms = answer.headers.get("ringfort-ttl-ms")
         ttl = None if ttl_ms is None else timedelta(milliseconds=int(ttl_ms))
         return Item(key=key, value=answer.body, version=version, ttl=ttl)
 
-    return Request("GET", f"/v1/kv/{_wire.segment(key)}?consistency=stale", decode)
+    return Request("GET", _wire.target(f"/v1/kv/{_wire.segment(key)}", parameters), decode)
 
 
 def scan(

@@ -31,6 +31,7 @@ _CLASSES = {
         errors.KeyNotFoundError,
         errors.PreconditionFailedError,
         errors.ConflictError,
+        errors.NotPrimaryError,
         errors.UnavailableError,
         errors.DeadlineError,
         errors.OverloadedError,
@@ -44,6 +45,8 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: bytes
+    endpoint: int
+    """Its position in the settings."""
 
     def json(self) -> Any:
         return json.loads(self.body)
@@ -122,6 +125,8 @@ def refusal(problem: Document) -> RingfortError:
     # A server refuses credentials before it does anything else.
     if code == "unauthenticated":
         error.outcome = "not_applied"
+    if isinstance(error, errors.NotPrimaryError):
+        error.primary = optional(problem, "primary", str)
     error.code = code
     error.current_version = optional(problem, "current_version", int)
     error.failed_op = optional(problem, "failed_op", int)

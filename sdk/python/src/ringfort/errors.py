@@ -77,6 +77,14 @@ class ConflictError(RingfortError):
     code = "conflict"
 
 
+class NotPrimaryError(RingfortError):
+    """All endpoints of the client belong to a mirror, which serves only stale reads."""
+
+    code = "not_primary"
+    primary: str | None = None
+    """A URL of the primary, if the mirror knows one. The client does not go there."""
+
+
 class TransientError(RingfortError):
     """A failure that may pass by itself. The client has retried for as long as it could."""
 

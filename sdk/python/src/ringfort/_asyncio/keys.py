@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import TypeVar, Unpack
 
 from ringfort import _requests
-from ringfort._arguments import Data, Duration, as_bytes, as_key, invalid
+from ringfort._arguments import Data, Duration, as_bytes, as_key, as_milliseconds, invalid
 from ringfort._asyncio.core import AsyncCore
 from ringfort._wire import changes_in_path
 from ringfort.errors import KeyNotFoundError, RingfortError
@@ -20,13 +20,22 @@ class AsyncKeys:
         self._core = core
 
     async def get(
-        self, key: Data, *, stale: bool = False, timeout: Duration | None = None
+        self,
+        key: Data,
+        *,
+        stale: bool = False,
+        max_staleness: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> Item | None:
-        """Returns an item, or None. With `stale`, any replica may answer from its own state."""
+        """Returns an item, or None. With `stale`, any replica may answer from its own state.
+
+        `max_staleness` limits the age of that state. If no replica qualifies, it is `unavailable`.
+        """
+        consistency = _consistency(stale, max_staleness)
         if not stale or changes_in_path(as_key(key), has_path=bool(self._core.settings.path)):
             return await self._core.call(Get(key), timeout)
         try:
-            return await self._core.send(_requests.stale_get(as_key(key)), timeout)
+            return await self._core.send(_requests.stale_get(as_key(key), consistency), timeout)
         except KeyNotFoundError:
             return None
 
@@ -99,13 +108,16 @@ class AsyncKeys:
         reverse: bool = False,
         keys_only: bool = False,
         page_size: int | None = None,
+        stale: bool = False,
+        max_staleness: Duration | None = None,
         timeout: Duration | None = None,
     ) -> AsyncIterator[Item]:
         """Yields the items from `start` on and before `end`, in the order of their keys.
 
-        It is not a snapshot. The timeout applies to each page.
+        It is not a snapshot. The timeout applies to each page. Staleness is as for `get`.
         """
         flags = {"reverse": str(reverse).lower(), "keys_only": str(keys_only).lower()}
+        flags |= _consistency(stale, max_staleness)
         parameters = {**_range(prefix, start, end), **flags, "limit": page_size}
         cursor = None
         while True:
@@ -121,10 +133,13 @@ class AsyncKeys:
         *,
         start: Data | None = None,
         end: Data | None = None,
+        stale: bool = False,
+        max_staleness: Duration | None = None,
         timeout: Duration | None = None,
     ) -> int:
         """Counts the keys that `scan` would yield. The timeout applies to each page."""
-        parameters, total, cursor = _range(prefix, start, end), 0, None
+        parameters = _range(prefix, start, end) | _consistency(stale, max_staleness)
+        total, cursor = 0, None
         while True:
             counted, cursor = await self._core.send(_requests.count(parameters, cursor), timeout)
             total += counted
@@ -190,6 +205,15 @@ class AsyncKeys:
         """
         request = _requests.txn(list(checks), list(operations))
         return await self._core.send(request, timeout, idempotency_key)
+
+
+def _consistency(stale: bool, max_staleness: Duration | None) -> dict[str, str]:
+    if max_staleness is None:
+        return {"consistency": "stale"} if stale else {}
+    if not stale:
+        raise invalid("max_staleness needs stale=True")
+    bound = as_milliseconds("max_staleness", max_staleness)
+    return {"consistency": "stale", "max_staleness": bound}
 
 
 def _range(prefix: Data, start: Data | None, end: Data | None) -> dict[str, bytes]:

@@ -12,6 +12,7 @@ from ringfort._engine import clock
 from ringfort._engine.budget import Budget
 from ringfort._engine.credentials import Credentials, TokenFunction
 from ringfort._engine.scope import Scope
+from ringfort._engine.search import Endpoints, Search
 from ringfort._engine.sessions import IDLE_MAX
 from ringfort._engine.transport import Exchange, Lines, Transport
 from ringfort._settings import Settings
@@ -31,6 +32,8 @@ _PAUSE_FIRST = 0.01
 _PAUSE_MAX = 0.5
 _ATTEMPT_MIN = 0.025
 """A retry with less time could only put the write in doubt."""
+_RENEWAL_INTERVAL = 1
+"""During a switchover, the token function may begin to give tokens of the other cluster."""
 
 
 class Link:
@@ -40,30 +43,25 @@ class Link:
         self.transport = Transport(settings)
         self.credentials = Credentials(settings, token, scope)
         self.budget = Budget()
-        self.endpoints = len(settings.endpoints)
-        self.turn = random.randrange(self.endpoints)
-        """Counts the moves. Its remainder is the present endpoint."""
-
-    def leave(self, turn: int) -> None:
-        """Moves on from the endpoint of a turn, unless another failure has done so."""
-        self.turn = max(self.turn, turn + 1)
+        self.endpoints = Endpoints(settings)
 
 
 class Attempts:
-    def __init__(self, link: Link, request: Request[Any], lines: Lines | None) -> None:
+    def __init__(
+        self, link: Link, search: Search, request: Request[Any], lines: Lines | None
+    ) -> None:
         self._link = link
+        self._search = search
         self._request = request
         self._lines = lines
         self._began = clock.since_boot()
         self._wait_end = clock.now() + request.wait
         self._exchange: Exchange | None = None
         self._is_under_way = False
-        self._turn = 0
         self._patience = 0.0
         self._raised_patience: float | None = None
-        self._pause_max = 0.0
         self._refused_endpoints: set[int] = set()
-        self._has_renewed = False
+        self._renewed = -math.inf
 
     @property
     def is_on_wire(self) -> bool:
@@ -77,11 +75,11 @@ class Attempts:
     def handle_deadline(self) -> None:
         """An attempt that had all the time ends with its calls, before its own timeout."""
         if self._is_under_way:
-            self._link.leave(self._turn)
+            self._link.endpoints.leave(self._search.turn)
 
     async def send(self, headers: dict[str, str], deadline: Callable[[], float]) -> Answer:
         """Makes one attempt. The outcome of its error covers only this attempt."""
-        request, link = self._request, self._link
+        request, link, search = self._request, self._link, self._search
         self._exchange = None
         left = deadline() - max(clock.now(), self._wait_end)
         if authorization := await link.credentials.header(min(_PATIENCE_FIRST, left / 2)):
@@ -96,14 +94,12 @@ class Attempts:
         limit = self._patience - min(self._patience / 10, 0.1)
         headers["Ringfort-Timeout-Ms"] = str(min(max(1, int(limit * 1000)), 60_000))
         target = request.target + (f"&wait={math.ceil(wait * 1000)}ms" if wait else "")
-        self._turn = link.turn
-        while (endpoint := self._turn % link.endpoints) in self._refused_endpoints:
-            self._turn += 1
+        search.begin_attempt(self._refused_endpoints)
         self._exchange = Exchange(
-            endpoint, request, target, headers, self._patience + wait, self._lines
+            search.endpoint, request, target, headers, self._patience + wait, self._lines
         )
         if self._lines:
-            self._lines.on_failure = partial(link.leave, self._turn)
+            self._lines.on_failure = partial(link.endpoints.leave, search.turn)
         self._is_under_way = True
         try:
             answer = await link.transport.send(self._exchange)
@@ -117,20 +113,32 @@ class Attempts:
         """Waits until the request may be repeated after an error. False: it may not."""
         if self._exchange is None:
             return False
-        if error.code == "unauthenticated" and not self._has_renewed:
-            self._has_renewed = True
-            return await self._link.credentials.renew(self._exchange.headers.get("Authorization"))
+        if error.code == "unauthenticated":
+            return await self._handle_refused_login(self._exchange.headers.get("Authorization"))
         if not isinstance(error, TransientError | TlsError):
             return False
-        self._link.leave(self._turn)
+        was_sent = self._exchange.is_sent
+        self._search.leave(was_sent=was_sent, goes_alone=isinstance(error, TlsError))
         if isinstance(error, TlsError):
             self._refused_endpoints.add(self._exchange.endpoint)
-            return len(self._refused_endpoints) < self._link.endpoints
+            return len(self._refused_endpoints) < len(self._link.endpoints.urls)
         if error.outcome != "not_applied" and not self._request.repeats_in_doubt:
             return False
         if isinstance(error, DeadlineError):
             self._raised_patience = 2 * self._patience
-        return await self._pause(error, deadline, takes_token=self._exchange.is_sent)
+        takes_token = was_sent and not self._search.is_turned_away
+        return await self._pause(error, deadline, takes_token=takes_token)
+
+    async def _handle_refused_login(self, header: str | None) -> bool:
+        """A password is the same in both clusters, but a token may be valid only in one."""
+        if header is None or not header.startswith("Bearer "):
+            return False
+        if clock.now() - self._renewed >= _RENEWAL_INTERVAL:
+            is_new = await self._link.credentials.renew(header)
+            self._renewed = clock.now()
+            if is_new:
+                return True
+        return self._search.pass_token_on()
 
     def _next_patience(self, left: float) -> float:
         if len(self._request.body) >= LARGE_BYTES:
@@ -140,8 +148,8 @@ class Attempts:
         return left if left < 2 * self._raised_patience else self._raised_patience
 
     async def _pause(self, error: RingfortError, deadline: float, *, takes_token: bool) -> bool:
-        pause = random.uniform(0, self._pause_max)
-        self._pause_max = min(max(2 * self._pause_max, _PAUSE_FIRST), _PAUSE_MAX)
+        pause = random.uniform(0, self._search.pause_max)
+        self._search.pause_max = min(max(2 * self._search.pause_max, _PAUSE_FIRST), _PAUSE_MAX)
         if isinstance(error, OverloadedError):
             pause = max(pause, error.retry_after)
         pause_max = deadline - clock.now() - _ATTEMPT_MIN

@@ -40,8 +40,9 @@ class BatchJob(Job[OperationCall[Any], Results]):
                 call.succeed(result)
                 continue
             # The refusal of a write is held back, because the next attempt could apply it.
-            call.note(result)
-            if not (call.is_done or call.writes or isinstance(result, TransientError)):
+            self._note(call, result)
+            may_pass = isinstance(result, TransientError) or _may_move(result)
+            if not (call.is_done or call.writes or may_pass):
                 self._conclude(call)
         return True
 
@@ -65,9 +66,9 @@ class OrderedJob(BatchJob):
     def _handle_answer(self, answer: Results) -> bool:
         pairs = list(zip(self._calls, answer, strict=True))
         refusals = [result for call, (result, _) in pairs if call.writes]
-        if refusals and all(_has_expired(result) for result in refusals):
-            for call in self._waiting():
-                call.note(refusals[0])
+        if refusals and all(_may_move(result) for result in refusals):
+            for call, (result, _) in pairs:
+                self._note(call, result if call.writes else refusals[0])
             return True
         # These keys may have been written before this attempt, by an operation further on.
         overwritten = set()
@@ -77,7 +78,7 @@ class OrderedJob(BatchJob):
                 result = UnavailableError("the get may have seen a later write of its batch")
             is_refused = isinstance(result, RingfortError)
             if is_refused:
-                call.note(result)
+                self._note(call, result)
             else:
                 call.succeed(result)
             if call.writes and (is_replayed or (is_refused and call.in_doubt)):
@@ -95,5 +96,6 @@ def _name(operation: Operation[object]) -> tuple[str, bytes]:
     return operation.kind if operation.kind in ("publish", "append") else "key", operation.key
 
 
-def _has_expired(result: object) -> bool:
-    return isinstance(result, RingfortError) and result.code == "session_expired"
+def _may_move(result: object) -> bool:
+    """Whether another session or another cluster may take the operation."""
+    return isinstance(result, RingfortError) and result.code in ("session_expired", "not_primary")

@@ -10,7 +10,7 @@ from ringfort._engine.credentials import TokenFunction
 from ringfort._engine.gathering import Queue, is_sent_alone
 from ringfort._engine.jobs import Context, RequestJob
 from ringfort._engine.scope import Scope, closed
-from ringfort._engine.sessions import Sessions
+from ringfort._engine.sessions import Session, Sessions
 from ringfort._engine.transport import Lines
 from ringfort._options import Options
 from ringfort._settings import Settings
@@ -25,7 +25,8 @@ class Engine:
     def __init__(self, settings: Settings, token: TokenFunction | None) -> None:
         self.scope = Scope()
         self._link = Link(settings, token, self.scope)
-        self._context = Context(self._link, Sessions(self._open_session), self.scope)
+        sessions = Sessions(self._link.endpoints, self._open_session)
+        self._context = Context(self._link, sessions, self.scope)
         self._gets, self._writes = Queue(self._context), Queue(self._context)
 
     async def call(self, operation: Operation[T], options: Options, *, alone: bool = False) -> T:
@@ -81,5 +82,5 @@ class Engine:
         await self.scope.close()
         await self._link.transport.close()
 
-    async def _open_session(self, request: Request[str], deadline: float) -> str:
+    async def _open_session(self, request: Request[Session], deadline: float) -> Session:
         return await self.send(request, Options(deadline - clock.now()), alone=True)

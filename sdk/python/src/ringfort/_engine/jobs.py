@@ -13,11 +13,12 @@ from ringfort._engine.attempts import Attempts, Link
 from ringfort._engine.calls import Call
 from ringfort._engine.places import Places
 from ringfort._engine.scope import Scope, closed
+from ringfort._engine.search import Search
 from ringfort._engine.sessions import Session, Sessions
 from ringfort._engine.transport import Lines
 from ringfort._options import Options
 from ringfort._wire import Request
-from ringfort.errors import RingfortError, TransientError
+from ringfort.errors import NotPrimaryError, RingfortError, TransientError
 
 T = TypeVar("T")
 C = TypeVar("C", bound=Call[Any])
@@ -47,7 +48,10 @@ class Job(ABC, Generic[C, T]):
         """The calls of the request that is sent, also those that have ended."""
         self._options = options
         self._lines = lines
+        self._search = Search(context.link.endpoints)
         self._attempts: Attempts | None = None
+        self._has_doubt = False
+        """Whether a write of the session was in doubt when the latest attempt began."""
         self._task: asyncio.Task[None] | None = None
 
     def start(self, places: Places | None = None) -> asyncio.Task[None] | None:
@@ -98,6 +102,12 @@ class Job(ABC, Generic[C, T]):
     def _handle_answer(self, answer: T) -> bool:
         """Ends the calls, or notes their errors. Returns whether the request may be repeated."""
 
+    def _note(self, call: C, error: RingfortError) -> None:
+        # The cluster of the session would have replayed the answer of an earlier attempt.
+        if isinstance(error, NotPrimaryError) and self._search.is_at_home:
+            call.in_doubt = False
+        call.note(self._search.judge(error, in_doubt=self._has_doubt))
+
     def _conclude(self, call: C) -> None:
         """Ends a call whose latest error is final."""
         assert call.error is not None
@@ -141,8 +151,10 @@ class Job(ABC, Generic[C, T]):
             self._conclude(call)
 
     async def _run_in_sessions(self) -> None:
-        for _ in range(1 + _SESSION_MOVES_MAX):
+        moves = 0
+        while moves <= _SESSION_MOVES_MAX:
             session = await self._context.sessions.usable(self._deadline())
+            self._search.enter_session(session.home)
             number = session.take()
             try:
                 may_move = await self._repeat(session, number)
@@ -150,6 +162,7 @@ class Job(ABC, Generic[C, T]):
                 session.finish(number)
             if not may_move:
                 return
+            moves += self._search.is_at_home
             self._attempts = None
             for call in self._waiting():
                 if call.in_doubt:
@@ -161,15 +174,16 @@ class Job(ABC, Generic[C, T]):
         """Sends one request until it is over. Returns whether it may move to a new session."""
         self._calls = self._waiting()
         request = self._request()
-        attempts = self._attempts = Attempts(self._context.link, request, self._lines)
+        attempts = self._attempts = Attempts(self._context.link, self._search, request, self._lines)
         while self._waiting():
             headers = self._options.headers()
             if session is not None:
                 headers["Ringfort-Session"] = session.header(number)
+                self._has_doubt = any(call.in_doubt for call in self._waiting())
             may_repeat = await self._attempt(request, attempts, headers)
             errors = [call.error for call in self._waiting() if call.error is not None]
             if session is not None and any(error.code == "session_expired" for error in errors):
-                session.has_expired = True
+                session.has_expired |= self._search.is_at_home
                 return may_repeat
             error = max(errors, key=lambda error: isinstance(error, TransientError), default=None)
             if not (may_repeat and error and await attempts.prepare_retry(error, self._deadline())):
@@ -189,7 +203,7 @@ class Job(ABC, Generic[C, T]):
         else:
             return self._handle_answer(decoded)
         for call in self._waiting():
-            call.note(failure)
+            self._note(call, failure)
         return True
 
 

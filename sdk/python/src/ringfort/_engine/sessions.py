@@ -5,6 +5,7 @@ import re
 from collections.abc import Awaitable, Callable
 
 from ringfort._engine import clock
+from ringfort._engine.search import Endpoints
 from ringfort._wire import Answer, Request
 
 WINDOW = 1024
@@ -12,7 +13,9 @@ IDLE_MAX = 300
 
 
 class Session:
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, home: int) -> None:
+        self.home = home
+        """The endpoint that has opened it."""
         self._name = name
         self._next = 1
         self._open: dict[int, None] = {}
@@ -43,21 +46,27 @@ class Session:
 
 
 class Sessions:
-    def __init__(self, send: Callable[[Request[str], float], Awaitable[str]]) -> None:
+    """Each endpoint has its own, because a client cannot tell which are of one cluster."""
+
+    def __init__(
+        self, endpoints: Endpoints, send: Callable[[Request[Session], float], Awaitable[Session]]
+    ) -> None:
+        self._endpoints = endpoints
         self._send = send
-        self._session: Session | None = None
+        self._sessions: dict[int, Session] = {}
         self._opening = asyncio.Lock()
 
     async def usable(self, deadline: float) -> Session:
         async with self._opening:
-            if self._session is None or not self._session.is_usable:
-                request = Request("POST", "/v1/sessions", _name)
-                self._session = Session(await self._send(request, deadline))
-            return self._session
+            session = self._sessions.get(self._endpoints.present)
+            if session is None or not session.is_usable:
+                session = await self._send(Request("POST", "/v1/sessions", _opened), deadline)
+                self._sessions[session.home] = session
+            return session
 
 
-def _name(answer: Answer) -> str:
+def _opened(answer: Answer) -> Session:
     name: str = answer.json()["session"]
     if not re.fullmatch("[!-~]+", name):
         raise ValueError("the session does not fit into a header")
-    return name
+    return Session(name, answer.endpoint)

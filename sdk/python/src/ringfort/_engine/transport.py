@@ -132,7 +132,7 @@ class Transport:
                 response = await pool.handle_async_request(request)
                 line = await _first_line(response, exchange.lines) if exchange.lines else None
             body = await _body(response) if line is None else line
-            return Answer(response.status_code, response.headers, body)
+            return Answer(response.status_code, response.headers, body, exchange.endpoint)
         except (httpx2.TransportError, OSError) as error:
             raise _failure(url, error, is_sent=exchange.is_sent) from error
 

@@ -21,7 +21,7 @@ pub enum Lost {
 /// Passes all that was lost to `save`. The own cluster is the old primary, and is fenced.
 ///
 /// # Errors
-/// It is not fenced, a cluster does not answer, or `save` has failed.
+/// It is not fenced, the other one does not serve, a cluster does not answer, or `save` has failed.
 pub async fn lost_writes(
     clusters: &impl Clusters,
     mut save: impl FnMut(Lost) -> Result<(), Refusal>,
@@ -31,6 +31,10 @@ pub async fn lost_writes(
         return Err(Refusal::new(Code::Conflict, "this cluster is not a fenced old primary"));
     }
     let met = meet(clusters, &record.peer()?.urls).await?;
+    // While it opens, a shard may still lack the last cut, whose writes would then count as lost.
+    if met.record.state() != State::Serving {
+        return Err(Refusal::new(Code::Conflict, "the other cluster does not serve yet"));
+    }
     // Positions count only in the history that the other cluster has followed until its promotion.
     let is_known = met.record.generation == record.generation + 1
         && met.record.peer.as_ref().is_some_and(|followed| followed.origin == own.origin);

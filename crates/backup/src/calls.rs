@@ -6,14 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Description, Intent, Origin};
+use ringfort_request::{BackupCall, BackupStep, Description, Intent, Origin};
 use ringfort_types::limits::SHARDS_MAX;
 use tokio::time::Instant;
 
 use crate::Error;
-
-/// The media type of calls and answers.
-pub const MEDIA_TYPE: &str = BACKUP_MEDIA_TYPE;
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

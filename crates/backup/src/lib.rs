@@ -29,7 +29,7 @@ mod target;
 mod tests;
 mod time;
 
-pub use calls::{CallError, Cluster, MEDIA_TYPE, Reply};
+pub use calls::{CallError, Cluster, Reply};
 pub use continuous::{Continuous, continuously};
 pub use create::{Backup, Made, create};
 pub use error::Error;

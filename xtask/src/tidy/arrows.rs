@@ -1,4 +1,4 @@
-//! Which crate may depend on which: the table of ARCHITECTURE.md, exactly.
+//! Which crate may depend on which: the table of ARCHITECTURE.md, and what only tests use.
 
 use toml::{Table, Value};
 
@@ -6,11 +6,10 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 33] = [
+const ARROWS: [(&str, &[&str]); 32] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
-    ("gossip", &[]),
     ("placement", &[]),
     ("retry", &["request", "placement"]),
     ("disk", &[]),
@@ -19,20 +18,20 @@ const ARROWS: [(&str, &[&str]); 33] = [
     ("tables", &["engine"]),
     ("replica", &["request", "disk", "raft", "log", "engine"]),
     ("cluster", &["raft", "placement", "disk", "log", "proto"]),
-    ("node", &["request", "cluster", "raft", "gossip", "placement", "retry", "disk", "log", "engine", "replica", "proto"]),
-    ("proto", &["request", "raft", "gossip", "placement"]),
+    ("node", &["request", "cluster", "raft", "placement", "retry", "disk", "log", "engine", "replica", "proto"]),
+    ("proto", &["request", "raft"]),
     ("dial", &[]),
     ("auth", &["request", "tls"]),
     ("tls", &[]),
-    ("api", &["request", "auth", "proto", "mirror"]),
+    ("api", &["request", "auth", "mirror"]),
     ("listener", &["request", "auth", "tls", "api"]),
     ("otlp", &["request", "api"]),
     ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup", "mirror", "client"]),
-    ("client", &["request", "tls", "retry", "dial", "proto"]),
+    ("client", &["request", "tls", "retry", "dial"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
     ("backup", &["request"]),
     ("mirror", &["request"]),
-("bench", &["client", "proto"]),
+    ("bench", &["client"]),
     ("ringfort", &["request", "api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "mirror"]),
     ("check", &[]),
     ("sim", ANY),

@@ -142,7 +142,7 @@ impl<A> Answers<A> {
     pub(super) async fn next(&self) -> Option<(Bytes, Vec<Hold<A>>)> {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
-            let Some((mut message, reservations)) = state.unsent.pop_front() else {
+            let Some((mut message, holds)) = state.unsent.pop_front() else {
                 state.writer = Some(cx.waker().clone());
                 return if state.is_closed && state.open == 0 {
                     Poll::Ready(None)
@@ -155,7 +155,7 @@ impl<A> Answers<A> {
             // A message is far smaller.
             let length = u32::try_from(message.len() - PREFIX_BYTES).unwrap_or(u32::MAX);
             message[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-            Poll::Ready(Some((message.into(), reservations)))
+            Poll::Ready(Some((message.into(), holds)))
         })
         .await
     }

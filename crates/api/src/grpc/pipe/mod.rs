@@ -87,8 +87,8 @@ pub(super) async fn serve<B: Backend>(
         end.map_err(|refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal })
     };
     let write = async {
-        while let Some((message, reservations)) = pipe.answers.next().await {
-            call.outbox.send(message, Some(reservations)).await;
+        while let Some((message, holds)) = pipe.answers.next().await {
+            call.outbox.send(message, Some(holds)).await;
         }
     };
     tokio::join!(read, write).0

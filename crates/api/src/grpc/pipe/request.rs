@@ -67,7 +67,7 @@ pub(super) async fn serve<B: Backend>(
     let result = result.unwrap_or_else(|panicked| Err(panicked.report(&header_of(number))));
     let (at, mut request_id) = (backend.now(), String::new());
     let mut ending = Ending { at, status: 200, code: None, outcome: None };
-    let (result, reservation) = result.unwrap_or_else(|mut refusal| {
+    let (result, hold) = result.unwrap_or_else(|mut refusal| {
         refusal.outcome = refusal.outcome.filter(|_| progress.may_write);
         progress.complete(&mut refusal);
         notes.note_refusal(&refusal);
@@ -82,7 +82,7 @@ pub(super) async fn serve<B: Backend>(
         request_id = format!("{number:016x}");
         (result_of(Err(refusal)), None)
     });
-    pipe.answers.add(&v1::PipeResponse { id, result: Some(result), request_id }, reservation);
+    pipe.answers.add(&v1::PipeResponse { id, result: Some(result), request_id }, hold);
     recording.finish(ending);
     // The read of a large value counts when its client repeats it outside of the pipe.
     if !(kind == OperationKind::Get

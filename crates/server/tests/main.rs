@@ -46,7 +46,8 @@ mod trace;
 mod txn;
 mod watch;
 
-use ringfort_testkit::ServerOptions;
+use anyhow::Result;
+use ringfort_testkit::{Cluster, ServerOptions};
 
 /// Settings under which segments roll, are recycled, and stores are flushed within seconds.
 fn with_small_segments(options: ServerOptions) -> ServerOptions {
@@ -60,6 +61,15 @@ fn with_small_segments(options: ServerOptions) -> ServerOptions {
 /// The engine for tests that work with any engine on disk.
 fn disk_engine() -> &'static str {
     if std::env::var_os("RINGFORT_TEST_ROCKSDB").is_some() { "rocksdb" } else { "lsm" }
+}
+
+/// Three nodes at the newest feature level. The first has the engine `memory`, and the others one on disk.
+fn mixed_cluster() -> Result<Cluster> {
+    let engine = |node| if node == 0 { "memory" } else { disk_engine() };
+    let cluster =
+        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
+    cluster.await_feature_level()?;
+    Ok(cluster)
 }
 
 /// Says loudly that a test did not run; with `RINGFORT_TEST_REQUIRE_ALL` set, as in CI, that is a failure.

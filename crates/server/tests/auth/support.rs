@@ -56,8 +56,12 @@ pub(crate) fn manage(server: &Server, method: &str, rest: &str, body: &Value) ->
 
 /// Adds a user with a role of the same name, who reads and writes keys that begin with the name.
 pub(crate) fn add_user(server: &Server, name: &str) -> Result<Value> {
-    let role = json!({"grants": [{"prefix": name, "allow": ["read", "write"]}]});
-    manage(server, "PUT", &format!("roles/{name}"), &role)?;
+    add_user_with(server, name, &json!([{"prefix": name, "allow": ["read", "write"]}]))
+}
+
+/// Adds a user with a role of the same name, which has these grants.
+pub(crate) fn add_user_with(server: &Server, name: &str, grants: &Value) -> Result<Value> {
+    manage(server, "PUT", &format!("roles/{name}"), &json!({"grants": grants}))?;
     manage(
         server,
         "PUT",

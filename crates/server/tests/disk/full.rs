@@ -29,7 +29,7 @@ fn value(number: u32) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn expect_full(response: &Response) -> Result<()> {
+pub(crate) fn expect_full(response: &Response) -> Result<()> {
     let body = response.json();
     ensure!(
         response.status == 507

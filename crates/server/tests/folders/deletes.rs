@@ -2,12 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::http::{HttpClient, Request, Response};
-use ringfort_testkit::{Cluster, Router, ServerOptions, wait_until};
+use ringfort_testkit::{Router, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
 use super::{count, keys, put_all};
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, basic, client, manage, password, send};
+use crate::auth::support::{PATIENCE, add_user_with, basic, client, send};
+use crate::mixed_cluster;
 
 fn part(client: &mut HttpClient, range: &Value, identity: &str) -> Result<Response> {
     let headers = &[("Content-Type", "application/json"), ("Idempotency-Key", identity)];
@@ -36,14 +37,6 @@ fn all_parts(
 
 fn delete(client: &mut HttpClient, range: Value) -> Result<u64> {
     all_parts(range, |range, _| send(client, "POST", "/v1/delete", range))
-}
-
-fn mixed_cluster() -> Result<Cluster> {
-    let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
-    let cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
-    cluster.await_feature_level()?;
-    Ok(cluster)
 }
 
 #[test]
@@ -117,13 +110,7 @@ fn a_retry_gets_the_first_answer_and_spares_new_keys_also_through_kills() -> Res
 fn it_needs_write_on_the_whole_range() -> Result<()> {
     let routed = Routed::start(|options| options)?;
     let grants = json!([{"prefix": "a/", "allow": ["write"]}, {"prefix": "", "allow": ["read"]}]);
-    manage(&routed.node, "PUT", "roles/app", &json!({"grants": grants}))?;
-    manage(
-        &routed.node,
-        "PUT",
-        "users/app",
-        &json!({"password": password("app"), "roles": ["app"]}),
-    )?;
+    add_user_with(&routed.node, "app", &grants)?;
     for server in [&routed.node, &*routed.router()?] {
         let mut app = client(server, &basic("app"));
         for (range, status) in [

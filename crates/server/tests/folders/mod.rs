@@ -3,12 +3,13 @@
 mod deletes;
 
 use anyhow::{Context, Result, ensure};
+use ringfort_testkit::Router;
 use ringfort_testkit::http::HttpClient;
-use ringfort_testkit::{Cluster, Router};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{basic, client, manage, password, send};
+use crate::auth::support::{add_user_with, basic, client, send};
+use crate::mixed_cluster;
 
 fn put_all(client: &mut HttpClient, keys: impl Iterator<Item = String>) -> Result<()> {
     let ops: Vec<_> = keys.map(|key| json!({"op": "put", "key": key, "value": "v"})).collect();
@@ -59,10 +60,7 @@ fn keys(client: &mut HttpClient, query: &str) -> Result<Vec<String>> {
 
 #[test]
 fn a_node_and_a_router_list_folders_and_count() -> Result<()> {
-    let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
-    let cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
-    cluster.await_feature_level()?;
+    let cluster = mixed_cluster()?;
     let mut writer = cluster.node(0).client();
     put_all(&mut writer, (0..10_500).map(|n| format!("a/{}/{n}", n % 3)))?;
     put_all(&mut writer, ["a/", "a/0", "a/10", "b"].into_iter().map(str::to_owned))?;
@@ -95,14 +93,9 @@ fn a_reverse_listing_passes_the_readable_prefixes_from_the_last() -> Result<()> 
         &mut routed.node.client(),
         ["a/1", "a/2", "b/1", "c/", "c/1"].into_iter().map(str::to_owned),
     )?;
-    let grants = ["a/", "c/"].map(|prefix| json!({"prefix": prefix, "allow": ["read"]}));
-    manage(&routed.node, "PUT", "roles/app", &json!({"grants": grants}))?;
-    manage(
-        &routed.node,
-        "PUT",
-        "users/app",
-        &json!({"password": password("app"), "roles": ["app"]}),
-    )?;
+    let grants =
+        Value::from_iter(["a/", "c/"].map(|prefix| json!({"prefix": prefix, "allow": ["read"]})));
+    add_user_with(&routed.node, "app", &grants)?;
     for server in [&routed.node, &*routed.router()?] {
         for limit in [1, 3] {
             let found =
@@ -120,10 +113,8 @@ fn keys_that_may_not_be_read_make_no_folder_and_do_not_count() -> Result<()> {
         &mut routed.node.client(),
         ["a/x/1", "a/x/2", "a/y/1", "b/1"].into_iter().map(str::to_owned),
     )?;
-    let role = json!({"grants": [{"prefix": "a/x/", "allow": ["read"]}]});
-    manage(&routed.node, "PUT", "roles/app", &role)?;
-    let user = json!({"password": password("app"), "roles": ["app"]});
-    manage(&routed.node, "PUT", "users/app", &user)?;
+    let grants = json!([{"prefix": "a/x/", "allow": ["read"]}]);
+    add_user_with(&routed.node, "app", &grants)?;
     for server in [&routed.node, &*routed.router()?] {
         let mut app = client(server, &basic("app"));
         assert_eq!(entries(&mut app, "prefix=")?, "a/");

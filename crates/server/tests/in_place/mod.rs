@@ -6,7 +6,8 @@ use ringfort_testkit::{Cluster, Router, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, basic, client, manage, password, send};
+use crate::auth::support::{PATIENCE, add_user_with, basic, client, send};
+use crate::mixed_cluster;
 
 /// Sends a request, and compares its status and the members of its answer that are given.
 #[track_caller]
@@ -110,10 +111,7 @@ fn batches(client: &mut HttpClient, key: &str) -> Result<()> {
 
 #[test]
 fn each_node_and_a_router_answer_as_the_contract_says() -> Result<()> {
-    let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
-    let cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
-    cluster.await_feature_level()?;
+    let cluster = mixed_cluster()?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     for (number, server) in (0..3).map(|node| cluster.node(node)).chain([&*router]).enumerate() {
         single_requests(&mut server.client(), &format!("single/{number}"))?;
@@ -145,9 +143,7 @@ fn an_expire_beyond_the_limit_of_a_batch_is_not_applied_on_any_node() -> Result<
 fn a_write_that_tells_something_about_the_value_needs_read_too() -> Result<()> {
     let routed = Routed::start(|options| options)?;
     let grants = json!([{"prefix": "", "allow": ["write"]}, {"prefix": "both", "allow": ["read"]}]);
-    manage(&routed.node, "PUT", "roles/app", &json!({"grants": grants}))?;
-    let user = json!({"password": password("app"), "roles": ["app"]});
-    manage(&routed.node, "PUT", "users/app", &user)?;
+    add_user_with(&routed.node, "app", &grants)?;
     for server in [&routed.node, &*routed.router()?] {
         let mut app = client(server, &basic("app"));
         for (key, status) in [("both", 200), ("other", 403)] {

@@ -15,6 +15,8 @@ use ringfort_testkit::{Server, ServerOptions, wait_until};
 use ringfort_types::FullMemory;
 use serde_json::json;
 
+use crate::disk::full::expect_full;
+
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 192 * MIB;
 const VALUE_BYTES: usize = 1_000_000;
@@ -51,18 +53,6 @@ fn expect_below(server: &Server, limit: u64) -> Result<()> {
     let used = highest_use(server)?;
     println!("{} of {} MiB", used / MIB, limit / MIB);
     ensure!(used <= limit, "{} of {} MiB were in use", used / MIB, limit / MIB);
-    Ok(())
-}
-
-fn expect_full(response: &Response) -> Result<()> {
-    let body = response.json();
-    ensure!(
-        response.status == 507
-            && body["code"] == "storage_full"
-            && body["outcome"] == "not_applied",
-        "{} {body}",
-        response.status
-    );
     Ok(())
 }
 

@@ -10,8 +10,9 @@ use ringfort_testkit::{Random, seed_from_environment, wait_until};
 use serde_json::json;
 
 use crate::auth::support::send;
+use crate::mixed_cluster;
 use crate::routers::number_from_environment;
-use crate::txn::{block_on, key, library, mixed_cluster};
+use crate::txn::{block_on, key, library};
 
 const LEASE: Duration = Duration::from_secs(2);
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
 use crate::auth::support::{PATIENCE, add_user, basic, client};
-use crate::txn::mixed_cluster;
+use crate::mixed_cluster;
 use crate::watch::post;
 
 /// The names on all pages.

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use crate::auth::support::{PATIENCE, send};
 use crate::eviction::metric;
-use crate::txn::{block_on, key, library, mixed_cluster};
+use crate::mixed_cluster;
+use crate::txn::{block_on, key, library};
 use crate::watch::post;
 
 #[test]

@@ -9,12 +9,13 @@ mod transfers;
 use anyhow::{Result, ensure};
 use ringfort_testkit::client::{Client, Endpoint};
 use ringfort_testkit::http::{HttpClient, Request, Response};
-use ringfort_testkit::{Cluster, Router, ServerOptions};
+use ringfort_testkit::{Router, ServerOptions};
 use ringfort_types::Key;
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, basic, client, manage, password, send};
+use crate::auth::support::{PATIENCE, add_user_with, basic, client, send};
+use crate::mixed_cluster;
 
 fn txn(client: &mut HttpClient, body: &Value) -> Result<Response> {
     send(client, "POST", "/v1/txn", body)
@@ -57,14 +58,6 @@ fn library_with(ports: &[u16], timeout: std::time::Duration) -> Result<Client> {
 
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future)
-}
-
-pub(crate) fn mixed_cluster() -> Result<Cluster> {
-    let engine = |node| if node == 0 { "memory" } else { crate::disk_engine() };
-    let cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
-    cluster.await_feature_level()?;
-    Ok(cluster)
 }
 
 #[test]
@@ -174,13 +167,7 @@ fn values_that_are_read_count_towards_the_size_in_whichever_shard() -> Result<()
 fn a_check_needs_read_and_a_write_needs_write() -> Result<()> {
     let routed = Routed::start(|options| options)?;
     let grants = json!([{"prefix": "w", "allow": ["write"]}, {"prefix": "r", "allow": ["read"]}]);
-    manage(&routed.node, "PUT", "roles/app", &json!({"grants": grants}))?;
-    manage(
-        &routed.node,
-        "PUT",
-        "users/app",
-        &json!({"password": password("app"), "roles": ["app"]}),
-    )?;
+    add_user_with(&routed.node, "app", &grants)?;
     for server in [&routed.node, &*routed.router()?] {
         let mut app = client(server, &basic("app"));
         let mut ask = |check, write| {

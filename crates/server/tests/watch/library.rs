@@ -7,7 +7,8 @@ use ringfort_testkit::client::{Client, Event, Increment, Op, Txn, WatchOptions};
 use ringfort_testkit::{Router, ServerOptions};
 
 use crate::auth::support::PATIENCE;
-use crate::txn::{block_on, key, library, mixed_cluster};
+use crate::mixed_cluster;
+use crate::txn::{block_on, key, library};
 
 async fn write(client: &Client, op: Op, identity: &str) -> Result<()> {
     client.txn(&Txn::new().op(op).idempotency_key(identity)).await?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
 use crate::auth::support::{PATIENCE, add_user, basic, client, manage, send};
-use crate::txn::mixed_cluster;
+use crate::mixed_cluster;
 
 /// The answer to a watch.
 struct Lines {

@@ -1,13 +1,12 @@
 //! Tests of the catalog copy, its deltas and its cache file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use prost::Message as _;
 use ringfort_cluster::control::{
     BalancerSettings, CacheError, CatalogCopy, CatalogDelta, ControlEffect, ControlPlane,
-    DeltaError, FormationRecord, Gossip, InitialGroup, NodeRecord, NodeState, PendingLearner,
-    Record, RecordKey, RecordValue, ReplicaRecord, SettingsError, SiteSettings,
+    DeltaError, FormationRecord, InitialGroup, NodeRecord, NodeState, PendingLearner, Record,
+    RecordKey, RecordValue, ReplicaRecord, SettingsError, SiteSettings,
 };
 use ringfort_log::{ReopenedGroup, ReopenedLog};
 use ringfort_node::expected_groups;
@@ -17,6 +16,8 @@ use ringfort_types::{
     BootId, Epoch, FeatureLevel, GroupId, Incarnation, Monotonic, NodeId, NodeNumber, ReplicaId,
     ShardId, Version,
 };
+
+use super::control::gossip;
 
 use super::control::formation;
 
@@ -226,21 +227,7 @@ fn at_epoch_9() -> ControlPlane {
 fn a_delta_is_repeated_only_after_a_while() {
     let mut control = at_epoch_9();
     let mut deltas = |now: u64| {
-        let (addresses, version, warnings) = (None, String::new(), Vec::new());
-        let (level, sync, tasks) = (FeatureLevel::FIRST, Duration::ZERO, None);
-        let (epoch, boot) = (Epoch(1), BootId(5));
-        let gossip = Gossip {
-            epoch,
-            boot,
-            addresses,
-            version,
-            warnings,
-            level,
-            withheld: None,
-            sync,
-            tasks,
-        };
-        control.handle_gossip(Monotonic(now), NodeNumber(2), gossip);
+        control.handle_gossip(Monotonic(now), NodeNumber(2), gossip(Epoch(1), BootId(5), None));
         std::iter::from_fn(|| control.poll_effect()).count()
     };
     assert_eq!(deltas(1_000_000), 1);

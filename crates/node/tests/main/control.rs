@@ -61,6 +61,21 @@ pub(super) fn formation(nodes: u16) -> FormationRecord {
     FormationRecord::new(ClusterId(7), settings, (0..nodes).map(founder).collect()).unwrap()
 }
 
+/// The status of a node at the first feature level, without warnings or tasks.
+pub(crate) fn gossip(epoch: Epoch, boot: BootId, addresses: Option<Addresses>) -> Gossip {
+    Gossip {
+        epoch,
+        boot,
+        addresses,
+        version: String::new(),
+        warnings: Vec::new(),
+        level: FeatureLevel::FIRST,
+        withheld: None,
+        sync: Duration::ZERO,
+        tasks: None,
+    }
+}
+
 /// A simplified Raft group.
 struct Group {
     configuration: Configuration,
@@ -458,21 +473,7 @@ impl World {
         let control = &mut self.nodes[to].control;
         match message {
             Message::Gossip(epoch, boot, addresses) => {
-                let addresses = Some(addresses);
-                let (version, warnings) = (String::new(), Vec::new());
-                let (level, sync, tasks) = (FeatureLevel::FIRST, Duration::ZERO, None);
-                let gossip = Gossip {
-                    epoch,
-                    boot,
-                    addresses,
-                    version,
-                    warnings,
-                    level,
-                    withheld: None,
-                    sync,
-                    tasks,
-                };
-                control.handle_gossip(now, sender, gossip);
+                control.handle_gossip(now, sender, gossip(epoch, boot, Some(addresses)));
             }
             Message::Delta(delta) => control.handle_delta(now, sender, delta),
             Message::Report(report) => control.handle_report(now, sender, report),
@@ -686,17 +687,7 @@ fn the_address_of_a_contact_is_used_only_without_gossip() {
     let mut control = ControlPlane::new(NodeNumber(0), formation, None).unwrap();
     let at =
         |control: &ControlPlane| control.map().member(NodeNumber(1)).unwrap().info.peer.clone();
-    let gossip = Gossip {
-        epoch: Epoch(0),
-        boot: BootId(1),
-        addresses: Some(place("n1")),
-        version: String::new(),
-        warnings: Vec::new(),
-        level: FeatureLevel::FIRST,
-        withheld: None,
-        sync: Duration::ZERO,
-        tasks: None,
-    };
+    let gossip = gossip(Epoch(0), BootId(1), Some(place("n1")));
     let seconds = |seconds| Monotonic(1) + Duration::from_secs(seconds);
     control.handle_gossip(seconds(0), NodeNumber(1), gossip);
     control.handle_discovered(seconds(1), &name, BootId(2), place("copy"));

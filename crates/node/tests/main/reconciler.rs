@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_cluster::control::{
-    Addresses, ControlEffect, ControlPlane, Gossip, GroupProgress, GroupRecord, GroupReport,
-    HeldReplica, LeaderState, MembershipChange, PendingLearner, ProposalId, ProposalOutcome,
-    Record, RecordKey, RecordUpdate, RecordValue,
+    Addresses, ControlEffect, ControlPlane, GroupProgress, GroupRecord, GroupReport, HeldReplica,
+    LeaderState, MembershipChange, PendingLearner, ProposalId, ProposalOutcome, Record, RecordKey,
+    RecordUpdate, RecordValue,
 };
 use ringfort_raft::{Change, Configuration, Guards, Learner};
-use ringfort_types::{
-    BootId, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId, Term, Version,
-};
+use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term, Version};
 
-use super::control::formation;
+use super::control::{formation, gossip};
 
 const GROUP: GroupId = GroupId(4);
 
@@ -292,20 +290,7 @@ const SPEAKS: BootId = BootId(5);
 impl Stage {
     fn hear(&mut self, host: &str) {
         let epoch = self.control.catalog().epoch();
-        let (addresses, version, warnings) = (Some(at(host)), String::new(), Vec::new());
-        let (level, sync, tasks) = (FeatureLevel::FIRST, Duration::ZERO, None);
-        let gossip = Gossip {
-            epoch,
-            boot: SPEAKS,
-            addresses,
-            version,
-            warnings,
-            level,
-            withheld: None,
-            sync,
-            tasks,
-        };
-        self.control.handle_gossip(self.now, NodeNumber(2), gossip);
+        self.control.handle_gossip(self.now, NodeNumber(2), gossip(epoch, SPEAKS, Some(at(host))));
     }
 
     /// Advances the time by `seconds`. In each second, the recorded address of node 2 is probed.

@@ -110,15 +110,7 @@ fn an_old_primary_without_history_saves_its_state_and_is_not_promoted_during_its
     let pair = Pair::start(home.path(), &east, &west);
     pair.cut();
     pair.east.fill("lost/", 200, 4096);
-    until("the trim", || {
-        pair.east
-            .http()
-            .get("/metrics")
-            .unwrap()
-            .text()
-            .lines()
-            .any(|line| line.starts_with("ringfort_history_trims_total ") && !line.ends_with(" 0"))
-    });
+    pair.east.trims_history();
     pair.west.ok("mirror promote --accept-loss");
     pair.west.fill("new/", 100, 1 << 17);
     pair.mend();

@@ -49,15 +49,7 @@ fn a_mirror_stays_at_its_last_cut_when_the_history_is_gone() {
     pair.west.ok("mirror stop");
     pair.east.ok("kv del first");
     pair.east.fill("k/", 200, 4096);
-    until("the trim", || {
-        pair.east
-            .http()
-            .get("/metrics")
-            .unwrap()
-            .text()
-            .lines()
-            .any(|line| line.starts_with("ringfort_history_trims_total ") && !line.ends_with(" 0"))
-    });
+    pair.east.trims_history();
     pair.west.ok("mirror start");
     pair.west.becomes("broken");
     assert!(pair.west.ok("mirror status").text().contains("ringfort mirror resync"));

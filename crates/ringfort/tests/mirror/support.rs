@@ -81,6 +81,14 @@ impl Shell<'_> {
         });
     }
 
+    /// Waits until this node has trimmed a history.
+    #[track_caller]
+    pub(super) fn trims_history(&self) {
+        let is_trim =
+            |line: &str| line.starts_with("ringfort_history_trims_total ") && !line.ends_with(" 0");
+        until("the trim", || self.http().get("/metrics").unwrap().text().lines().any(is_trim));
+    }
+
     pub(super) fn put_with(&self, key: &str, headers: &[(&str, &str)]) -> Response {
         let target = &format!("/v1/kv/{key}");
         self.http().send(&Request { method: "PUT", target, headers, body: b"v" }).unwrap()

@@ -99,7 +99,7 @@ impl Host {
     }
 }
 
-/// TiKV #7364 and #16620: no record of the abort keeps a late prepare from its lock. It is dropped like any whose home does not know it.
+/// No record of the abort keeps a late prepare from its lock. It is dropped like any whose home does not know it.
 #[test]
 fn a_prepare_after_its_abort_changes_nothing() {
     let mut bench = Bench::new();
@@ -110,7 +110,7 @@ fn a_prepare_after_its_abort_changes_nothing() {
     assert!(records(&bench, 7).is_empty());
 }
 
-/// CockroachDB #46596: a repeated request meets its own commit.
+/// A repeated request meets its own commit.
 #[test]
 fn a_prepare_that_is_duplicated_after_its_commit_is_not_applied_again() {
     let mut bench = Bench::new();

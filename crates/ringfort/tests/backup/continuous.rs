@@ -51,7 +51,6 @@ fn twenty_points_are_true_states_while_a_node_dies_and_shards_move() {
         .says("has no restore point at or before");
 }
 
-/// cockroach #62564: incremental backups missed bulk writes.
 #[test]
 fn deletes_expiries_and_restores_are_in_later_points() {
     let (home, source, target) = (tempfile::tempdir().unwrap(), single(), single());
@@ -98,7 +97,6 @@ fn deletes_expiries_and_restores_are_in_later_points() {
     }
 }
 
-/// gardener/etcd-backup-restore #599: it was stuck after a compaction.
 #[test]
 fn a_gap_begins_a_full_backup_and_is_shown() {
     let (home, source, target) = (

@@ -74,7 +74,6 @@ fn everything_returns_in_other_nodes_shards_and_engines_through_routers() {
     assert_eq!(to.post("/v1/streams/over", &json!(1)).json()["id"], 2);
 }
 
-/// DynamoDB's restores may hold a part of a transaction; cockroach #15618 lacked rows.
 #[test]
 fn a_backup_is_one_moment_while_a_node_dies_and_shards_move() {
     let (home, mut source, target) =
@@ -107,7 +106,6 @@ fn a_backup_is_one_moment_while_a_node_dies_and_shards_move() {
     assert_eq!(to.items("bank/ballast").len(), 2000);
 }
 
-/// etcd #16028: revisions went back.
 #[test]
 fn a_replaced_prefix_has_new_versions_and_ends_its_watchers() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), single());

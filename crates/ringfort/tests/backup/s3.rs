@@ -36,7 +36,6 @@ fn start(home: &Path, ports: &[u16]) -> Option<Process> {
     Some(server)
 }
 
-/// tikv #19897: the checkpoint was ahead of the data that was stored.
 #[test]
 fn after_a_failed_upload_the_newest_point_is_whole() {
     let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(2).unwrap());

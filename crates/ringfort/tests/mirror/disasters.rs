@@ -16,7 +16,6 @@ fn lines_of(file: &std::path::Path) -> Vec<Value> {
         .collect()
 }
 
-/// GitHub's incident of 21 October 2018; yugabyte-db #17025 showed no lag on a broken link.
 #[test]
 fn a_partition_promotes_nothing_and_a_promotion_saves_what_it_loses() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
@@ -79,7 +78,6 @@ fn a_partition_promotes_nothing_and_a_promotion_saves_what_it_loses() {
     assert_eq!(pair.east.put_with("lost", &[ONCE]).header("ringfort-replayed"), None);
 }
 
-/// etcd #16431 did not mirror leases.
 #[test]
 fn keys_expire_only_after_a_promotion_and_never_early() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
@@ -102,7 +100,6 @@ fn keys_expire_only_after_a_promotion_and_never_early() {
     assert!(began.elapsed() >= Duration::from_secs(12));
 }
 
-/// cockroach #117984 could not fail back without history; #168256 and #171871 were promoted too early.
 #[test]
 fn an_old_primary_without_history_saves_its_state_and_is_not_promoted_during_its_copy() {
     let (home, west) = (tempfile::tempdir().unwrap(), single());

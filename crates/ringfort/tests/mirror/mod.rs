@@ -183,7 +183,6 @@ fn a_switchover_survives_crashes_and_ends_without_its_mirror() {
     shells[primary].ok("kv put after v");
 }
 
-/// etcd #13271 left a gap after a restart; consul #3975 deleted all keys after an empty answer.
 #[test]
 fn restarts_of_either_cluster_leave_no_gap_and_delete_nothing() {
     let (home, mut east, mut west) = (tempfile::tempdir().unwrap(), single(), single());

@@ -66,7 +66,6 @@ fn a_mirror_stays_at_its_last_cut_when_the_history_is_gone() {
     assert_eq!([pair.west.stale("first").status, pair.west.stale("k/000199").status], [404, 200]);
 }
 
-/// nats-server #6206 followed a source that was created anew.
 #[test]
 fn a_mirror_of_a_replaced_source_keeps_its_data() {
     let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());

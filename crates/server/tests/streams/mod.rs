@@ -114,7 +114,6 @@ fn reads_and_claims_wait_for_an_append_and_not_for_a_stop() -> Result<()> {
     Ok(())
 }
 
-/// redis #6199.
 #[test]
 fn a_claim_reports_and_clears_pending_messages_that_have_expired() -> Result<()> {
     let server = ServerOptions::new().set("storage.engine", crate::disk_engine()).start()?;

@@ -8,7 +8,6 @@ use super::{Lines, post, token};
 use crate::auth::support::PATIENCE;
 use crate::eviction::metric;
 
-/// etcd #17529 and #16839.
 #[test]
 fn a_slow_watcher_catches_up_or_is_told_and_holds_up_no_other() -> Result<()> {
     for (history, is_kept) in [("256MiB", true), ("8MiB", false)] {
@@ -37,7 +36,6 @@ fn a_slow_watcher_catches_up_or_is_told_and_holds_up_no_other() -> Result<()> {
     Ok(())
 }
 
-/// etcd #18089.
 #[test]
 fn a_token_before_a_trimmed_delete_is_refused_and_the_one_behind_it_is_not() -> Result<()> {
     let server = ServerOptions::new().set("history.max_age", "1s").start()?;

@@ -112,7 +112,7 @@ fn each_kind_of_change_appears_and_each_token_resumes_at_any_node() -> Result<()
         ensure!(lines[7]["txn"].is_string());
         send(&mut client, "POST", "/v1/delete", &json!({"prefix": prefix}))?;
         lines.push(watch.expect(&json!({"type": "delete", "key": key}))?);
-        // etcd #15220. A line may have the token of an earlier one.
+        // A line may have the token of an earlier one.
         for (at, line) in lines.iter().enumerate().take(8) {
             let mut resumed = Lines::open(
                 cluster.node(at % 3).client(),
@@ -228,7 +228,6 @@ fn channels_deliver_in_order_and_store_no_key() -> Result<()> {
     Ok(())
 }
 
-/// etcd #19296.
 #[test]
 fn a_watch_needs_read_and_ends_with_it_while_others_go_on() -> Result<()> {
     let routed = Routed::start(|options| options)?;

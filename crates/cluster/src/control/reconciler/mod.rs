@@ -18,7 +18,7 @@
 //! group.
 //!
 //! To add an operation, extend [`Action`] and [`next_action`], which is a pure function, and execute the
-//! action in [`Reconciler::reconcile_group`], where the limits are applied.
+//! action in [`Reconciler::execute`], where the limits are applied.
 
 mod action;
 mod observations;

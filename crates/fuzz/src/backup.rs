@@ -1,24 +1,45 @@
-//! The file of a backup (`docs/formats/backup.md`).
+//! The files of a backup (`docs/formats/backup.md`).
 
+use std::fs;
+
+use memchr::memmem;
 use ringfort_backup::{Choice, Place, Target};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::block_on;
 
-/// Between the parts of an input.
+/// Between the files of an input.
+const NEXT_FILE: &[u8] = b"\xfd\xfd\xfd\xfd";
+/// Between the parts of a file.
 const SEPARATOR: u8 = 0xfe;
+/// That of the corpus, and a time between its first two points.
+const NAME: &str = "20261227T103436Z-a52fb4f6-d0daa42d";
+const UNIX_MS: u64 = 1_798_367_677_000;
 
-/// The input is a file. With a separator at its start, it is the header, the frames and the footer of one, without lengths, compression
-/// and checksums.
+/// The input is a full backup and the files of its changes. A file with a separator at its start is its header, its frames and its
+/// footer, without lengths, compression and checksums.
 pub(crate) fn verify(input: &[u8]) -> bool {
-    let file = tempfile::Builder::new().suffix(".rfb").tempfile().expect("a file");
-    std::fs::write(&file, assembled(input).as_deref().unwrap_or(input)).expect("space");
-    let verified = block_on(async {
-        let target = Target::open(&Place::Local(file.path().into()), false, false)?;
-        let point = ringfort_backup::choose(&target, &Choice::default()).await?;
-        ringfort_backup::verify(&target, &point, None, &|_| ()).await
-    });
-    verified.is_ok()
+    let directory = tempfile::tempdir().expect("a directory");
+    let changes = directory.path().join(format!("{NAME}.changes"));
+    fs::create_dir(&changes).expect("space");
+    let mut start = 0;
+    for (sequence, end) in memmem::find_iter(input, NEXT_FILE).chain([input.len()]).enumerate() {
+        let path = match sequence {
+            0 => changes.with_extension("rfb"),
+            _ => changes.join(format!("{sequence:010}.rfb")),
+        };
+        let file = &input[start..end];
+        fs::write(path, assembled(file).as_deref().unwrap_or(file)).expect("space");
+        start = end + NEXT_FILE.len();
+    }
+    let verify_at = |at_ms| {
+        block_on(async {
+            let target = Target::open(&Place::Local(directory.path().into()), false, false)?;
+            let point = ringfort_backup::choose(&target, &Choice { at_ms, cluster: None }).await?;
+            ringfort_backup::verify(&target, &point, None, &|_| ()).await
+        })
+    };
+    verify_at(Some(UNIX_MS)).is_ok() | verify_at(None).is_ok()
 }
 
 fn assembled(input: &[u8]) -> Option<Vec<u8>> {

@@ -4,12 +4,17 @@
 //! behind them. Private parsers are compiled from the files of their crates.
 
 mod backup;
+mod credentials;
 #[path = "../../api/tests/fake.rs"]
 #[allow(dead_code, clippy::unwrap_used)]
 mod fake;
 #[path = "../../ringfort/src/commands/copy/file/mod.rs"]
 #[allow(dead_code, unused_imports)]
 mod file;
+mod gossip;
+#[path = "../../server/src/peers/hello.rs"]
+#[allow(dead_code)]
+mod hello;
 mod import;
 mod log;
 mod peer;
@@ -26,8 +31,10 @@ use import::{arguments, output};
 pub type Target = fn(&[u8]) -> bool;
 
 /// Each has a corpus of its name.
-pub const TARGETS: [(&str, Target); 8] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("backup", backup::verify),
+    ("credentials", credentials::authenticate),
+    ("gossip", gossip::receive),
     ("grpc", protocols::grpc),
     ("http", protocols::http),
     ("import", import::read),

@@ -1,4 +1,4 @@
-//! What nodes send each other: frames, and the entries and records within them.
+//! What nodes send each other: hellos, frames, and the entries and records within them.
 
 use std::fmt::Debug;
 
@@ -6,17 +6,19 @@ use bytes::{Bytes, BytesMut};
 use ringfort_cluster::control::{self, CatalogCopy, CatalogDelta, FormationMessage};
 use ringfort_proto::{
     FRAME_BYTES_MAX, ForwardedRequest, ForwardedResponse, ProducerId, StreamMessage, cluster,
-    decode_frame, decode_message, take_frame,
+    decode_frame, decode_message, peer, take_frame,
 };
 use ringfort_raft::{Configuration, Message};
 use ringfort_replica::command::PayloadReader;
 use ringfort_types::{FeatureLevel, GroupId};
 
+use crate::hello::Hello;
+
 /// The first byte chooses the parser.
 pub(crate) fn decode(input: &[u8]) -> bool {
     let [kind, rest @ ..] = input else { return false };
     let bytes = Bytes::copy_from_slice(rest);
-    match kind % 7 {
+    match kind % 8 {
         0 => frame(bytes),
         1 => take_frame(&mut BytesMut::from(rest), FRAME_BYTES_MAX)
             .is_ok_and(|taken| taken.is_some_and(frame)),
@@ -31,8 +33,15 @@ pub(crate) fn decode(input: &[u8]) -> bool {
             })
             .is_ok(),
         5 => CatalogCopy::decode(&[rest, &crc32c::crc32c(rest).to_le_bytes()].concat()).is_ok(),
-        _ => ringfort_auth::Accounts::from_bytes(rest).is_some(),
+        6 => ringfort_auth::Accounts::from_bytes(rest).is_some(),
+        _ => decode_message(bytes).is_ok_and(|sent| hello(&sent)),
     }
+}
+
+fn hello(sent: &peer::Hello) -> bool {
+    let Ok(hello) = Hello::from_wire(sent) else { return false };
+    assert_eq!(Hello::from_wire(&hello.to_wire()), Ok(hello));
+    true
 }
 
 fn frame(bytes: Bytes) -> bool {

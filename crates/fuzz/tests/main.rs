@@ -16,8 +16,9 @@ fn corpus(name: &str) -> std::io::Result<Vec<(String, Vec<u8>)>> {
     let mut inputs = Vec::new();
     for entry in tar::Archive::new(flate2::read::GzDecoder::new(file)).entries()? {
         let (mut entry, mut input) = (entry?, Vec::new());
-        entry.read_to_end(&mut input)?;
-        inputs.push((entry.path()?.display().to_string(), input));
+        if entry.read_to_end(&mut input)? > 0 {
+            inputs.push((entry.path()?.display().to_string(), input));
+        }
     }
     Ok(inputs)
 }

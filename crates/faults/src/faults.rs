@@ -23,6 +23,8 @@ const DISK_FAILED: i32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Fault {
     Kill,
+    /// An orderly stop, as in a rolling restart that does not wait for health.
+    Stop,
     Pause,
     /// A pause, from which the node wakes up without its network.
     PauseAndCut,
@@ -124,12 +126,18 @@ impl Fault {
     }
 
     fn restarts(self) -> bool {
-        matches!(self, Self::Kill | Self::FailingDisk | Self::FullDisk) || self >= Self::KillAll
+        matches!(self, Self::Kill | Self::Stop | Self::FailingDisk | Self::FullDisk)
+            || self >= Self::KillAll
     }
 
     fn begin(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
         match self {
             Self::Kill => kill(site, host..host + 1),
+            Self::Stop => {
+                await_listener(site, host)?;
+                operator::stop(site, host).context(Violation)?;
+                Ok(Box::new(move |site| site.hosts[host].spawn()))
+            }
             Self::KillAll => cut_power(site),
             Self::Pause => {
                 site.hosts[host].pause()?;
@@ -199,7 +207,7 @@ impl Fault {
         }
         if self == Self::ClockJump {
             // A node does not start with a certificate from its future.
-            eventually("the node to listen", || site.document(host, "/livez"))?;
+            await_listener(site, host)?;
         }
         site.hosts[host].shim()?.inject(faults)?;
         Ok(Box::new(move |site| {
@@ -207,6 +215,10 @@ impl Fault {
             if faults.fails_syncs { restart_after_failure(site, host) } else { Ok(()) }
         }))
     }
+}
+
+fn await_listener(site: &Site, host: usize) -> Result<()> {
+    eventually("the process to listen", || site.document(host, "/livez").map(drop))
 }
 
 fn kill(site: &mut Site, hosts: std::ops::Range<usize>) -> Result<End> {

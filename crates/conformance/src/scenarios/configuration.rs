@@ -99,6 +99,8 @@ pub(super) fn tls_and_credentials(scene: &Scene<'_>) -> Result<()> {
     };
     let (ada, trust) = (format!("ada:{PASSWORD_IN_URL}@"), format!("&ca={ca}"));
     let client = connect(&ada, &trust)?;
+    // The first check of a password may outlast an attempt, which would leave a write in doubt.
+    client.put(&key, "0")?;
     // A forbidden call does not affect those beside it.
     let ids: Result<Vec<_>> = (0..40)
         .map(|call| client.send(increment(if call % 8 == 3 { "forbidden" } else { &key })))

@@ -183,7 +183,6 @@ mod tests {
     use super::super::script::usual_cluster;
     use super::*;
 
-    /// tikv #14099.
     #[test]
     fn a_leader_that_is_lost_during_a_hold_stops_neither_writes_nor_later_cuts() {
         let mut run = usual_cluster(1, 3, 6, |formed| formed);

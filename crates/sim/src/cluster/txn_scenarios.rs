@@ -179,7 +179,7 @@ fn a_key_that_was_checked_stays_until_the_decision() {
     });
 }
 
-/// CockroachDB #48301: a rollback after the commit.
+/// A rollback after the commit.
 #[test]
 fn a_deadline_during_the_decision_gives_unknown_and_aborts_nothing() {
     needs(NodeGuard::DoubtIsNoAbort, |scene| {

@@ -29,7 +29,7 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
     }
 }
 
-/// etcd #17507 and #20262. The tokens need marks.
+/// The tokens need marks.
 #[test]
 fn quiet_watchers_get_progress_and_wake_no_shard() {
     let mut run = usual_cluster(1, 3, 320, |formed| formed);

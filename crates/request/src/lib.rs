@@ -15,6 +15,7 @@ mod code;
 mod cut;
 mod follow;
 mod history;
+mod jump;
 mod messages;
 mod mirror;
 mod operation;
@@ -40,6 +41,7 @@ pub use code::Code;
 pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardFigures, ShardState};
 pub use follow::{Follow, Followed};
 pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
+pub use jump::{VERSION_JUMP, version_at, version_floor};
 pub use messages::{
     Ack, Claim, Consume, ConsumeStep, GROUP_BYTES_MAX, GROUPS_MAX, GroupInfo, MARKS_STREAM,
     MESSAGES_MAX, Message, Messages, Receipt, StreamPart, StreamRead,

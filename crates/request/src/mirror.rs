@@ -193,7 +193,7 @@ pub struct NewRole {
     /// For a mirror: where it continues in the source's history.
     #[prost(uint64, optional, tag = 4)]
     pub position: Option<u64>,
-    /// For a promotion: later writes get versions above this one.
+    /// For a promotion: the clock for its [jump of versions](crate::version_floor).
     #[prost(uint64, tag = 5)]
     pub floor: u64,
     /// For a promotion: how long the shard records for the old primary without a read.

@@ -6,7 +6,10 @@
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
-use ringfort_request::{BackupStep, Description, FLOOR_LIMIT, Load, RestoreState, RestoreStep};
+use ringfort_request::{
+    BackupStep, Description, FLOOR_LIMIT, Load, RestoreState, RestoreStep, VERSION_JUMP,
+    version_at, version_floor,
+};
 
 use super::Restore;
 use crate::calls::Calls;
@@ -140,10 +143,10 @@ impl<'a> Claims<'a> {
             .cut
             .shards
             .iter()
-            .map(|shard| shard.figures.revision.saturating_add(1 << 40));
-        let floor = of_backup
-            .chain(self.states.iter().map(|state| state.revision))
-            .fold((now_ms() / 1000 + 1).saturating_mul(1 << 20), u64::max);
+            .map(|shard| shard.figures.revision.saturating_add(VERSION_JUMP));
+        let least =
+            of_backup.chain(self.states.iter().map(|state| state.revision)).fold(0, u64::max);
+        let floor = version_floor(version_at(now_ms().saturating_add(1000)), least);
         if floor >= FLOOR_LIMIT {
             return Err(Error::Cluster(format!(
                 "restored keys would need versions above {floor}, which leaves too few. Check this machine's clock"

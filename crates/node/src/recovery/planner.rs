@@ -7,6 +7,7 @@ use ringfort_cluster::control::{
     RecordKey, RecordValue, RecoveryId, RecoveryRecord, ReplicaRecord,
 };
 use ringfort_placement::{Capacity, Role, Zone};
+use ringfort_request::{VERSION_JUMP, version_at};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{
     ClusterId, Epoch, FeatureLevel, GroupId, Incarnation, NodeId, NodeNumber, ReplicaId, Term,
@@ -20,9 +21,6 @@ use super::report::{CopyHealth, ReplicaCopy, Report};
 const EPOCH_JUMP: u64 = 1_000_000_000;
 const COUNTER_JUMP: u64 = 1 << 24;
 const TERM_JUMP: u64 = 1_000_000;
-const VERSION_JUMP: u64 = 1 << 40;
-/// Versions also rise above the time in seconds, multiplied by this. That covers shards of which no survivor knows a version.
-const VERSIONS_PER_SECOND: u64 = 1 << 20;
 
 /// Why there is no plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -222,8 +220,9 @@ fn version_floor(
     let seen = reports.iter().flat_map(|report| report.copies.values()).map(|copy| copy.revision);
     let earlier = catalog.recoveries().map(|recovery| recovery.version_floor);
     let highest = seen.chain(earlier).max().unwrap_or_default();
-    let by_time = unix_seconds.saturating_mul(VERSIONS_PER_SECOND);
-    let floor = highest.0.saturating_add(VERSION_JUMP).max(by_time);
+    // The clock also covers shards of which no survivor knows a version.
+    let clock = version_at(unix_seconds.saturating_mul(1000));
+    let floor = ringfort_request::version_floor(clock, highest.0.saturating_add(VERSION_JUMP));
     let has_room = floor < VERSION_MAX - 16 * VERSION_JUMP;
     has_room.then_some(Version(floor)).ok_or(PlanError::NoVersions)
 }

@@ -6,7 +6,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_request::{
     BETWEEN_CUTS, Change, ChangeKind, CompleteCut, Done, MIRRORED_VERSION_LIMIT, MirrorAction,
     MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreState, Selector, ShardCut,
-    ShardRole, StoredRecord,
+    ShardRole, StoredRecord, VERSION_JUMP, version_floor,
 };
 use ringfort_types::{NamespaceId, ShardTime, Version};
 
@@ -18,8 +18,6 @@ use crate::messages::Stream;
 use crate::recording::Record;
 use crate::retry;
 
-/// A promotion after a disaster raises the revision by more than the lost writes can have.
-const LOST_VERSIONS_MAX: u64 = 1 << 40;
 /// How often the deletion of a stream is repeated, for messages that have expired only in the source.
 const DELETIONS_MAX: usize = 1000;
 const MALFORMED: MachineError = MachineError::Malformed("record of a mirror");
@@ -107,7 +105,7 @@ impl Machine {
         let is_promotion = role == ShardRole::Primary && before.role() != ShardRole::Primary;
         let mut generation_min = if role == ShardRole::Copying { 0 } else { before.generation_min };
         if is_promotion && new.floor > 0 {
-            self.raise_revision(new.floor.max(self.meta.revision + LOST_VERSIONS_MAX));
+            self.raise_revision(version_floor(new.floor, self.meta.revision + VERSION_JUMP));
             generation_min = self.meta.revision;
         }
         if is_promotion && new.keep_ms > 0 {

@@ -22,16 +22,16 @@
 //!
 //! A later process uses the mark under two conditions. The machine must not have been rebooted,
 //! because only then the monotonic clock still counts from the same moment. And the log must have
-//! no time stamp after the mark. The process then reads the same time as the previous one would, so
-//! no restart can make a key expire early. Without a usable mark, only the loss described above
-//! remains.
+//! no time stamp after the mark, unless the replica has written them as the only voter. The process then reads
+//! the same time as the previous one would, so no restart can make a key expire early. Without a
+//! usable mark, only the loss described above remains.
 //!
 //! Marks are local. They never enter a log or a snapshot, because they differ between replicas.
 //! More frequent time stamps after a start would need no file, but would only reduce the loss, and
 //! would cost every replica a sync for each of them.
 
 use ringfort_raft::Position;
-use ringfort_types::{Entry, FeatureLevel, Monotonic, ShardTime, Term};
+use ringfort_types::{Entry, FeatureLevel, HardState, Monotonic, ShardTime, Term};
 
 use super::Replica;
 use crate::command::PayloadReader;
@@ -87,28 +87,45 @@ impl Replica {
     /// A mark to save, if the log has grown since the last one. Returned only while keys have
     /// deadlines or answers are remembered, and when the log up to the mark is durable.
     pub fn clock_mark(&mut self) -> Option<ClockMark> {
-        let upto = self.raft.last();
-        let is_new = self.marked != upto && self.raft.durable() == upto.index;
         let is_wanted = self.machine.next_due().is_some() || self.machine.next_forget().is_some();
-        if !is_new || !is_wanted {
+        let index = self.raft.durable();
+        // Under load, the end of the log is never durable. The only voter does not need that.
+        let is_possible = index == self.raft.last().index || self.leads() && self.is_only_voter();
+        if !is_wanted || !is_possible {
             return None;
         }
-        self.marked = upto;
+        let upto = Position { term: self.raft.term_at(index)?, index };
         let ShardClock { stamp, since, .. } = self.clock;
-        Some(ClockMark { upto, stamp, since })
+        (std::mem::replace(&mut self.marked, upto) != upto).then_some(ClockMark {
+            upto,
+            stamp,
+            since,
+        })
     }
 
-    /// Continues from the clock of an earlier process, if the log has no later time stamp.
-    pub(super) fn resume_clock(&mut self, mark: &ClockMark) {
+    /// Continues from the clock of an earlier process, if the log has no later time stamp of another clock.
+    pub(super) fn resume_clock(&mut self, mark: &ClockMark, restored: &HardState) {
         let ClockMark { upto, stamp, since } = *mark;
-        let stamped_since = || {
-            let behind = self.raft.entries_from(upto.index.next());
-            behind.iter().any(|entry| stamp_of(entry).is_some())
+        // A leader's clock runs evenly through its term, so it does not matter how far the log has gone on.
+        let has_led = restored.term == upto.term
+            && restored.vote == Some(self.raft.id())
+            && self.is_only_voter();
+        let ends_there = || {
+            self.raft.term_at(upto.index) == Some(upto.term)
+                && self
+                    .raft
+                    .entries_from(upto.index.next())
+                    .iter()
+                    .all(|entry| stamp_of(entry).is_none())
         };
         let is_later = stamp.advanced_by(self.now.since(since)) >= self.clock.now(self.now);
-        if is_later && self.raft.term_at(upto.index) == Some(upto.term) && !stamped_since() {
+        if is_later && (has_led || ends_there()) {
             (self.clock.stamp, self.clock.since) = (stamp, since);
         }
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.raft.configuration().is_alone(self.raft.id())
     }
 
     /// Follows the time stamps that were added to the log since the last call.

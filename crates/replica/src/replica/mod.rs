@@ -217,7 +217,7 @@ impl Replica {
         };
         replica.follow_stamps();
         if let Some(mark) = &config.clock {
-            replica.resume_clock(mark);
+            replica.resume_clock(mark, &config.hard_state);
         }
         Ok(replica)
     }

@@ -347,14 +347,41 @@ fn process_restarts_do_not_extend_the_life_of_answers() {
     assert_eq!(host.replica.retry_bytes(), 0);
 }
 
-/// A time stamp after the mark may be that of another leader, whose clock was behind.
 #[test]
-fn a_clock_mark_is_ignored_after_a_newer_time_stamp() {
+fn the_time_of_a_single_replica_runs_on_if_it_is_killed_between_a_write_and_its_mark() {
+    let mut host = fresh();
+    host.write(1, put_ttl("a", Duration::from_secs(10)));
+    host.settle();
+    host.pass(Duration::from_millis(20));
+    host.write(2, put("b", "1"));
+    host.settle();
+    let (stamped, down) = (host.replica.shard_time(host.now), Duration::from_secs(5));
+    let host = host.restart_process(down);
+    assert_eq!(host.replica.shard_time(host.now), stamped.advanced_by(down));
+}
+
+#[test]
+fn a_single_replica_marks_its_clock_while_writes_are_under_way() {
+    let mut host = fresh();
+    host.write(1, put_ttl("a", Duration::from_secs(10)));
+    host.settle();
+    let durable = host.entries.last().unwrap().index;
+    host.write(2, put("b", "1"));
+    let mut unsynced = Output::default();
+    host.replica.poll(&mut host.engine, host.now, &mut unsynced).unwrap();
+    assert!(!unsynced.writes.is_empty());
+    assert_eq!(host.replica.clock_mark().map(|mark| mark.upto.index), Some(durable));
+}
+
+/// A time stamp of a later term may be that of another leader, whose clock was behind.
+#[test]
+fn a_clock_mark_is_ignored_after_a_time_stamp_of_a_later_term() {
     let mut host = fresh();
     host.write(1, put_ttl("a", Duration::from_secs(10)));
     host.settle();
     host.pass(Duration::from_millis(20));
     let mark = host.clock.unwrap();
+    let mut host = host.restart(Duration::ZERO);
     host.write(2, put("b", "1"));
     host.settle();
     let stamped = host.replica.shard_time(host.now);

@@ -39,10 +39,10 @@ impl<B: Keys> Consumer<'_, B> {
         let mut generation = None;
         loop {
             let read = self.follow(Some(StreamPart::After(after)), limit).await?;
-            if generation
-                .replace(read.generation)
-                .is_some_and(|known| known > 0 && known != read.generation)
-            {
+            let known = generation.replace(read.generation);
+            // A reader can be ahead of a stream only if that has begun anew, or was restored.
+            let is_ahead = read.generation > 0 && after > read.last_id;
+            if is_ahead || known.is_some_and(|known| known > 0 && known != read.generation) {
                 return Ok(read);
             }
             // It may have passed only expired messages.

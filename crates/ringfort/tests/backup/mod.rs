@@ -211,3 +211,37 @@ fn the_manual_shows_what_happens() {
         transcript::run(&step, &[], home.path()).unwrap();
     }
 }
+
+#[test]
+fn a_restore_ends_the_wait_of_a_reader_who_is_ahead_of_it() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    for line in ["stream add s kept", "backup create b/", "stream add s lost"] {
+        shell.ok(line);
+    }
+    let mut http = shell.http().with_timeout(std::time::Duration::from_secs(50));
+    let generation = http.get("/v1/streams/s").unwrap().json()["generation"].clone();
+    let reader = std::thread::spawn(move || http.get("/v1/streams/s?after=2&wait=60s").unwrap());
+    until("the reader to wait", || {
+        shell.http().get("/metrics").unwrap().text().contains("\nringfort_watchers 1\n")
+    });
+    shell.ok("backup restore b/ --replace --yes");
+    let read = reader.join().unwrap().json();
+    assert!(read["last_id"] == 1 && read["generation"] != generation, "{read}");
+}
+
+#[test]
+fn two_restores_of_one_backup_give_out_different_versions() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), [single(), single()]);
+    let [lost, rebuilt] = [0, 1].map(|at| Shell::new(home.path(), nodes[at].ports()));
+    let version = |shell: &Shell<'_>| shell.items("key")[""]["version"].as_u64().unwrap();
+    lost.ok("kv put key old");
+    // After one restore, the backup's versions decide the next floor, and no longer the clock.
+    for file in ["first.rfb", "nightly.rfb"] {
+        lost.ok(&format!("backup create {file}"));
+        lost.ok(&format!("backup restore {file} --replace --yes"));
+    }
+    lost.ok("kv put key lost");
+    rebuilt.ok("backup restore nightly.rfb");
+    assert!(version(&rebuilt) > version(&lost));
+}

@@ -41,6 +41,14 @@ function OfCluster(): JSX.Element {
   return <Loaded from={useOverview()}>{(overview) => <State overview={overview} />}</Loaded>;
 }
 
+/** The copies that a shard has on average, and the configured number if that is higher. */
+function copies(cluster: Overview["cluster"], shards: number): string {
+  const members = cluster.nodes.filter((node) => node.state !== "left");
+  const held = Math.floor(members.reduce((sum, node) => sum + node.replicas, 0) / shards);
+  const wanted = cluster.replication_factor;
+  return held < wanted ? `${held} of ${wanted}` : `${wanted}`;
+}
+
 function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, string> {
   if (mirror === undefined) return {};
   const role = { Role: `${mirror.role}, ${mirror.state}`.replaceAll("_", " ") };
@@ -66,7 +74,7 @@ function State({ overview }: { overview: Overview }): JSX.Element {
           of={{
             Keys: number(totals.keys),
             Data: size(totals.bytes),
-            Copies: cluster.replication_factor,
+            Copies: copies(cluster, totals.shards),
             "Last backup": backup ? ago(backup.unix_ms) : "none",
             ...mirrorFacts(cluster.mirror),
           }}

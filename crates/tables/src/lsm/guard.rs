@@ -37,6 +37,9 @@ pub(super) fn reading<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T
 fn library_error(error: &lsm_tree::Error) -> TableError {
     match error {
         lsm_tree::Error::Io(error) => io_error(error),
+        lsm_tree::Error::ChecksumMismatch { .. } => {
+            TableError::Damaged("a block has a wrong checksum".to_owned())
+        }
         error => TableError::Damaged(error.to_string()),
     }
 }

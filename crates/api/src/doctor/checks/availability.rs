@@ -61,7 +61,7 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
             .evidence(named + &away(cluster))
             .remedy(format!("an election takes a few seconds; if this lasts, start the nodes that are down; {RECOVER}"))
     });
-    let short = such(&|shard| cluster.lacks_copies(shard)).map(|(count, named, _)| {
+    let short = such(&|shard| shard.state != "closed" && cluster.lacks_copies(shard)).map(|(count, named, _)| {
         Finding::new(Warning, "under_replicated", format!("{count} lack copies, and may not survive another failure"))
             .evidence(named + &away(cluster))
             .remedy(match away(cluster).is_empty() {

@@ -32,6 +32,11 @@ pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
             format!(
                 "it runs: open the way to {peer}, or correct its listen.advertise_peer and its certificates; its log has more"
             )
+        } else if cluster.quorum == Some(false) {
+            // A removal and a replacement need the majority.
+            format!(
+                "look at its process, its log and the network to {peer}, and start it; if it is lost for good, see `ringfort cluster recover --help`"
+            )
         } else if node.replicas == 0 {
             format!("it holds no data: run `ringfort cluster remove {id}`, or start it again")
         } else {

@@ -103,6 +103,21 @@ fn a_dead_node_comes_before_its_effects() {
 }
 
 #[test]
+fn no_remedy_needs_a_lost_majority_or_contradicts_that_of_a_closed_shard() {
+    let mut survey = healthy();
+    silence(&mut survey, None);
+    let cluster = survey.cluster.as_mut().unwrap();
+    (cluster.quorum, cluster.nodes[1].state) = (Some(false), "down".into());
+    let down = all(&survey).into_iter().find(|of| of.check == "node_down").unwrap();
+    assert!(down.remedy.contains("recover") && !down.remedy.contains("remove"), "{down:?}");
+    let closed = |cluster: &mut ClusterReport, _: &mut Survey| {
+        cluster.shards[0].state = "closed".into();
+        cluster.shards[0].replicas.truncate(1);
+    };
+    assert_eq!(found(closed), ["shards_closed a"]);
+}
+
+#[test]
 fn what_a_node_says_itself_and_through_gossip_is_one_finding() {
     let both = |cluster: &mut ClusterReport, survey: &mut Survey| {
         let expiry = "security.peer_cert expires within 3 days: renew the file";

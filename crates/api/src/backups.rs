@@ -197,7 +197,7 @@ impl BackupsView {
             warnings.push(format!("{age}: see `ringfort backup schedule`"));
         }
         if self.gap_unix_ms.is_some_and(|gap| now_ms.abs_diff(gap) < HOUR) {
-            warnings.push("a continuous backup has had a gap within the last hour, and has begun again: unless a restore or a recovery was the cause, raise history.max_bytes".into());
+            warnings.push("a continuous backup has had a gap within the last hour, and has begun again: unless a restore or a recovery was the cause, raise history.max_bytes, or give a full node more memory or disk".into());
         }
         warnings
     }

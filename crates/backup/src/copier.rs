@@ -253,7 +253,7 @@ impl<'a> Copier<'a> {
         let gone = format!("shard {shard} no longer keeps the changes that the backup needs");
         if self.last.is_some() || lane.copy + 1 == ATTEMPTS_MAX {
             return Err(Error::Gap(format!(
-                "{gone}: raise history.max_bytes, or use a faster target"
+                "{gone}: raise history.max_bytes, give a full node more memory or disk, or use a faster target"
             )));
         }
         (self.observer)(Event::Warning(format!("{gone}, and is copied again")));

@@ -63,7 +63,7 @@ pub(crate) async fn read_page<'s, H: Host>(
 
 fn gone(shard: u32) -> Refusal {
     let detail = format!(
-        "shard {shard} of the source no longer keeps the changes that this mirror needs (history.max_age, history.max_bytes)"
+        "shard {shard} of the source no longer keeps the changes that this mirror needs (history.max_age, history.max_bytes, or too little memory or disk there)"
     );
     Refusal::new(Code::HistoryGone, detail)
 }

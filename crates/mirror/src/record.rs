@@ -127,7 +127,7 @@ impl Record {
         let none = || {
             Refusal::not_applied(
                 Code::Conflict,
-                "this cluster knows no other one: give its address",
+                "this cluster knows no other one: give its address with `ringfort mirror start --from URL` on the mirror",
             )
         };
         self.peer.as_ref().ok_or_else(none)

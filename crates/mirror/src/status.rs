@@ -12,6 +12,9 @@ use crate::record::{Halt, Record, State};
 /// A longer lag is a warning, and forbids a switchover.
 pub(crate) const LAG_MS_MAX: u64 = 10_000;
 
+/// What a cluster answers to a call that is meant for another one.
+pub const SOURCE_REPLACED: &str = "the cluster was replaced by another one";
+
 /// A cluster's part in a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -112,6 +115,9 @@ impl Status {
 fn problem(record: &Record, lag_ms: u64) -> Option<String> {
     let (why, lag) = (&record.problem, seconds(lag_ms));
     Some(match (record.halt(), record.state()) {
+        (Halt::Broken, _) if record.is_promotable() && why.contains(SOURCE_REPLACED) => format!(
+            "this mirror stays at its last cut, {lag} ago, because its source was replaced by another cluster; run `ringfort mirror promote --accept-loss` to keep what it has. If that cluster has taken over by a switchover or a promotion, run `ringfort mirror resync` instead"
+        ),
         (Halt::Broken, _) if record.is_promotable() => format!(
             "this mirror stays at its last cut, {lag} ago: {why}; run `ringfort mirror resync` to copy anew, or `ringfort mirror promote` to keep what it has"
         ),
@@ -133,7 +139,7 @@ fn problem(record: &Record, lag_ms: u64) -> Option<String> {
             )
         }
         (_, State::Following) if record.is_restoring && why.is_empty() => "a restore has closed a range of the source, and stale reads here see a part of it: let it end there".into(),
-        (_, State::Serving) if !why.is_empty() => {
+        (_, State::Serving) if !why.is_empty() && !why.contains("mirror stop") => {
             format!(
                 "{why}. If the other cluster is gone for good, run `ringfort mirror stop` here"
             )

@@ -76,6 +76,12 @@ fn a_mirror_of_a_replaced_source_keeps_its_data() {
     std::fs::remove_dir_all(east.node(0).data_dir()).unwrap();
     east.start_node(0).unwrap();
     pair.west.becomes("broken");
+    let problem = pair.west.mirror()["problem"].to_string();
+    assert!(
+        problem
+            .contains("replaced by another cluster; run `ringfort mirror promote --accept-loss`"),
+        "{problem}"
+    );
     for line in ["mirror resync --yes", "mirror start"] {
         pair.west.run(line).exits(3).says("the last copy");
     }

@@ -46,6 +46,25 @@ fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
 }
 
 #[test]
+fn a_held_upgrade_says_that_it_keeps_backups_and_mirrors_waiting() {
+    let backups = tempfile::tempdir().unwrap();
+    let target = Target::with(|options| {
+        let options = options.set("cluster.hold_upgrade", "true");
+        options.set("backup.target", backups.path().to_str().unwrap())
+    });
+    let warning = "backup.target has no effect";
+    await_status(&target, |text| {
+        text.contains(warning) && target.server.log_text().contains(warning)
+    });
+    let own = format!("http://127.0.0.1:{}", target.server.port());
+    target.run(&["mirror", "start", "--from", &own]).exits(3).says("cluster upgrade finish");
+    target.run(&["cluster", "upgrade", "finish", "--yes"]).exits(0);
+    await_status(&target, |text| {
+        !text.contains(warning) && backups.path().read_dir().unwrap().count() > 0
+    });
+}
+
+#[test]
 fn the_warnings_about_zone_and_capacity_name_commands_that_end_them() {
     let mut target = Target::start();
     target.server.kill().unwrap();

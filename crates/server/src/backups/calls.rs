@@ -25,11 +25,12 @@ pub(crate) async fn answer(
 ) -> Result<Bytes, Refusal> {
     let BackupCall { origin: expected, shard, step } = call;
     let origin = origin(host);
-    if expected.is_some_and(|expected| expected != origin) {
-        return Err(Refusal::not_applied(
-            Code::HistoryGone,
-            "the cluster was replaced, or was recovered from a lost majority",
-        ));
+    if let Some(expected) = expected.filter(|expected| *expected != origin) {
+        let why = match expected.cluster_id == origin.cluster_id {
+            true => "the cluster was recovered from a lost majority",
+            false => ringfort_mirror::SOURCE_REPLACED,
+        };
+        return Err(Refusal::not_applied(Code::HistoryGone, why));
     }
     let Some(step) = step.filter(|_| shard < host.shared.shards) else {
         return Err(Refusal::not_applied(

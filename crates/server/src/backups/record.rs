@@ -57,7 +57,10 @@ pub(crate) async fn change(
         let request =
             CommandRequest { command: Command::Backups { replaces, content }, dry_run: false };
         match cluster_changes::execute(host, request, deadline).await {
-            Ok(_) => return wait(host, Wait::Confirmed, deadline).await.map(|_| next),
+            Ok(_) => {
+                let confirmed = wait(host, Wait::Confirmed, deadline).await;
+                return confirmed.map(|_| next).map_err(|why| cluster_changes::not_shown(&why));
+            }
             Err(refusal) if refusal.code == Code::Conflict => conflict = Some((replaces, refusal)),
             Err(refusal) => return Err(refusal),
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfort_api::{BackupRun, BackupsView, Schedule};
 use ringfort_backup::now_ms;
 use ringfort_listener::clock;
-use ringfort_request::Refusal;
+use ringfort_request::{Code, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -16,12 +16,14 @@ use super::run::Run;
 use crate::cluster::view;
 use crate::options::BackupOptions;
 use crate::phase::{Phase, reached};
-use crate::worker::host::Host;
+use crate::worker::host::{Host, Shared};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_TIME: Duration = Duration::from_secs(5);
 /// A node also counts as down while a connection to it is made again.
 const DOWN_TIME: Duration = Duration::from_secs(10);
+/// The feature level of a new or upgraded cluster rises within this time.
+const LEVEL_TIME: Duration = Duration::from_secs(5);
 
 struct Scheduler {
     host: Rc<Host>,
@@ -49,6 +51,16 @@ pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::R
     }
 }
 
+/// Why this node makes no backups although it has a target, with the remedy.
+pub(crate) fn obstacle(shared: &Shared) -> Option<&'static str> {
+    let waits = shared.info.has_backup_target
+        && shared.map().settings().feature_level < FeatureLevel::OPERATIONS
+        && clock::now().since(shared.started) >= LEVEL_TIME;
+    waits.then_some(
+        "backup.target has no effect until the upgrade is finished: upgrade all nodes, and run `ringfort cluster upgrade finish`",
+    )
+}
+
 impl Scheduler {
     async fn go_on(&mut self) {
         let mut reported = None;
@@ -66,6 +78,9 @@ impl Scheduler {
     }
 
     async fn look(&mut self) -> Result<(), Refusal> {
+        if let Some(why) = obstacle(&self.host.shared) {
+            return Err(Refusal::new(Code::Conflict, why));
+        }
         let (_, record) = record::read(&self.host).await?;
         let is_mine = record.runner() == Some(&self.node);
         if let Some(run) = &mut self.run {

@@ -110,15 +110,16 @@ async fn execute_visibly(
     let (deadline, dry_run) = (before(context.deadline), request.dry_run);
     let outcome = execute(host, request, deadline).await?;
     if !dry_run {
-        wait(host, Wait::Visible, deadline).await.map_err(|refusal| {
-            let detail = format!(
-                "the change is recorded, but this node may not show it yet: {}",
-                refusal.detail
-            );
-            Refusal::unknown(Code::Unavailable, detail)
-        })?;
+        wait(host, Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
     }
     Ok(outcome)
+}
+
+/// The refusal for a wait that has failed after its change was committed.
+pub(crate) fn not_shown(why: &Refusal) -> Refusal {
+    let detail =
+        format!("the change is recorded, but this node may not show it yet: {}", why.detail);
+    Refusal::unknown(Code::Unavailable, detail)
 }
 
 /// The deadline for the work of a request with this deadline.

@@ -119,6 +119,7 @@ pub(crate) fn reopen_node(
         segment_bytes: options.storage.segment_bytes,
         engine: options.storage.engine,
         evicts: options.storage.when_full == crate::options::WhenFull::Evict,
+        has_backup_target: options.backup.target.is_some(),
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
         warnings: warnings(control.map(), options, &sizes),

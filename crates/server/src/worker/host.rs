@@ -76,6 +76,7 @@ pub(crate) struct NodeInfo {
     pub(crate) engine: EngineKind,
     /// Whether this node evicts keys when it is full.
     pub(crate) evicts: bool,
+    pub(crate) has_backup_target: bool,
     /// The tables of the engine, if it has any.
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
@@ -123,6 +124,7 @@ impl Shared {
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend(self.info.diagnostics.trace_status().and_then(|status| status.warning));
+        warnings.extend(crate::backups::scheduler::obstacle(self).map(String::from));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings

@@ -4,6 +4,7 @@ use http::Method;
 use ringfort_auth::Verb;
 use ringfort_mirror::{Action, Command};
 use ringfort_request::Refusal;
+use ringfort_types::Outcome;
 
 use super::change::is_dry_run;
 use super::cluster::render;
@@ -38,7 +39,8 @@ pub(super) async fn serve<B: Administration>(
     let context = call.hand_over(backend, head).await?;
     // A source replaces all keys and users. And a node shows its own password to any address that it is given.
     let has_new_address = !command.peer.is_empty() && {
-        let known = backend.mirror(&context, None).await?.peer;
+        let not_applied = |refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal };
+        let known = backend.mirror(&context, None).await.map_err(not_applied)?.peer;
         !command.peer.iter().all(|url| known.contains(url))
     };
     if has_new_address || matches!(command.action, Action::Start | Action::Resync | Action::Rejoin)

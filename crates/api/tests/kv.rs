@@ -335,9 +335,9 @@ fn what_the_backend_refuses_is_told_as_it_is() {
         for code in Code::ALL {
             house.fake.set_mood(Mood::Refuse(Refusal::unknown(code, "told \"so\"\n")));
             let put = house.put("/v1/kv/a", b"1").await;
-            // These two promise that nothing has happened.
-            let denies = matches!(code, Code::Overloaded | Code::StorageFull);
-            let told = if denies { Code::Unavailable } else { code };
+            // All others promise that nothing has happened.
+            let in_doubt = [Code::Internal, Code::Unavailable, Code::Timeout, Code::Conflict];
+            let told = if in_doubt.contains(&code) { code } else { Code::Unavailable };
             assert_eq!((put.status, put.code()), (told.status(), told.as_str()));
             assert_eq!(
                 (put.detail().as_str(), put.outcome().as_str()),
@@ -347,7 +347,6 @@ fn what_the_backend_refuses_is_told_as_it_is() {
             let get = house.get("/v1/kv/a").await;
             assert_eq!((get.status, get.outcome().as_str()), (code.status(), "-"));
             // An outcome that the backend left open is never claimed to be harmless where it may not be.
-            let in_doubt = [Code::Internal, Code::Unavailable, Code::Timeout, Code::Conflict];
             let expected =
                 if in_doubt.contains(&code) { Outcome::Unknown } else { Outcome::NotApplied };
             let delete = house.ask("DELETE", "/v1/kv/a", "", b"").await;

@@ -198,11 +198,11 @@ fn a_write_in_doubt_gets_no_code_that_denies_its_effect() {
     run(async {
         let house = House::new();
         let ops = r#"{"ops":[{"op":"put","key":"a","value":"1"}]}"#;
-        for code in [Code::Overloaded, Code::StorageFull] {
-            house.fake.set_mood(crate::fake::Mood::Refuse(Refusal::unknown(
-                code,
-                "at the second attempt",
-            )));
+        let second = |code| Refusal::unknown(code, "at the second attempt");
+        let locked = Refusal { failed_op: Some(0), ..second(Code::Conflict) };
+        let codes = [Code::Overloaded, Code::StorageFull, Code::NotPrimary, Code::SessionExpired];
+        for refusal in codes.map(second).into_iter().chain([locked]) {
+            house.fake.set_mood(crate::fake::Mood::Refuse(refusal));
             for answer in [
                 house.put("/v1/kv/a", b"1").await,
                 house.post("/v1/batch", ops).await,

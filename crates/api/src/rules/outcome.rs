@@ -31,12 +31,14 @@ impl Progress {
     }
 }
 
-/// Gives a refused write its outcome, and a code that fits it. A node or router may have lost the answer of an earlier attempt, and two
-/// codes promise that nothing has happened.
+/// Gives a refused write its outcome, and a code that fits it. A node or router may have lost the answer of an earlier attempt, and
+/// most codes promise that nothing has happened.
 pub(crate) fn settle(refusal: &mut Refusal, handed_over: bool) {
     let outcome = outcome_of(refusal, handed_over);
     refusal.outcome = Some(outcome);
-    if outcome == Outcome::Unknown && matches!(refusal.code, Code::Overloaded | Code::StorageFull) {
+    // The conflict of one operation, such as one on a locked key, is such a promise too.
+    let is_locked = refusal.code == Code::Conflict && refusal.failed_op.is_some();
+    if outcome == Outcome::Unknown && (is_locked || !leaves_doubt(refusal.code)) {
         refusal.code = Code::Unavailable;
     }
 }
@@ -44,13 +46,16 @@ pub(crate) fn settle(refusal: &mut Refusal, handed_over: bool) {
 /// The outcome of a refused write if the refusal has none. It is unknown if the write was handed to the backend and the failure says
 /// nothing about it.
 fn outcome_of(refusal: &Refusal, handed_over: bool) -> Outcome {
-    let in_doubt =
-        matches!(refusal.code, Code::Internal | Code::Unavailable | Code::Timeout | Code::Conflict);
     match refusal.outcome {
         Some(outcome) => outcome,
-        None if handed_over && in_doubt => Outcome::Unknown,
+        None if handed_over && leaves_doubt(refusal.code) => Outcome::Unknown,
         None => Outcome::NotApplied,
     }
+}
+
+/// Whether a code says nothing about the write.
+fn leaves_doubt(code: Code) -> bool {
+    matches!(code, Code::Internal | Code::Unavailable | Code::Timeout | Code::Conflict)
 }
 
 /// An answer to another question than was asked.

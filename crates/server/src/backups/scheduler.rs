@@ -16,14 +16,12 @@ use super::run::Run;
 use crate::cluster::view;
 use crate::options::BackupOptions;
 use crate::phase::{Phase, reached};
-use crate::worker::host::{Host, Shared};
+use crate::worker::host::Host;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_TIME: Duration = Duration::from_secs(5);
 /// A node also counts as down while a connection to it is made again.
 const DOWN_TIME: Duration = Duration::from_secs(10);
-/// The feature level of a new or upgraded cluster rises within this time.
-const LEVEL_TIME: Duration = Duration::from_secs(5);
 
 struct Scheduler {
     host: Rc<Host>,
@@ -51,16 +49,6 @@ pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::R
     }
 }
 
-/// Why this node makes no backups although it has a target, with the remedy.
-pub(crate) fn obstacle(shared: &Shared) -> Option<&'static str> {
-    let waits = shared.info.has_backup_target
-        && shared.map().settings().feature_level < FeatureLevel::OPERATIONS
-        && clock::now().since(shared.started) >= LEVEL_TIME;
-    waits.then_some(
-        "backup.target has no effect until the upgrade is finished: upgrade all nodes, and run `ringfort cluster upgrade finish`",
-    )
-}
-
 impl Scheduler {
     async fn go_on(&mut self) {
         let mut reported = None;
@@ -78,7 +66,7 @@ impl Scheduler {
     }
 
     async fn look(&mut self) -> Result<(), Refusal> {
-        if let Some(why) = obstacle(&self.host.shared) {
+        if let Some(why) = self.host.shared.backup_obstacle() {
             return Err(Refusal::new(Code::Conflict, why));
         }
         let (_, record) = record::read(&self.host).await?;

@@ -47,7 +47,7 @@ fn no_input_of_a_corpus_breaks_its_parser() -> std::io::Result<()> {
 fn a_log_is_read_with_a_huge_number_in_any_place() -> std::io::Result<()> {
     let (_, inspect) = TARGETS.into_iter().find(|(name, _)| *name == "log").unwrap();
     let mut accepted = 0;
-    for (_, input) in corpus("log")?.into_iter().take(5) {
+    for (_, input) in corpus("log")?.into_iter().filter(|(_, input)| inspect(input)).take(5) {
         for (end, number) in (8..input.len()).flat_map(|end| [(end, 1 << 40), (end, u64::MAX)]) {
             let mut changed = input.clone();
             changed[end - 8..end].copy_from_slice(&number.to_le_bytes());

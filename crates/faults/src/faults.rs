@@ -10,11 +10,9 @@ use clap::ValueEnum;
 use ringfort_testkit::{Process, Random, ShimFaults, Signal, wait_until};
 
 use crate::operator::{self, await_health, eventually, insist};
-use crate::site::{ENTRIES, HOSTS, MIRROR, NAMES, NODES, ROUTERS, Site};
+use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, ROUTERS, Site};
 use crate::{Violation, network};
 
-/// Only this node loses data. Damage can stay unnoticed for long, so on several nodes it would reach a majority in the end.
-const BAD_DISK: usize = NODES.end - 1;
 /// What a full disk has left. The log of the process is there too.
 const LEFT_BYTES: u64 = 6 << 20;
 /// The exit code of a node whose disk has failed.
@@ -99,7 +97,8 @@ impl Episode {
     pub(crate) fn run(mut self, site: &mut Site) -> Result<()> {
         let mut ends = Vec::new();
         for (fault, host) in self.faults {
-            if fault > Fault::KillAll {
+            // A power loss has the most to lose while writes are served. Some meet nodes that are still starting.
+            if fault > Fault::KillAll || fault == Fault::KillAll && self.random.percent(80) {
                 await_health(site)?;
             }
             println!("  {fault:?} of {} for {:?}", NAMES[host], self.time);

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::ServerOptions;
 
 use crate::Violation;
 use crate::credentials::{PASSWORD_FILE, USER};
-use crate::site::{ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
+use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
 
 /// How long anything may take once the faults have ended.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -65,10 +65,20 @@ pub(crate) fn await_health(site: &mut Site) -> Result<()> {
     eventually("a healthy cluster", || {
         for host in HOSTS {
             site.hosts[host].require_running().context(NAMES[host]).context(Violation)?;
+            require_sound_log(site, host).context(Violation)?;
         }
         HOSTS.into_iter().try_for_each(|host| site.document(host, "/readyz").map(drop))?;
         NODES.into_iter().try_for_each(|node| check_view(site, node))
     })
+}
+
+/// A power loss takes only what was not synced. The repair from other nodes would hide more than that.
+fn require_sound_log(site: &Site, host: usize) -> Result<()> {
+    let text = site.hosts[host].log_text();
+    match text.lines().find(|line| line.contains("is damaged") && line.contains("are lost")) {
+        Some(line) if host != BAD_DISK => bail!("{} has lost synced records: {line}", NAMES[host]),
+        _ => Ok(()),
+    }
 }
 
 fn check_view(site: &Site, node: usize) -> Result<()> {

@@ -22,6 +22,8 @@ pub(crate) const ROUTERS: Range<usize> = 5..7;
 pub(crate) const ENTRIES: Range<usize> = 0..7;
 pub(crate) const MIRROR: usize = 7;
 pub(crate) const HOSTS: Range<usize> = 0..8;
+/// Only this node loses data. Damage can stay unnoticed for long, so on several nodes it would reach a majority in the end.
+pub(crate) const BAD_DISK: usize = NODES.end - 1;
 pub(crate) const NAMES: [&str; HOSTS.end] = ["a", "b", "c", "d", "e", "r1", "r2", "mirror"];
 const DISK_BYTES: u64 = 1 << 30;
 

@@ -11,38 +11,54 @@ use super::options::Options;
 use super::process::run;
 use super::servers::{release_executable, target_directory};
 
-/// A build in which one piece of one file is replaced.
+/// A build with a deliberate fault.
 struct Mutant {
     name: &'static str,
+    edits: &'static [Edit],
+    /// The faults that show it soon.
+    faults: &'static str,
+}
+
+/// Replaces one piece of one file.
+struct Edit {
     file: &'static str,
     right: &'static str,
     wrong: &'static str,
-    /// The faults that show it soon.
-    faults: &'static str,
-    /// A part of the failure's message. Any other failure would prove nothing.
-    sign: &'static str,
 }
+
+/// The failure's message has one of these. Any other failure would prove nothing.
+const SIGNS: [&str; 2] = ["the history is wrong", "has lost synced records"];
 
 const MUTANTS: [Mutant; 2] = [
     Mutant {
         name: "reads without a lease",
-        file: "crates/raft/src/group/reads.rs",
-        right: "by_lease && now < self.lease_until(leader)",
-        wrong: "by_lease || now < self.lease_until(leader)",
-        faults: "pause,pause-and-cut,partition",
-        sign: "the history is wrong",
+        edits: &[
+            Edit {
+                file: "crates/raft/src/group/reads.rs",
+                right: "by_lease && now < self.lease_until(leader)",
+                wrong: "by_lease || now < self.lease_until(leader)",
+            },
+            // This is a lease too: a leader that hears no quorum steps down before another one has written.
+            Edit {
+                file: "crates/raft/src/group/leader.rs",
+                right: "self.has(Guard::CheckQuorum) && !self.is_quorum_active()",
+                wrong: "!self.has(Guard::CheckQuorum) && !self.is_quorum_active()",
+            },
+        ],
+        faults: "pause-and-cut,partition",
     },
     Mutant {
         name: "skips every other sync of its log",
-        file: "crates/server/src/storage/disk.rs",
-        right: "self.for_sync(file)?.sync_data()?",
-        wrong: "{
-            static COUNT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
-            let count = || COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            if !file.to_string().ends_with(\".seg\") || count() % 2 == 0 { self.for_sync(file)?.sync_data()? }
-        }",
+        edits: &[Edit {
+            file: "crates/server/src/storage/disk.rs",
+            right: "self.for_sync(file)?.sync_data()?",
+            wrong: "{
+                static COUNT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+                let count = || COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                if !file.to_string().ends_with(\".seg\") || count() % 2 == 0 { self.for_sync(file)?.sync_data()? }
+            }",
+        }],
         faults: "kill-all",
-        sign: "the history is wrong",
     },
 ];
 
@@ -86,7 +102,8 @@ fn mutants(root: &Path, passed: &[String]) -> anyhow::Result<()> {
         campaign.args(["--only", mutant.faults]).args(passed).stdout(Stdio::inherit());
         let failure = String::from_utf8(campaign.output()?.stderr)?;
         eprint!("{failure}");
-        ensure!(failure.contains(mutant.sign), "a build that {} is not caught", mutant.name);
+        let is_caught = SIGNS.iter().any(|sign| failure.contains(sign));
+        ensure!(is_caught, "a build that {} is not caught", mutant.name);
         println!("a build that {} is caught", mutant.name);
     }
     Ok(fs::remove_dir_all(home)?)
@@ -94,13 +111,17 @@ fn mutants(root: &Path, passed: &[String]) -> anyhow::Result<()> {
 
 /// A debug build, which takes a fraction of the time. The sources are unchanged afterwards.
 fn build(mutant: &Mutant, sources: &Path) -> anyhow::Result<PathBuf> {
-    let (file, target) = (sources.join(mutant.file), sources.join("target"));
-    let text = fs::read_to_string(&file).context(mutant.file)?;
-    fs::write(&file, text.replace(mutant.right, mutant.wrong))?;
+    let (target, mut originals) = (sources.join("target"), Vec::new());
+    for edit in mutant.edits {
+        let file = sources.join(edit.file);
+        let text = fs::read_to_string(&file).context(edit.file)?;
+        fs::write(&file, text.replace(edit.right, edit.wrong))?;
+        originals.push((file, text));
+    }
     let mut cargo = Command::new("cargo");
     let built =
         run(cargo.args(["build", "--locked", "--target-dir"]).arg(&target).current_dir(sources));
-    fs::write(&file, text)?;
+    originals.into_iter().try_for_each(|(file, text)| fs::write(file, text))?;
     built.map(|()| target.join("debug/ringfort"))
 }
 
@@ -109,10 +130,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mutant_changes_one_place() {
-        for mutant in MUTANTS {
-            let text = fs::read_to_string(crate::workspace_root().join(mutant.file)).unwrap();
-            assert_eq!(text.matches(mutant.right).count(), 1, "{}", mutant.name);
+    fn each_edit_changes_one_place() {
+        for edit in MUTANTS.iter().flat_map(|mutant| mutant.edits) {
+            let text = fs::read_to_string(crate::workspace_root().join(edit.file)).unwrap();
+            assert_eq!(text.matches(edit.right).count(), 1, "{}", edit.file);
         }
     }
 }

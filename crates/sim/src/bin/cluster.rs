@@ -24,6 +24,10 @@ use ringfort_sim::cluster::{
     try_mutant,
 };
 
+/// The system's allocator takes a fifth of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "\
 usage: cluster [options]
   --seed N           run one seed

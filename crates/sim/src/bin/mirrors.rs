@@ -9,6 +9,10 @@ use std::process::ExitCode;
 
 use ringfort_sim::cluster::mirrors::{Counts, Mutant, run};
 
+/// The system's allocator takes a fifth of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "usage: mirrors FIRST_SEED SEEDS SECONDS [--mutants]";
 
 fn main() -> ExitCode {

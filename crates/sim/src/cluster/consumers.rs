@@ -140,7 +140,10 @@ impl Run {
             body,
             stream: None,
         };
-        let node = self.random.index(self.machines.len());
+        // A long run leaves more removed nodes than members. Waiting for them would use up the time to heal.
+        let is_asked = |node: &usize| !self.healed || self.is_member(*node);
+        let nodes = Vec::from_iter((0..self.machines.len()).filter(is_asked));
+        let node = nodes[self.random.index(nodes.len())];
         self.queue.push(self.now + self.mix.latency, Event::Request { node, inbound });
         self.queue.push(
             self.now + self.random.between(timeout / 4, 2 * timeout),

@@ -64,7 +64,7 @@ pub enum PlanError {
 ///
 /// # Errors
 /// See [`PlanError`].
-pub fn make_plan(reports: &[Report], unix_seconds: u64, random: u64) -> Result<Plan, PlanError> {
+pub fn make_plan(reports: &[Report], unix_ms: u64, random: u64) -> Result<Plan, PlanError> {
     let first = check_together(reports)?;
     let old = newest_catalog(reports).ok_or(PlanError::NoSurvivor)?;
     check_members(reports, old)?;
@@ -87,12 +87,12 @@ pub fn make_plan(reports: &[Report], unix_seconds: u64, random: u64) -> Result<P
     let members = map.members().map(|member| member.number);
     let record = RecoveryRecord {
         id: RecoveryId { number: first.recovery.number.saturating_add(1), random },
-        unix_seconds,
+        unix_seconds: unix_ms / 1000,
         lost: members.filter(|number| !survivors.contains(number)).collect(),
         survivors: survivors.into_iter().collect(),
         rebuilt: shards(GroupOutcome::Rebuilt),
         emptied: shards(GroupOutcome::Emptied),
-        version_floor: version_floor(reports, old, unix_seconds)?,
+        version_floor: version_floor(reports, old, unix_ms)?,
     };
     let term = copies().map(|copy| copy.term.max(copy.last.term)).max().unwrap_or_default();
     let catalog = new_catalog(old, &record, &groups, counter.saturating_add(1))?;
@@ -215,13 +215,13 @@ fn place_new_replicas(
 fn version_floor(
     reports: &[Report],
     catalog: &CatalogCopy,
-    unix_seconds: u64,
+    unix_ms: u64,
 ) -> Result<Version, PlanError> {
     let seen = reports.iter().flat_map(|report| report.copies.values()).map(|copy| copy.revision);
     let earlier = catalog.recoveries().map(|recovery| recovery.version_floor);
     let highest = seen.chain(earlier).max().unwrap_or_default();
-    // The clock also covers shards of which no survivor knows a version.
-    let clock = version_at(unix_seconds.saturating_mul(1000));
+    // The clock also covers shards of which no survivor knows a version. A restore and a promotion also land one second ahead of it.
+    let clock = version_at(unix_ms.saturating_add(1000));
     let floor = ringfort_request::version_floor(clock, highest.0.saturating_add(VERSION_JUMP));
     let has_room = floor < VERSION_MAX - 16 * VERSION_JUMP;
     has_room.then_some(Version(floor)).ok_or(PlanError::NoVersions)

@@ -20,7 +20,7 @@ use ringfort_types::{
 use super::*;
 
 const SHARD: GroupId = GroupId(1);
-const NOW: u64 = 1_800_000_000;
+const NOW: u64 = 1_800_000_000_750;
 
 fn name(node: u16) -> NodeName {
     let id = NodeId::parse(&format!("n{node}")).unwrap();
@@ -161,7 +161,9 @@ fn nothing_that_the_lost_nodes_may_have_used_is_used_again() {
     assert!(new.counter() > far.counter() + 1_000_000);
     assert!(first.catalog.counter().unwrap().1 > new.counter());
     assert!(first.catalog.epoch().0 > 1_000_000 && first.term.0 > 1_000_000);
-    assert_eq!(first.record.version_floor.0, NOW << 20);
+    // Where a restore would land at this moment, so above one of a moment ago.
+    assert_eq!(first.record.version_floor.0, (1_800_000_001 << 20) + (3 << 18));
+    assert_eq!(first.record.unix_seconds, 1_800_000_000);
 
     // The next recovery knows no version, and its clock is wrong.
     let again = Report {

@@ -4,7 +4,6 @@
 //! that has taken it, and gives it to the others.
 
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use ringfort_cluster::control::Addresses;
 use ringfort_listener::random;
@@ -16,6 +15,7 @@ use super::files::{self, RecoverError, about};
 use super::probe::{Presence, probe_all};
 use super::summary::{RecoverySummary, ids};
 use super::survivor::Survivor;
+use crate::directory::lineage_files::unix_ms;
 
 /// What a recovery starts from.
 #[derive(Clone, Copy, Debug)]
@@ -248,8 +248,7 @@ fn new_plan(reports: &[Report]) -> Result<Plan, RecoverError> {
     let random = random::u64()
         .map_err(|error| RecoverError::Refused(format!("there are no random bytes: {error}")))?;
     // With a clock before 1970, versions still rise above all that the survivors know.
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    make_plan(reports, now.as_secs(), random).map_err(|error| match error {
+    make_plan(reports, unix_ms(), random).map_err(|error| match error {
         PlanError::NoSurvivor
         | PlanError::OtherCluster(..)
         | PlanError::Twice(_)

@@ -164,6 +164,19 @@ mod tests {
         assert!(findings.is_empty(), "{findings:#?}");
     }
 
+    /// CI builds no image, so nothing else there would miss such a file.
+    #[test]
+    fn the_build_of_the_image_gets_every_source() {
+        let output = Command::new("git")
+            .args("-c safe.directory=* ls-files --cached --ignored".split(' '))
+            .args("--exclude-from=.dockerignore crates xtask deploy .cargo".split(' '))
+            .current_dir(crate::workspace_root())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "");
+    }
+
     #[test]
     fn files_of_tests_are_told_by_their_path() {
         for path in ["crates/x/tests/main.rs", "crates/x/src/a_tests.rs", "crates/x/src/tests.rs"] {

@@ -44,7 +44,7 @@ pub(super) struct MemoryAdmission {
 }
 
 impl MemoryAdmission {
-    fn measure(&mut self, share: MemoryShare) {
+    pub(super) fn measure(&mut self, share: MemoryShare) {
         (self.share, self.measured) = (share, share.growth_max);
     }
 
@@ -121,8 +121,19 @@ impl MemoryAdmission {
             return Some(FullMemory::Own);
         }
         let own = (growth > self.share.growth_max).then_some(FullMemory::Unmeasured);
+        self.full_peer_for(node, group, configuration, growth).or(own)
+    }
+
+    /// The same without this node's memory.
+    pub(super) fn full_peer_for<'a>(
+        &self,
+        node: NodeNumber,
+        group: GroupId,
+        configuration: impl FnOnce() -> Option<&'a Configuration>,
+        growth: u64,
+    ) -> Option<FullMemory> {
         if self.peers.all_have(growth) {
-            return own;
+            return None;
         }
         let configuration = configuration()?;
         let voters = configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
@@ -133,9 +144,7 @@ impl MemoryAdmission {
             true => FullMemory::Other(other),
             false => FullMemory::Unmeasured,
         });
-        own.into_iter()
-            .chain(full)
-            .reduce(|one, other| if one == FullMemory::Unmeasured { other } else { one })
+        full.reduce(|one, other| if one == FullMemory::Unmeasured { other } else { one })
     }
 
     /// The code of a refusal: whether memory is free again without a deletion.

@@ -114,7 +114,7 @@ fn budget<W>(
         let total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
         let lacks_room = |(_, group): &(u64, GroupId)| {
             let configuration = || Some(worker.replicas.get(*group).ok()?.replica.configuration());
-            worker.disk.full_for(worker.config.node, *group, configuration, total).is_some()
+            worker.disk.lacks_room(worker.config.node, *group, configuration, total)
         };
         let halvings = match total > least && sizes.iter().any(lacks_room) {
             true => (whole / total).max(1).ilog2() + 1,

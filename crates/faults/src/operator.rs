@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use ringfort_testkit::ServerOptions;
 
 use crate::Violation;
@@ -46,14 +46,22 @@ pub(crate) fn start_mirror(site: &Site) -> Result<()> {
     add_user(site, "mirror", "--allow backup")?;
     let start = format!("mirror start --from {}", site.urls(ENTRIES).join(","));
     eventually("the mirror to start", || site.run(MIRROR..HOSTS.end, &start))?;
-    await_mirror(site)
+    await_mirror(site, false)
 }
 
-/// Waits until the mirror has everything that was written before this call.
-pub(crate) fn await_mirror(site: &Site) -> Result<()> {
+/// Waits until the mirror has everything that was written before this call. `may_break`: its source may have shortened the history, and
+/// the mirror then copies anew.
+pub(crate) fn await_mirror(site: &Site, may_break: bool) -> Result<()> {
     let began = Instant::now();
     eventually("the mirror", || {
         let (waited, status) = (began.elapsed(), site.document(MIRROR, "/v1/mirror")?);
+        if status["state"] == "broken" {
+            if !may_break {
+                return Err(anyhow!("the mirror is broken: {status}").context(Violation));
+            }
+            println!("  the mirror copies anew: {}", status["problem"]);
+            site.run(MIRROR..HOSTS.end, "mirror resync --yes")?;
+        }
         let lag = status["lag_ms"].as_u64().map(Duration::from_millis);
         ensure!(status["state"] == "following" && lag.is_some_and(|lag| lag < waited), "{status}");
         Ok(())

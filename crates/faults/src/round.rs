@@ -78,6 +78,9 @@ impl Campaign {
             episode.run(site)?;
         }
         operator::await_health(site)?;
+        // Only a node that is short of room may shorten its history.
+        let was_full = self.faults.get(&Fault::FullDisk).copied() != full_disks;
+        operator::await_mirror(site, was_full)?;
         let resumed = workloads.await_writes();
         let mut told =
             workloads.stop().and_then(|told| resumed.map(|()| told)).context(Violation)?;
@@ -88,8 +91,7 @@ impl Campaign {
         let (state, operations) = check_history(site, &mut caller, prefix, &mut told.history)?;
         self.operations += operations;
         bank::audit(&state, prefix, &told.history, 0..u64::MAX).context(Violation)?;
-        // Only a node that is short of room may shorten its history.
-        if self.faults.get(&Fault::FullDisk).copied() == full_disks
+        if !was_full
             && let Some(gone) = told.watchers.iter().find_map(|watcher| watcher.gone.clone())
         {
             return Err(anyhow!("a watcher has got {gone}").context(Violation));
@@ -189,7 +191,7 @@ pub(crate) fn check_history(
 /// Stale listings show the replicas of each node, and those of the mirror.
 fn compare_copies(site: &Site, caller: &mut Caller, readers: &mut [Caller]) -> Result<()> {
     let all = caller.list(&listing("round/"))?;
-    operator::await_mirror(site)?;
+    operator::await_mirror(site, false)?;
     NODES.chain([MIRROR]).try_for_each(|host| {
         let stale = format!("{}&consistency=stale", listing("round/"));
         eventually(NAMES[host], || require_equal(&readers[host].list(&stale)?, &all))

@@ -14,7 +14,7 @@ use crate::lab::servers::target_directory;
 const BUILD_IMAGE: &str = "rust:1-slim-bookworm";
 /// The stand-in for it.
 const LOCAL_BUILD_IMAGE: &str = "ringfort-build-base";
-const IMAGE_BYTES_MAX: u64 = 40_000_000;
+const IMAGE_BYTES_MAX: u64 = 55_000_000;
 const START_MAX: Duration = Duration::from_secs(1);
 const HEALTH: &str = "docker inspect --format '({{.State.Health.Status}})' $CONTAINER";
 

@@ -279,7 +279,7 @@ _ => "this mirror goes on where it was",
             effect +=
                 ". It has answered a moment ago: `ringfort mirror switchover` would lose nothing";
         }
-        let floor = ringfort_request::version_at(self.now.saturating_add(1000));
+        let floor = ringfort_request::version_at(self.now);
         // A former primary has to pass the generation that has superseded it.
         let generation = record.generation + 1 + u64::from(record.state() == State::Superseded);
         Ok((record.opening(generation, floor, self.now), effect))

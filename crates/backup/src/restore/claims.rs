@@ -146,7 +146,7 @@ impl<'a> Claims<'a> {
             .map(|shard| shard.figures.revision.saturating_add(VERSION_JUMP));
         let least =
             of_backup.chain(self.states.iter().map(|state| state.revision)).fold(0, u64::max);
-        let floor = version_floor(version_at(now_ms().saturating_add(1000)), least);
+        let floor = version_floor(version_at(now_ms()), least);
         if floor >= FLOOR_LIMIT {
             return Err(Error::Cluster(format!(
                 "restored keys would need versions above {floor}, which leaves too few. Check this machine's clock"

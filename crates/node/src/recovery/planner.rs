@@ -220,8 +220,8 @@ fn version_floor(
     let seen = reports.iter().flat_map(|report| report.copies.values()).map(|copy| copy.revision);
     let earlier = catalog.recoveries().map(|recovery| recovery.version_floor);
     let highest = seen.chain(earlier).max().unwrap_or_default();
-    // The clock also covers shards of which no survivor knows a version. A restore and a promotion also land one second ahead of it.
-    let clock = version_at(unix_ms.saturating_add(1000));
+    // The clock also covers shards of which no survivor knows a version.
+    let clock = version_at(unix_ms);
     let floor = ringfort_request::version_floor(clock, highest.0.saturating_add(VERSION_JUMP));
     let has_room = floor < VERSION_MAX - 16 * VERSION_JUMP;
     has_room.then_some(Version(floor)).ok_or(PlanError::NoVersions)

@@ -20,7 +20,7 @@ use ringfort_types::{
 use super::*;
 
 const SHARD: GroupId = GroupId(1);
-const NOW: u64 = 1_800_000_000_750;
+const NOW: u64 = 1_800_000_000_000;
 
 fn name(node: u16) -> NodeName {
     let id = NodeId::parse(&format!("n{node}")).unwrap();
@@ -161,9 +161,7 @@ fn nothing_that_the_lost_nodes_may_have_used_is_used_again() {
     assert!(new.counter() > far.counter() + 1_000_000);
     assert!(first.catalog.counter().unwrap().1 > new.counter());
     assert!(first.catalog.epoch().0 > 1_000_000 && first.term.0 > 1_000_000);
-    // Where a restore would land at this moment, so above one of a moment ago.
-    assert_eq!(first.record.version_floor.0, (1_800_000_001 << 20) + (3 << 18));
-    assert_eq!(first.record.unix_seconds, 1_800_000_000);
+    assert_eq!(first.record.version_floor.0, 1_800_000_000 << 20);
 
     // The next recovery knows no version, and its clock is wrong.
     let again = Report {
@@ -188,6 +186,13 @@ fn the_newest_catalog_is_kept_and_authentication_never_ends_silently() {
     reports[1].copies.insert(GroupId::CATALOG, copy(1, 2, 3));
     reports[1].replicated_catalog = Some(newer);
     assert!(make_plan(&reports, NOW, 9).unwrap().catalog.map().unwrap().needs_identity());
+}
+
+#[test]
+fn a_recovery_lands_above_a_restore_in_the_same_second() {
+    let plan = make_plan(&[report(copy(0, 2, 10))], NOW + 750, 9).unwrap();
+    assert!(plan.record.version_floor.0 > version_at(NOW + 749));
+    assert_eq!(plan.record.unix_seconds, NOW / 1000);
 }
 
 #[test]

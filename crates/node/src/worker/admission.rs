@@ -9,7 +9,7 @@ use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_request::Code;
-use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::Worker;
 use super::eviction::Eviction;
@@ -322,6 +322,8 @@ impl<W> Worker<W> {
 
 #[cfg(test)]
 mod tests {
+    use ringfort_types::ReplicaId;
+
     use super::*;
     use crate::memory::Memory;
 

@@ -191,7 +191,7 @@ fn the_newest_catalog_is_kept_and_authentication_never_ends_silently() {
 #[test]
 fn a_recovery_lands_above_a_restore_in_the_same_second() {
     let plan = make_plan(&[report(copy(0, 2, 10))], NOW + 750, 9).unwrap();
-    assert!(plan.record.version_floor.0 > version_at(NOW + 749));
+    assert!(plan.record.version_floor.0 > ringfort_request::version_at(NOW + 749));
     assert_eq!(plan.record.unix_seconds, NOW / 1000);
 }
 

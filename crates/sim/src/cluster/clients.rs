@@ -537,12 +537,13 @@ impl Run {
     /// Retries the call at another node.
     fn retry_elsewhere(&mut self, client: usize, mut pending: PendingCall) {
         pending.must_answer = false;
+        let nodes = self.nodes_to_try();
         let random = &mut self.clients.list[client].random;
         if pending.call.node.is_none() {
-            pending.node = (pending.node + 1) % self.machines.len();
+            pending.node = *nodes.iter().find(|node| **node > pending.node).unwrap_or(&nodes[0]);
         }
         // After all nodes have been tried, the client pauses a little.
-        let tried_all = (pending.tries as usize).is_multiple_of(self.machines.len());
+        let tried_all = (pending.tries as usize).is_multiple_of(nodes.len());
         let pause = if tried_all { about(random, 50 * MILLI) } else { about(random, MILLI) };
         let request = pending.request;
         self.clients.list[client].pending = Some(pending);

@@ -140,9 +140,7 @@ impl Run {
             body,
             stream: None,
         };
-        // A long run leaves more removed nodes than members. Waiting for them would use up the time to heal.
-        let is_asked = |node: &usize| !self.healed || self.is_member(*node);
-        let nodes = Vec::from_iter((0..self.machines.len()).filter(is_asked));
+        let nodes = self.nodes_to_try();
         let node = nodes[self.random.index(nodes.len())];
         self.queue.push(self.now + self.mix.latency, Event::Request { node, inbound });
         self.queue.push(

@@ -115,6 +115,11 @@ impl Run {
         map.groups().filter(|(_, placed)| votes(placed)).map(|(group, _)| group).collect()
     }
 
+    /// After the faults, only the members. A long run leaves many more removed nodes, and waiting for each would use up the time to heal.
+    pub(super) fn nodes_to_try(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|node| !self.healed || self.is_member(*node)).collect()
+    }
+
     /// Whether a node belongs to the cluster, according to the newest map.
     pub(super) fn is_member(&self, node: usize) -> bool {
         self.newest.map().is_none_or(|map| map.member(super::number(node)).is_some())

@@ -20,6 +20,20 @@ fn replicas(factor: u8) -> Command {
     Command::Set(SettingsChange { replication_factor, ..SettingsChange::default() })
 }
 
+#[test]
+fn clients_try_removed_nodes_until_the_faults_end() {
+    let mut run = cluster(1, 4, 3, 4);
+    run.pass(5 * SECOND);
+    run.command(Command::Drain(id(0))).unwrap();
+    run.until(|run| run.holds_nothing(0));
+    run.power_off(0);
+    run.pass(6 * SECOND);
+    run.command(Command::Remove(id(0))).unwrap();
+    assert_eq!(run.nodes_to_try(), [0, 1, 2, 3]);
+    run.heal().unwrap();
+    assert_eq!(run.nodes_to_try(), [1, 2, 3]);
+}
+
 /// It has forgotten what it voted for and acknowledged since the backup.
 #[test]
 fn a_removed_node_that_returns_with_an_old_backup_takes_no_part() {

@@ -1,7 +1,7 @@
 //! Slow and many watchers, and history that is trimmed.
 
 use anyhow::{Result, ensure};
-use ringfort_testkit::{Router, ServerOptions, wait_until};
+use ringfort_testkit::{Cluster, Router, ServerOptions, node_id, wait_until};
 use serde_json::json;
 
 use super::{Lines, post, token};
@@ -109,6 +109,41 @@ fn history_makes_room_for_keys() -> Result<()> {
         Ok((metric(&server, "ringfort_history_bytes")? <= 4 << 20).then_some(()))
     })?;
     ensure!((16 << 20..64 << 20).contains(&most), "{most} bytes with {keys} keys");
+    Ok(())
+}
+
+/// A shard without a majority refuses puts, as a full one does. Trimming would not help it.
+#[test]
+fn a_shard_without_a_majority_costs_the_others_no_history() -> Result<()> {
+    let mut cluster = Cluster::start(5, 3, |_, options| options.set("server.workers", "1"))?;
+    cluster.await_feature_level()?;
+    let _all = Lines::open(cluster.node(0).client(), "/v1/watch?keys_only=true")?;
+    let mut client = cluster.node(0).client().with_timeout(PATIENCE);
+    for key in 0..100 {
+        wait_until("a put", PATIENCE, || {
+            Ok((client.put(&key.to_string(), &vec![7; 64 << 10])?.status == 200).then_some(()))
+        })?;
+    }
+    let shards = cluster.document(0, "/v1/cluster/shards")?;
+    for replica in &shards["shards"][0]["replicas"].as_array().unwrap()[..2] {
+        cluster.kill((0..5).find(|node| replica["node"] == node_id(*node)).unwrap())?;
+    }
+    cluster.await_agreement()?;
+    // The budget is decided each second. A key that expires shows that the workers have run for several.
+    let mut client = cluster.node(cluster.live()[0]).client();
+    client = client.with_header("Ringfort-Timeout-Ms", "1000").with_timeout(PATIENCE);
+    let mut key = 0;
+    wait_until("a put into a shard with a majority", PATIENCE, || {
+        key += 1;
+        Ok((client.put(&format!("{key}?ttl=6s"), b"")?.status == 200).then_some(()))
+    })?;
+    wait_until("the key to expire", PATIENCE, || {
+        Ok((client.get(&format!("/v1/kv/{key}"))?.status == 404).then_some(()))
+    })?;
+    for node in cluster.live().into_iter().map(|node| cluster.node(node)) {
+        assert_eq!(metric(node, "ringfort_history_trims_total")?, 0);
+        ensure!(metric(node, "ringfort_history_bytes")? > 1 << 20);
+    }
     Ok(())
 }
 

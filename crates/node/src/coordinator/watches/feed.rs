@@ -24,6 +24,8 @@ pub(super) struct Feed {
     pub(super) heard: Monotonic,
     /// Of what it has passed on.
     pub(super) confirmed: Confirmed,
+    /// Whether `confirmed` was found with a narrower filter. It then ignores the locks of the added names.
+    pub(super) is_widened: bool,
 }
 
 impl Feed {
@@ -33,6 +35,7 @@ impl Feed {
             return false;
         }
         let selector = selector.shortened();
+        self.is_widened = true;
         self.filter.retain(|known| !selector.covers(known));
         self.filter.insert(self.filter.partition_point(|known| *known < selector), selector);
         if self.filter.len() > FILTER_MAX {
@@ -42,6 +45,20 @@ impl Feed {
             }
         }
         true
+    }
+
+    /// Takes the time of a page that has reached the end of the history.
+    pub(super) fn confirm(&mut self, confirmed: Confirmed) {
+        if confirmed >= self.confirmed {
+            (self.confirmed, self.is_widened) = (confirmed, false);
+        }
+    }
+
+    /// Takes a watcher that has got this far by itself. From now on, its progress is that of the feed.
+    pub(super) fn admit(&mut self, confirmed: Confirmed) {
+        if self.is_widened {
+            self.confirmed = self.confirmed.min(confirmed);
+        }
     }
 
     /// The next read, if it needs one.

@@ -13,6 +13,7 @@
 //! # Invariants
 //! - A watcher follows a feed only from a position up to which the shard has confirmed that nothing is missing for it.
 //! - The read of a feed counts only if its filter covered all present watchers.
+//! - The time that a feed has confirmed holds for each watcher that follows it.
 //! - A token is never ahead of what the host has pulled.
 //!
 //! Leaders keep no state for a hub but its waiting reads. So a failure needs no repair: the read is sent again.
@@ -426,7 +427,8 @@ impl Hub {
         all.iter().for_each(|watcher| _ = common.widen(&watcher.selector));
         for (shard, feed) in self.feeds.iter_mut().enumerate().filter(|(_, feed)| feed.watchers > 0)
         {
-            (feed.filter, feed.read) = (common.filter.clone(), None);
+            // Joined selectors may cover more than before.
+            (feed.filter, feed.read, feed.is_widened) = (common.filter.clone(), None, true);
             self.agenda.feeds.insert(shard);
         }
         single

@@ -88,7 +88,7 @@ impl Hub {
             (feed.position.replace(page.through).unwrap_or(0), feed.confirmed);
         feed.heard = now;
         if page.through == page.end {
-            feed.confirmed = confirmed.max(was_confirmed);
+            feed.confirm(confirmed);
         }
         let due =
             if page.through < page.end { &mut self.agenda.behind } else { &mut self.agenda.feeds };
@@ -171,17 +171,7 @@ impl Hub {
                     (feed.position, feed.heard, feed.confirmed) = (Some(page.end), now, confirmed);
                     self.agenda.feeds.insert(shard);
                 }
-                // The feed may not have looked at the locks of this watcher.
-                if page.age_ms > 0 {
-                    feed.confirmed = feed.confirmed.min(confirmed);
-                }
-                watcher.handle_page(
-                    now,
-                    (shard, feed.position.unwrap_or(0)),
-                    &page,
-                    confirmed,
-                    &self.held,
-                );
+                watcher.handle_page(now, (shard, feed), &page, confirmed, &self.held);
             }
         }
         self.attend(id);

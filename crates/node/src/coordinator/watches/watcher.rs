@@ -179,11 +179,11 @@ impl Watcher {
         self.unread.extend(self.failed.drain(..));
     }
 
-    /// Handles the result of its own read. `feed` is the position of the shard's feed.
+    /// Handles the result of its own read.
     pub(super) fn handle_page(
         &mut self,
         now: Monotonic,
-        (shard, feed): (usize, u64),
+        (shard, feed): (usize, &mut Feed),
         page: &HistoryPage,
         confirmed: Confirmed,
         held: &Held,
@@ -219,11 +219,15 @@ impl Watcher {
             }
             phase => phase,
         };
-        if copied.is_some() || page.through < feed {
+        let position = feed.position.unwrap_or(0);
+        if copied.is_some() || page.through < position {
             self.lanes.insert(shard, Lane::Behind { after: Some(page.through), copied, confirmed });
             self.read_later(shard);
-        } else if page.through > feed {
-            self.lanes.insert(shard, Lane::Ahead(page.through));
+        } else {
+            feed.admit(confirmed);
+            if page.through > position {
+                self.lanes.insert(shard, Lane::Ahead(page.through));
+            }
         }
         if !self.is_opening() {
             self.unread.extend(std::mem::take(&mut self.checked));
@@ -367,5 +371,62 @@ impl Watcher {
             .chain(self.queue.iter().map(|queued| queued.confirmed))
             .min()
             .flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POSITION: u64 = 7;
+
+    fn selector(prefix: &'static str) -> Selector {
+        Selector { prefix: prefix.into(), ..Selector::default() }
+    }
+
+    fn at(nanos: u64) -> Confirmed {
+        Some(Monotonic(nanos))
+    }
+
+    /// A feed for the prefix `a` that has confirmed the time 50.
+    fn feed() -> Feed {
+        let mut feed = Feed { position: Some(POSITION), ..Feed::default() };
+        feed.widen(&selector("a"));
+        feed.confirm(at(50));
+        feed
+    }
+
+    /// What a watcher confirms that resumes at the feed's position, and gets a page with this end and this time.
+    fn resume(feed: &mut Feed, prefix: &'static str, end: u64, time: Confirmed) -> Confirmed {
+        let mut watcher = Watcher::new(selector(prefix), false, false, 0..1);
+        feed.widen(&watcher.selector);
+        watcher.begin(Monotonic(60), &[POSITION]);
+        watcher.next_read(0).unwrap();
+        let page = HistoryPage { through: POSITION, end, ..HistoryPage::default() };
+        watcher.handle_page(Monotonic(70), (0, feed), &page, time, &Held::default());
+        watcher.confirmed(std::slice::from_ref(feed))
+    }
+
+    #[test]
+    fn a_watcher_inherits_no_time_from_a_feed_that_ignored_its_locks() {
+        // A transaction on `b` was acknowledged at 40. It still has its lock, or is recorded behind the feed's position.
+        assert_eq!(resume(&mut feed(), "b", POSITION, at(30)), at(30));
+        assert_eq!(resume(&mut feed(), "b", POSITION + 1, at(65)), None);
+
+        // The wider read has seen the lock, but the feed keeps the later time for its watchers.
+        let mut feed = feed();
+        feed.widen(&selector("b"));
+        feed.confirm(at(30));
+        assert_eq!(resume(&mut feed, "b", POSITION + 1, at(65)), None);
+    }
+
+    #[test]
+    fn a_watcher_within_the_filter_leaves_the_time_of_the_feed() {
+        assert_eq!(resume(&mut feed(), "ab", POSITION + 1, at(65)), at(50));
+
+        let mut feed = feed();
+        feed.widen(&selector("b"));
+        feed.confirm(at(55));
+        assert_eq!(resume(&mut feed, "b", POSITION + 1, at(65)), at(55));
     }
 }

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Breach, Event, Guarantee, Operation, Outcome};
 
+/// The progress of a watch that confirms nothing.
+const BEHIND_UNKNOWN_US: u64 = 9_999_999_999_000;
+
 /// What a watcher got, or did.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
@@ -209,6 +212,9 @@ impl<'a> View<'a> {
                 }
             }
             Line::Progress(behind_us) => {
+                if self.since_us.is_none() && !self.is_resumed && *behind_us < BEHIND_UNKNOWN_US {
+                    return Guarantee::Progress.broken("the state is not complete".to_owned());
+                }
                 for (key, versions) in changes.of_watch(watch) {
                     if let Some(missing) = self.missing(key, versions).find(|(_, known)| {
                         known.is_acknowledged_before(at_us.saturating_sub(*behind_us))
@@ -291,7 +297,7 @@ mod tests {
         );
         assert_eq!(broken(21, Begun, &[put(6), Progress(0)]), None);
         assert_eq!(broken(5, Reset, &[put(6), Current, Reset, put(6), Current]), None);
-        assert_eq!(broken(11, Reset, &[Current]), None);
+        assert_eq!(broken(11, Reset, &[Progress(BEHIND_UNKNOWN_US), Current]), None);
     }
 
     #[test]
@@ -306,6 +312,7 @@ mod tests {
             broken(5, Begun, &[put(2), put(4), put(5), Progress(7)]),
             Some(Guarantee::Progress)
         );
+        assert_eq!(broken(13, Reset, &[Progress(0)]), Some(Guarantee::Progress));
         for value in [None, Some("v4".to_owned())] {
             assert_eq!(
                 broken(5, Begun, &[Line::Change("a".into(), 2, value)]),

@@ -1,10 +1,11 @@
 //! Watchers and consumers in whole clusters.
 
-use ringfort_node::ShardSummary;
+use ringfort_node::{ShardSummary, WatchId};
+use ringfort_request::{FROM_STATE, Note, Selector, Watch, WatchBatch, WatchFrom};
 
-use super::mix::SECOND;
+use super::mix::{MILLI, SECOND};
 use super::report::Count;
-use super::script::usual_cluster;
+use super::script::{PATIENCE, usual_cluster};
 use super::{Run, RunOptions, run};
 
 #[test]
@@ -77,4 +78,61 @@ fn a_read_that_waits_for_a_majority_takes_no_turns() {
         "{}",
         run.totals.of(Count::Events) - before
     );
+}
+
+/// Opens a watch at the first node, as soon as the feature level allows it.
+fn open(run: &mut Run, prefix: String, from: WatchFrom) -> (usize, WatchId) {
+    let selector = Selector { prefix: prefix.into(), ..Selector::default() };
+    let watch = Watch { selector, from, keys_only: false };
+    loop {
+        let now = run.machines[0].clock.at(run.now);
+        match run.machines[0].process.as_mut().unwrap().open_watch(now, 0, &watch) {
+            Ok(id) => {
+                run.plan_turns(0);
+                return id;
+            }
+            Err(refusal) => assert!(run.now < PATIENCE, "{refusal:?}"),
+        }
+        run.pass(100 * MILLI);
+    }
+}
+
+fn pull(run: &mut Run, id: (usize, WatchId)) -> Option<WatchBatch> {
+    let now = run.machines[0].clock.at(run.now);
+    let batch = run.machines[0].process.as_mut().unwrap().pull_watch(now, id);
+    run.plan_turns(0);
+    batch
+}
+
+/// Each new prefix replaces the waiting read of the feed before its time is over.
+#[test]
+fn a_quiet_watch_goes_on_while_others_keep_opening() {
+    let mut run = usual_cluster(1, 3, 1, |formed| formed);
+    run.until(Run::has_detectors);
+    let first = open(&mut run, "quiet/".to_owned(), WatchFrom::Now);
+    let mut notes = Vec::new();
+    for name in 'a'..='o' {
+        run.pass(900 * MILLI);
+        notes.extend(std::iter::from_fn(|| pull(&mut run, first)).take(10).map(|batch| batch.note));
+        open(&mut run, format!("other/{name}"), WatchFrom::Now);
+    }
+    assert!(notes.len() >= 4, "{notes:?}");
+    assert!(notes.iter().all(|note| matches!(note, Some(Note::Progress(..3_000)))), "{notes:?}");
+}
+
+#[test]
+fn progress_confirms_nothing_before_the_state_is_complete() {
+    let mut run = usual_cluster(1, 3, 1, |formed| formed);
+    run.mix.limits.watch_page_bytes = 1;
+    run.until(Run::has_detectors);
+    run.pass(5 * SECOND);
+    let id = open(&mut run, String::new(), WatchFrom::State);
+    let mut notes = Vec::new();
+    for _ in 0..4 {
+        run.pass(2 * SECOND);
+        let batch = pull(&mut run, id).filter(|batch| batch.token.as_deref() == Some(FROM_STATE));
+        notes.extend(batch.and_then(|batch| batch.note));
+    }
+    assert!(!notes.is_empty());
+    assert!(notes.iter().all(|note| matches!(note, Note::Progress(9_999_999_999))), "{notes:?}");
 }

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use ringfort_check::{Line, Watched, check_watches};
 use ringfort_node::{HistoryLimits, WatchId};
-use ringfort_request::{
-    ChangeKind, Code, FROM_STATE, Note, Selector, Watch, WatchBatch, WatchFrom,
-};
+use ringfort_request::{ChangeKind, Code, Note, Selector, Watch, WatchBatch, WatchFrom};
 
 use super::mix::{MILLI, SECOND};
 use super::queue::Event;
@@ -243,9 +241,7 @@ impl Run {
                 let behind_ms =
                     behind_ms + 2 + (behind_ms + 4_000) * 3 * self.mix.drift / 1_000_000;
                 lines.push(Line::Progress(behind_ms * 1_000));
-                if batch.token.as_deref() != Some(FROM_STATE) {
-                    watcher.confirmed = self.now.saturating_sub(behind_ms * MILLI);
-                }
+                watcher.confirmed = self.now.saturating_sub(behind_ms * MILLI);
             }
             Some(Note::End(why)) => {
                 self.totals.add(Count::WatchesGone, (why.code == Code::HistoryGone).into());

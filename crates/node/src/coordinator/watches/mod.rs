@@ -338,6 +338,7 @@ impl Hub {
         {
             let behind = watcher
                 .confirmed(&self.feeds)
+                .filter(|_| watcher.phase == Phase::Live)
                 .map_or(BEHIND_UNKNOWN, |confirmed| now.since(confirmed));
             batch.note =
                 Some(Note::Progress(u64::try_from(behind.as_millis()).unwrap_or(u64::MAX)));
@@ -436,7 +437,7 @@ impl Hub {
             .for_each(|watcher| _ = self.feeds[watcher.shards.start].widen(&watcher.selector));
     }
 
-    /// A read with a weight does not wait.
+    /// A read with a weight does not wait, and neither does one of a feed whose answer is overdue.
     fn read_feed(
         &mut self,
         now: Monotonic,
@@ -453,6 +454,9 @@ impl Hub {
         } else {
             (u64::from(self.layout.shards / 256).clamp(1, 4), HELD_BYTES_MAX / self.feeds.len())
         };
+        // Wider filters may replace each read before its wait is over.
+        let seconds =
+            if now.since(self.feeds[shard].heard).as_secs() < seconds { seconds } else { 0 };
         let read =
             self.feeds[shard].next_read(bytes_max.min(4 * self.limits.watch_page_bytes) as u64)?;
         (self.last, self.reads) = (self.last + 1, self.reads + weight);

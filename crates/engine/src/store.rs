@@ -218,12 +218,12 @@ pub enum EngineError {
     FlushInProgress(GroupId),
     /// The file of a generation is damaged, missing or unreadable. The store is not opened. Other
     /// stores are not affected.
-    #[error("{file} is damaged at offset {offset}: {reason}")]
+    #[error("{file} is damaged{}: {reason}", offset.map(|at| format!(" at offset {at}")).unwrap_or_default())]
     Damaged {
         /// The file.
         file: FileName,
-        /// Offset of the damaged part, in bytes.
-        offset: u64,
+        /// Offset of the damaged part, in bytes. Tables are directories, and have none.
+        offset: Option<u64>,
         /// The reason.
         reason: String,
     },

@@ -92,7 +92,7 @@ fn read(
             DiskErrorKind::NotFound => "the file is missing, but the log refers to it".to_owned(),
             _ => format!("the read failed: {}", error.message),
         };
-        EngineError::Damaged { file: file.clone(), offset, reason }
+        EngineError::Damaged { file: file.clone(), offset: Some(offset), reason }
     })
 }
 
@@ -120,7 +120,7 @@ fn error_of(file: &FileName, start: u64, fault: Fault) -> EngineError {
     let file = file.clone();
     match fault {
         Fault::Damaged { offset, reason } => {
-            EngineError::Damaged { file, offset: start + offset, reason }
+            EngineError::Damaged { file, offset: Some(start + offset), reason }
         }
         Fault::Newer { found } => EngineError::NewerFormat { file, found, known: FORMAT_VERSION },
     }

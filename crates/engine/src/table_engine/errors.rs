@@ -17,7 +17,7 @@ pub(super) fn disk_error(tables: TablesId, kind: DiskErrorKind, message: String)
 pub(super) fn engine_error(tables: TablesId, error: TableError) -> EngineError {
     match error {
         TableError::Damaged(reason) => {
-            EngineError::Damaged { file: file_name(tables), offset: 0, reason }
+            EngineError::Damaged { file: file_name(tables), offset: None, reason }
         }
         TableError::Full(message) => disk_error(tables, DiskErrorKind::Full, message).into(),
         TableError::Disk(message) => disk_error(tables, DiskErrorKind::Other, message).into(),

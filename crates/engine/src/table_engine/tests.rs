@@ -127,6 +127,8 @@ fn damage_is_reported_even_if_nothing_is_read() {
     run_jobs(&mut engine);
     let reported = engine.poll_flushed();
     assert!(matches!(reported, Some(Err((GROUP, EngineError::Damaged { .. })))), "{reported:?}");
+    let message = reported.unwrap().unwrap_err().1.to_string();
+    assert!(message.starts_with("tables-") && message.contains(" is damaged: "), "{message}");
     assert!(engine.get(GROUP, b"a").is_err());
 }
 

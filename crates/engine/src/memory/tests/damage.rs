@@ -46,7 +46,7 @@ fn refusal(bytes: Vec<u8>) -> Result<u64, String> {
     disk.put(name(), bytes);
     let mut engine = engine();
     match engine.open(&mut disk, GROUP, GENERATION) {
-        Err(EngineError::Damaged { file, offset, .. }) => {
+        Err(EngineError::Damaged { file, offset: Some(offset), .. }) => {
             assert_eq!(file, name());
             assert!(offset <= len);
             assert!(matches!(engine.size(GROUP), Err(EngineError::NoStore(_))));
@@ -117,7 +117,7 @@ fn files_with_a_wrong_length_or_name_are_detected() {
         let mut disk = MemoryDisk::default();
         disk.put(files::complete(group, generation), file.clone());
         let opened = engine().open(&mut disk, group, generation);
-        assert!(matches!(opened, Err(EngineError::Damaged { offset: 16, .. })), "{opened:?}");
+        assert!(matches!(opened, Err(EngineError::Damaged { offset: Some(16), .. })), "{opened:?}");
     }
 }
 

@@ -229,7 +229,7 @@ fn an_unreadable_file_affects_only_its_own_store() {
         );
         match opened {
             Ok(_) => break,
-            Err(EngineError::Damaged { file, offset, reason }) => {
+            Err(EngineError::Damaged { file, offset: Some(offset), reason }) => {
                 assert_eq!(file, unreadable);
                 assert_eq!(reason, "the read failed: input/output error");
                 assert!(matches!(second.size(GROUP), Err(EngineError::NoStore(_))));

@@ -68,5 +68,6 @@ impl Group {
         assert!(index <= last, "raft: commit {index} is within the log, which ends at {last}");
         assert!(index >= self.commit, "raft: commit never falls");
         self.commit = index;
+        self.discard_overtaken();
     }
 }

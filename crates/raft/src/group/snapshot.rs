@@ -221,6 +221,18 @@ impl Group {
         true
     }
 
+    /// Discards a partial snapshot of what is committed here. Its sender may have failed, and a
+    /// leader that sends entries instead never ends the transfer.
+    pub(super) fn discard_overtaken(&mut self) {
+        let commit = self.commit;
+        let is_overtaken = |incoming: &mut Box<Incoming>| {
+            !incoming.installing && incoming.snapshot.position.index <= commit
+        };
+        if self.incoming.take_if(is_overtaken).is_some() {
+            self.snapshots.push(SnapshotEffect::Discard);
+        }
+    }
+
     /// The host has staged the chunk of a [`SnapshotEffect::Stage`].
     pub fn handle_staged(&mut self, id: SnapshotId) {
         let Some(incoming) = self.incoming.as_mut().filter(|incoming| incoming.snapshot.id == id)

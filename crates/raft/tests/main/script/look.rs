@@ -122,6 +122,7 @@ impl World {
             "applied" => status.applied.to_string(),
             "quiesced" => yes(status.quiesced),
             "lost" => yes(status.lost),
+            "staged" => yes(status.staged.is_some()),
             "joint" => yes(status.configuration.is_joint()),
             "configuration" => status.configuration.to_string(),
             "serves" => yes(self.serves(id)),

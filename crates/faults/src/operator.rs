@@ -101,7 +101,7 @@ fn check_view(site: &Site, node: usize) -> Result<()> {
     ensure!(all("tasks").all(|task| task["state"] == "done"), "{name} sees {}", cluster["tasks"]);
     // An earlier version does not know the question.
     if cluster["upgrade"].is_object() {
-        site.run(node..node + 1, "health --caught-up")?;
+        site.run(node..node + 1, "health --caught-up").context(name)?;
     }
     Ok(())
 }

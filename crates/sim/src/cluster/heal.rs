@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use ringfort_check::{Condition, Operation};
-use ringfort_node::ShardSummary;
+use ringfort_node::{CatchUp, Reputation, ShardSummary};
 use ringfort_placement::ShardPlacement;
 use ringfort_raft::Status;
-use ringfort_types::ShardId;
+use ringfort_types::{NodeNumber, ShardId};
 
 use super::Run;
 use super::calls;
@@ -38,6 +38,7 @@ impl Run {
         self.run_until(deadline, |run| {
             run.opinions_agree()?;
             run.replicas_agree()?;
+            run.all_caught_up()?;
             run.no_lock_is_left()?;
             run.placement_is_final()
         })?;
@@ -156,6 +157,26 @@ impl Run {
         }
     }
 
+    /// Whether every running member passes the check that a rolling restart waits for.
+    fn all_caught_up(&self) -> Result<(), String> {
+        for (number, (node, machine)) in (0..).zip(self.machines.iter().enumerate()) {
+            let Some(process) = machine.process.as_ref().filter(|_| self.is_member(node)) else {
+                continue;
+            };
+            let open: Vec<_> = process.members().collect();
+            let mut catch_up = CatchUp::default();
+            // The verdict needs two looks.
+            for _ in 0..2 {
+                catch_up.handle_groups(0, open.iter().map(|(group, _, status)| (*group, status)));
+            }
+            let check = catch_up.check(NodeNumber(number), process.map(), Reputation::Current);
+            if !check.ok {
+                return Err(format!("node {node} has not caught up: {}", check.detail));
+            }
+        }
+        Ok(())
+    }
+
     /// Plans a write to each shard through each node, a read of every key, and a listing.
     fn write_script(&mut self) {
         let one = |key: String, operation, node| Call {
@@ -225,6 +246,9 @@ fn describe_raft(raft: &Status) -> String {
     let mut out = format!(
         " {role:?} term {term} last {last} durable {durable} commit {commit} applied {applied}"
     );
+    if let Some(bytes) = raft.staged {
+        out += &format!(" staged {bytes}");
+    }
     for peer in &raft.peers {
         out += &format!(" {}:{:?}", peer.id, peer.state);
     }

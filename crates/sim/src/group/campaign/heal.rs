@@ -130,7 +130,9 @@ impl Run {
             let left = self.hosts.get(id).is_some_and(|host| host.left);
             let node = self.cluster.nodes.get(id);
             let applied = node.is_some_and(|node| node.machine.applied.index >= proposal.index);
-            left || (applied && !self.is_damaged(*id))
+            let group = node.and_then(|node| node.group.as_ref());
+            let receives = group.is_some_and(|group| group.status().staged.is_some());
+            left || (applied && !receives && !self.is_damaged(*id))
         };
         let sends_snapshot = self.cluster.nodes.get(&leader).is_some_and(|node| {
             let peers = node.group.as_ref().map(|group| group.status().peers).unwrap_or_default();

@@ -13,6 +13,8 @@ use crate::disk::full::take_the_rest;
 use crate::{skip, with_small_segments};
 
 const VALUE_BYTES: usize = 250_000;
+/// How the names of the catalog's snapshots begin.
+const CATALOG: &str = "snap-00000000";
 
 /// The value of a key, which cannot be compressed.
 fn value(number: u64) -> Vec<u8> {
@@ -29,17 +31,18 @@ fn put(server: &Server, numbers: std::ops::Range<u64>) -> Result<()> {
     Ok(())
 }
 
-/// The size of a snapshot of each shard that has one.
-fn snapshot_sizes(server: &Server) -> Result<BTreeMap<String, usize>> {
-    let mut sizes = BTreeMap::new();
+/// The sizes of the complete snapshots of each shard that has one. The catalog is left out: it has one only if the log asked for it.
+fn snapshot_sizes(server: &Server) -> Result<BTreeMap<String, Vec<usize>>> {
+    let mut sizes = BTreeMap::<_, Vec<_>>::new();
     for entry in fs::read_dir(server.data_dir())? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let stem = name.strip_suffix(".snap").and_then(|stem| stem.rsplit_once('-'));
         // The server may have removed it meanwhile.
-        if let (Some((shard, _)), Ok(file)) = (name.rsplit_once('-'), path.metadata())
-            && name.starts_with("snap-")
+        if let (Some((group, _)), Ok(file)) = (stem, path.metadata())
+            && group != CATALOG
         {
-            sizes.insert(shard.to_owned(), usize::try_from(file.len())?);
+            sizes.entry(group.to_owned()).or_default().push(usize::try_from(file.len())?);
         }
     }
     Ok(sizes)
@@ -50,7 +53,10 @@ fn put_until_flushed(server: &Server, numbers: std::ops::Range<u64>) -> Result<(
     let wanted = numbers.clone().count() * VALUE_BYTES * 4 / 5;
     wait_until("snapshots of most keys", DEADLINE, || {
         put(server, numbers.clone())?;
-        Ok((snapshot_sizes(server)?.values().sum::<usize>() >= wanted).then_some(()))
+        // Of two snapshots, a start may remove the newer one.
+        let sizes = snapshot_sizes(server)?;
+        let kept: usize = sizes.values().filter_map(|sizes| sizes.iter().min()).sum();
+        Ok((kept >= wanted).then_some(()))
     })
 }
 
@@ -99,7 +105,8 @@ fn a_damaged_copy_closes_its_shard_and_is_kept() -> Result<()> {
     // A stop may interrupt a flush, which leaves a second file. A start removes that, and repeats the flush unless the log may be longer.
     server.restart_with(|options| options.set("storage.log_bytes", "1GiB"))?;
     ensure!(server.terminate()?.success());
-    ensure!(copies(server.data_dir(), "memory") == 2, "one snapshot of each shard");
+    let sizes = snapshot_sizes(&server)?;
+    ensure!(sizes.values().map(Vec::len).eq([1, 1]), "not one snapshot of each shard: {sizes:?}");
     let (file, intact) = damage_a_snapshot(&server)?;
     server.set_options(|options| with_small_segments(options).set("storage.engine", "lsm"));
     server.spawn()?;

@@ -118,7 +118,7 @@ impl Run {
         Ok(false)
     }
 
-    /// Whether every member has applied the proposal and no change or snapshot is in progress.
+    /// Whether every member has applied the proposal and no change is in progress, and no snapshot is sent or staged.
     fn is_done(
         &self,
         leader: ReplicaId,
@@ -158,8 +158,9 @@ impl Run {
             let (commit, applied) = (status.commit, status.applied);
             let lost = if status.lost { ", lost" } else { "" };
             let quiesced = if status.quiesced { ", quiesced" } else { "" };
+            let staged = if status.staged.is_some() { ", snapshot staged" } else { "" };
             Some(format!(
-                "{id} {role:?} term {term} last {last} commit {commit} applied {applied} {}{lost}{quiesced}{peers}",
+                "{id} {role:?} term {term} last {last} commit {commit} applied {applied} {}{lost}{quiesced}{staged}{peers}",
                 status.configuration
             ))
         };

@@ -31,7 +31,7 @@ fn put(server: &Server, numbers: std::ops::Range<u64>) -> Result<()> {
     Ok(())
 }
 
-/// The sizes of the complete snapshots of each shard that has one. The catalog is left out: it has one only if the log asked for it.
+/// The sizes of the complete snapshots of each shard that has one. The catalog is left out: it has one only in some runs.
 fn snapshot_sizes(server: &Server) -> Result<BTreeMap<String, Vec<usize>>> {
     let mut sizes = BTreeMap::<_, Vec<_>>::new();
     for entry in fs::read_dir(server.data_dir())? {
@@ -107,6 +107,10 @@ fn a_damaged_copy_closes_its_shard_and_is_kept() -> Result<()> {
     ensure!(server.terminate()?.success());
     let sizes = snapshot_sizes(&server)?;
     ensure!(sizes.values().map(Vec::len).eq([1, 1]), "not one snapshot of each shard: {sizes:?}");
+    for entry in fs::read_dir(server.data_dir())? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        ensure!(!name.starts_with("snap-") || name.ends_with(".snap"), "{name} was left behind");
+    }
     let (file, intact) = damage_a_snapshot(&server)?;
     server.set_options(|options| with_small_segments(options).set("storage.engine", "lsm"));
     server.spawn()?;

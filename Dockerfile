@@ -9,7 +9,7 @@ COPY . .
 # They stay cached while Ringfort's own files are changed, added and removed.
 RUN find . -regextype posix-extended -type f \
       ! -name Cargo.toml ! -name Cargo.lock ! -path './.cargo/*' \
-      ! -regex '\./(crates/[^/]+|xtask)/(build|src/(lib|main|bin/[^/]+(/main)?)|tests/(main/)?main|(benches|examples)/[^/]+(/main)?)\.rs' \
+      ! -regex '\./((crates|testing)/[^/]+|xtask)/(build|src/(lib|main|bin/[^/]+(/main)?)|tests/(main/)?main|(benches|examples)/[^/]+(/main)?)\.rs' \
       -delete \
  && find . -type d -empty -delete \
  && find . -name '*.rs' -exec sh -c 'for file; do echo "fn main() { }" > "$file"; done' sh {} +

@@ -1,4 +1,4 @@
-//! `cargo xtask faults`: builds and runs the fault campaign of `crates/faults`, or shows that it catches broken builds.
+//! `cargo xtask faults`: builds and runs the fault campaign of `testing/faults`, or shows that it catches broken builds.
 
 use std::fs;
 use std::path::{Path, PathBuf};

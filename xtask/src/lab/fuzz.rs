@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: runs the targets of `crates/fuzz` with libFuzzer, each from its corpus.
+//! `cargo xtask fuzz`: runs the targets of `testing/fuzz` with libFuzzer, each from its corpus.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub(crate) fn fuzz(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode
     let seconds = options.number("--seconds", 600, 1_000_000)?;
     let (only, keeps) = (options.text("--only")?, options.flag("--keep"));
     options.finish()?;
-    let corpora = root.join("crates/fuzz/corpus");
+    let corpora = root.join("testing/fuzz/corpus");
     let names = match only {
         Some(names) => names.split(',').map(String::from).collect(),
         None => names_in(&corpora)?,
@@ -64,7 +64,7 @@ fn keep(root: &Path, name: &str, inputs: &Path, archive: &Path) -> anyhow::Resul
 fn libfuzzer(root: &Path, name: &str, directories: &[&Path]) -> Command {
     let mut cargo = Command::new("cargo");
     cargo.args(
-        "fuzz run --fuzz-dir crates/fuzz --features libfuzzer --sanitizer none --codegen-units 16"
+        "fuzz run --fuzz-dir testing/fuzz --features libfuzzer --sanitizer none --codegen-units 16"
             .split(' '),
     );
     cargo.arg("--target-dir").arg(target_directory(root).join("fuzz"));

@@ -43,6 +43,8 @@ const ARROWS: [(&str, &[&str]); 32] = [
 
 /// May depend on every crate.
 const ANY: &[&str] = &["*"];
+/// The crates in `testing/`.
+const NEVER_SHIPPED: [&str; 6] = ["check", "sim", "fuzz", "testkit", "conformance", "faults"];
 /// Nothing but tests may depend on these; any crate's tests may.
 const FOR_TESTS: [&str; 3] = ["sim", "testkit", "check"];
 /// These may stand among the ordinary dependencies of these, too: helpers of tests built on helpers of tests.
@@ -100,13 +102,15 @@ fn is_allowed(from: &str, allowed: &[&str], kind: Kind, to: &str) -> bool {
         || (kind == Kind::Dev && FOR_TESTS.contains(&to))
 }
 
-/// A package `ringfort-x` lives in `crates/x`.
+/// A package `ringfort-x` lives in `crates/x`, or in `testing/x` if it never ships.
 fn check_name(path: &str, package: &str) -> Option<Finding> {
-    let expected = match short(package) {
-        Some(name) => format!("crates/{name}/Cargo.toml"),
-        None => format!("crates/{package}/Cargo.toml"),
-    };
+    let expected = manifest_path(short(package).unwrap_or(package));
     (path != expected).then(|| Finding::new(path, 0, format!("{package} belongs into {expected}")))
+}
+
+fn manifest_path(name: &str) -> String {
+    let folder = if NEVER_SHIPPED.contains(&name) { "testing" } else { "crates" };
+    format!("{folder}/{name}/Cargo.toml")
 }
 
 fn short(package: &str) -> Option<&str> {
@@ -168,10 +172,7 @@ mod tests {
         let package = if name == "ringfort" { name.to_owned() } else { format!("ringfort-{name}") };
         let text =
             format!("[package]\nname = \"{package}\"\n[lints]\nworkspace = true\n{dependencies}\n");
-        check(&format!("crates/{name}/Cargo.toml"), &text)
-            .into_iter()
-            .map(|finding| finding.what)
-            .collect()
+        check(&manifest_path(name), &text).into_iter().map(|finding| finding.what).collect()
     }
 
     #[test]

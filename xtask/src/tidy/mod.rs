@@ -169,7 +169,7 @@ mod tests {
     fn the_build_of_the_image_gets_every_source() {
         let output = Command::new("git")
             .args("-c safe.directory=* ls-files --cached --ignored".split(' '))
-            .args("--exclude-from=.dockerignore crates xtask deploy .cargo".split(' '))
+            .args("--exclude-from=.dockerignore crates testing xtask deploy .cargo".split(' '))
             .current_dir(crate::workspace_root())
             .output()
             .unwrap();
@@ -182,6 +182,6 @@ mod tests {
         for path in ["crates/x/tests/main.rs", "crates/x/src/a_tests.rs", "crates/x/src/tests.rs"] {
             assert!(is_test_file(path), "{path}");
         }
-        assert!(!is_test_file("crates/testkit/src/lib.rs"));
+        assert!(!is_test_file("testing/testkit/src/lib.rs"));
     }
 }

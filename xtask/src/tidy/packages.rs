@@ -6,7 +6,7 @@ use toml::{Table, Value};
 use super::{Finding, TextFile};
 
 /// Only tests depend on these, and they depend on the crates under test: a version would close a circle that cannot be packaged.
-const FOR_TESTS: [&str; 2] = ["ringfort-sim", "ringfort-testkit"];
+const FOR_TESTS: [&str; 3] = ["ringfort-check", "ringfort-sim", "ringfort-testkit"];
 
 /// Checks one manifest. What is no TOML has its finding elsewhere.
 pub(super) fn check(file: &TextFile) -> Vec<Finding> {

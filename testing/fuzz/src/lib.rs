@@ -5,14 +5,14 @@
 
 mod backup;
 mod credentials;
-#[path = "../../api/tests/fake.rs"]
+#[path = "../../../crates/api/tests/fake.rs"]
 #[allow(dead_code, clippy::unwrap_used)]
 mod fake;
-#[path = "../../ringfort/src/commands/copy/file/mod.rs"]
+#[path = "../../../crates/ringfort/src/commands/copy/file/mod.rs"]
 #[allow(dead_code, unused_imports)]
 mod file;
 mod gossip;
-#[path = "../../server/src/peers/hello.rs"]
+#[path = "../../../crates/server/src/peers/hello.rs"]
 #[allow(dead_code)]
 mod hello;
 mod import;
@@ -20,7 +20,7 @@ mod log;
 mod peer;
 mod protocols;
 mod snapshot;
-#[path = "../../node/src/coordinator/watches/token.rs"]
+#[path = "../../../crates/node/src/coordinator/watches/token.rs"]
 #[allow(dead_code)]
 mod token;
 mod tokens;

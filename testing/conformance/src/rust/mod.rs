@@ -3,7 +3,7 @@
 mod calls;
 mod handles;
 mod puts;
-#[path = "../../../client/examples/recipes.rs"]
+#[path = "../../../../crates/client/examples/recipes.rs"]
 mod recipes;
 mod wire;
 

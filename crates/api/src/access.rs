@@ -33,7 +33,6 @@ pub enum Permission {
     Identity,
     /// `read` or `write` on each key that the request touches.
     Keys,
-    /// A verb.
     Verb(Verb),
 }
 

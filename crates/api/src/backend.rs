@@ -23,7 +23,6 @@ use crate::upstream::{LocalFuture, Upstream};
 pub enum ClusterUpdate {
     /// Changes the values of a node by which replicas are placed. `None`: the value stays as it is.
     Node {
-        /// The node.
         node: NodeId,
         /// Its failure domain, with the characters of a node id.
         zone: Option<String>,
@@ -43,17 +42,13 @@ pub enum OperationKind {
     Put,
     /// DELETE of a key.
     Delete,
-    /// An increment.
     Increment,
     /// A change of the time to live.
     Expire,
     /// A listing.
     List,
-    /// A count.
     Count,
-    /// The delete of a range.
     DeleteRange,
-    /// A batch.
     Batch,
     /// A transaction.
     Txn,

@@ -83,7 +83,6 @@ impl ClusterReport {
     }
 }
 
-/// One node.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct NodeView {
@@ -116,7 +115,6 @@ pub struct NodeView {
     pub evicts: Option<bool>,
 }
 
-/// One zone.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ZoneView {
@@ -130,7 +128,6 @@ pub struct ZoneView {
     pub round_trips_us: BTreeMap<String, u64>,
 }
 
-/// One shard.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ShardView {
@@ -154,7 +151,6 @@ pub struct ShardView {
     pub term: Option<u64>,
     /// Whether the shard has fewer voters on available nodes than the replication factor.
     pub under_replicated: bool,
-    /// The replicas.
     pub replicas: Vec<ReplicaView>,
     /// The number of keys. `None`: unknown.
     pub keys: Option<u64>,

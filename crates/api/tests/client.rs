@@ -101,7 +101,6 @@ pub(crate) struct Client {
     unread: RefCell<Vec<u8>>,
 }
 
-/// One answer.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,

@@ -39,7 +39,6 @@ pub struct Accounts {
     pub keys: BTreeMap<u64, PublicKey>,
 }
 
-/// A user.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct User {
     /// `None`: the user has a certificate or a JWT.
@@ -53,7 +52,6 @@ pub struct User {
     pub roles: Vec<String>,
 }
 
-/// A role.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Role {
     /// What it allows.

@@ -17,7 +17,6 @@ const KEY_BYTES_SHOWN: usize = 100;
 pub enum CredentialKind {
     /// Authentication is off.
     None,
-    /// A password.
     Password,
     /// A token of the cluster.
     Token,

@@ -18,7 +18,6 @@ const CHECKED_MAX: usize = 4096;
 /// Checked for unknown users, so that the answer takes as long as for known ones.
 const NO_PASSWORD: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-/// A new password.
 pub struct Password(String);
 
 impl Password {

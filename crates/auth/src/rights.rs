@@ -60,7 +60,6 @@ impl Grant {
         Self { prefix, verbs: verbs.into_iter().fold(0, |all, verb| all | verb as u32) }
     }
 
-    /// The verbs.
     pub fn verbs(&self) -> impl Iterator<Item = Verb> {
         Verb::ALL.into_iter().filter(|verb| self.has(*verb))
     }
@@ -86,7 +85,6 @@ impl Rights {
         Self { grants, read, write }
     }
 
-    /// The grants.
     #[must_use]
     pub fn grants(&self) -> &[Grant] {
         &self.grants

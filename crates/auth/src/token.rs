@@ -23,7 +23,6 @@ pub(crate) const CLOCK_LEEWAY_SECONDS: u64 = 30;
 /// A key is replaced after this time.
 const SIGNS_SECONDS: u64 = 24 * 60 * 60;
 
-/// A new token.
 pub struct Token {
     /// The text after `Bearer`.
     pub text: String,

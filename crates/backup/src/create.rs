@@ -21,7 +21,6 @@ const REPORT_PATIENCE: Duration = Duration::from_secs(5);
 /// What a backup reads and writes.
 #[derive(Clone, Copy)]
 pub struct Backup<'a> {
-    /// The cluster.
     pub cluster: &'a dyn Cluster,
     /// Where the files go.
     pub target: &'a Target,
@@ -40,7 +39,6 @@ pub struct Backup<'a> {
 /// A complete full backup.
 #[derive(Clone, Debug)]
 pub struct Made {
-    /// Its name.
     pub name: String,
     /// Its path or URL.
     pub location: String,

@@ -5,7 +5,6 @@ use crate::Made;
 /// Takes the events.
 pub type Observer<'a> = &'a dyn Fn(Event<'_>);
 
-/// One event.
 #[derive(Debug)]
 pub enum Event<'a> {
     /// A phase begins, with its size if that is known.

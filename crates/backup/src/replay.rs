@@ -10,7 +10,6 @@ use crate::{EncryptionKey, Error, Event, Observer, Phase, Point, Target, format_
 pub struct Verified {
     /// The name of its full backup.
     pub name: String,
-    /// The id of its cluster.
     pub cluster_id: String,
     /// Its label.
     pub unix_ms: u64,

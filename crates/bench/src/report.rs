@@ -16,11 +16,8 @@ use crate::workload::Kind;
 pub struct Latency {
     /// The number of operations.
     pub operations: u64,
-    /// The mean.
     pub mean_us: f64,
-    /// The minimum.
     pub min_us: f64,
-    /// The median.
     pub p50_us: f64,
     /// The 90th percentile.
     pub p90_us: f64,
@@ -32,7 +29,6 @@ pub struct Latency {
     pub p999_us: f64,
     /// The 99.99th percentile.
     pub p9999_us: f64,
-    /// The maximum.
     pub max_us: f64,
 }
 
@@ -112,9 +108,7 @@ pub struct Report {
     /// How Ringfort was called.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
-    /// The endpoints.
     pub endpoints: Vec<String>,
-    /// The workload.
     pub workload: Workload,
     /// The ratio of reads in a mixed workload.
     pub read_share: f64,
@@ -157,7 +151,6 @@ pub struct Report {
     /// The same for transfers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transfer_latency: Option<Latency>,
-    /// The costs of the servers.
     pub server: ServerCost,
     /// With `--watchers`.
     #[serde(skip_serializing_if = "Option::is_none")]

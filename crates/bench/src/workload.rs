@@ -43,7 +43,6 @@ impl Kind {
         [Self::Put, Self::Get, Self::Scan, Self::Delete, Self::Increment, Self::Transfer];
 }
 
-/// An operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
     pub(crate) kind: Kind,

@@ -31,6 +31,8 @@
 //!
 //! Not included: hedged requests.
 
+#![warn(missing_docs)]
+
 mod arrivals;
 mod attempt;
 mod auth;

@@ -18,11 +18,9 @@ const LEFT_SHOWN: usize = 16;
 pub struct Conditions<'a> {
     /// The present time.
     pub now: Monotonic,
-    /// This node.
     pub me: NodeNumber,
     /// When this process began to monitor the other nodes.
     pub started: Monotonic,
-    /// Its control plane.
     pub control: &'a ControlPlane,
     /// The health of all nodes.
     pub monitor: &'a Monitor,

@@ -66,7 +66,6 @@ pub enum DiskOperation {
     },
     /// Reads at most `len` bytes at an offset. Returns fewer only at the end of the file.
     Read {
-        /// The file.
         file: FileName,
         /// Offset from the start of the file, in bytes.
         offset: u64,
@@ -81,12 +80,10 @@ pub enum DiskOperation {
     Rename {
         /// The old name.
         from: FileName,
-        /// The new name.
         to: FileName,
     },
     /// Shortens a file, or extends it with zeros.
     Truncate {
-        /// The file.
         file: FileName,
         /// The new length, in bytes.
         len: u64,
@@ -104,7 +101,6 @@ pub struct DiskRequest {
     pub id: OperationId,
     /// The queue.
     pub lane: Lane,
-    /// The operation.
     pub operation: DiskOperation,
 }
 
@@ -113,7 +109,6 @@ pub struct DiskRequest {
 pub enum DiskAnswer {
     /// The operation has no other result.
     Done,
-    /// The bytes read.
     Read(Bytes),
     /// File names and lengths in bytes.
     Listed(Vec<(FileName, u64)>),
@@ -124,11 +119,9 @@ pub enum DiskAnswer {
 pub struct DiskCompletion {
     /// The id of the request.
     pub id: OperationId,
-    /// The result.
     pub result: Result<DiskAnswer, DiskError>,
 }
 
-/// The kind of a disk error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DiskErrorKind {
     /// The file does not exist.
@@ -145,7 +138,6 @@ pub enum DiskErrorKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{operation} of {file}: {message}")]
 pub struct DiskError {
-    /// The kind of error.
     pub kind: DiskErrorKind,
     /// The operation: `write`, `sync`, …
     pub operation: &'static str,

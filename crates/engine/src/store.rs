@@ -52,16 +52,12 @@ pub enum WriteOperation {
         body: Bytes,
     },
     /// Removes a key. No effect if the key does not exist.
-    Delete {
-        /// The key.
-        key: Bytes,
-    },
+    Delete { key: Bytes },
 }
 
 /// Operations that take effect together, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
-    /// The operations.
     pub operations: Vec<WriteOperation>,
     /// The applied position of the store after this batch.
     pub applied: Applied,
@@ -145,7 +141,6 @@ impl Deref for Value<'_> {
     }
 }
 
-/// Size of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreSize {
     /// Number of keys.
@@ -181,7 +176,6 @@ pub struct CompactionStatus<'a> {
 pub struct EngineStats {
     /// Completed flushes.
     pub flushes: u64,
-    /// Failed flushes.
     pub flushes_failed: u64,
     /// Files that are still on disk because their removal failed.
     pub removals_failed: u64,
@@ -220,11 +214,9 @@ pub enum EngineError {
     /// stores are not affected.
     #[error("{file} is damaged{}: {reason}", offset.map(|at| format!(" at offset {at}")).unwrap_or_default())]
     Damaged {
-        /// The file.
         file: FileName,
         /// Offset of the damaged part, in bytes. Tables are directories, and have none.
         offset: Option<u64>,
-        /// The reason.
         reason: String,
     },
     /// A newer executable wrote the file.
@@ -232,7 +224,6 @@ pub enum EngineError {
         "{file} has snapshot format version {found}, but this executable reads at most version {known}: start the newer executable that wrote it"
     )]
     NewerFormat {
-        /// The file.
         file: FileName,
         /// The format version of the file.
         found: u16,
@@ -251,7 +242,6 @@ pub enum EngineError {
 pub struct StreamError {
     /// Offset in the stream, in bytes.
     pub offset: u64,
-    /// The reason.
     pub reason: String,
 }
 

@@ -47,7 +47,6 @@ pub struct Harness {
 pub enum Step {
     /// A disk operation.
     Disk(DiskCompletion),
-    /// A job.
     Job(JobDone),
 }
 
@@ -116,7 +115,6 @@ impl Harness {
     }
 }
 
-/// The result of a flush.
 pub type FlushEnd = Result<CompletedFlush, (GroupId, EngineError)>;
 
 /// A test case: a statement that must hold, and the function that tests it.

@@ -16,7 +16,6 @@ use crate::store::{Generation, Range};
 /// Identifies the tables of one store: its group, and the generation that created them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TablesId {
-    /// The group.
     pub group: GroupId,
     /// The generation with which they were created. Later generations are added to them.
     pub created: Generation,
@@ -51,7 +50,6 @@ pub enum TableEntry {
     /// The mark of a deleted key, or a replaced value, which follows the newer entry of its key. A
     /// compaction removes both.
     Obsolete {
-        /// The key.
         key: Bytes,
         /// Bytes of the value that was read in vain.
         value_len: usize,
@@ -104,7 +102,6 @@ impl Backlog {
 /// Figures of tables, for status and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableStats {
-    /// Files.
     pub files: u64,
     /// Bytes on disk.
     pub bytes: u64,

@@ -38,14 +38,7 @@ pub enum ListenError {
     Tls(#[from] SettingError),
     /// An address cannot be bound.
     #[error("{setting} {address} cannot be bound: {source}")]
-    Bind {
-        /// The setting.
-        setting: &'static str,
-        /// Its value.
-        address: SocketAddr,
-        /// The cause.
-        source: std::io::Error,
-    },
+    Bind { setting: &'static str, address: SocketAddr, source: std::io::Error },
 }
 
 /// The sockets that clients connect to, bound once. Several threads accept from them.
@@ -59,7 +52,6 @@ pub struct ClientListeners {
 
 /// A socket that clients connect to, for one thread.
 pub struct ClientListener {
-    /// The socket.
     pub socket: std::net::TcpListener,
     /// The options of its API.
     pub http: HttpOptions,

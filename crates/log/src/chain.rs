@@ -22,7 +22,6 @@ pub(crate) struct Segment {
     pub(crate) end: u64,
     /// Number of live entries in it, which reopening needs.
     pub(crate) live_entries: u64,
-    /// Their bytes.
     pub(crate) live_bytes: u64,
 }
 

@@ -13,7 +13,6 @@ pub enum LogError {
         "{file} has log format version {found}, but this executable reads at most version {known}: start the newer executable that wrote it"
     )]
     NewerFormat {
-        /// The file.
         file: FileName,
         /// Its format version.
         found: u16,

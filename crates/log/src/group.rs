@@ -8,7 +8,6 @@ use crate::live::LiveEntries;
 use crate::opening::Rewrite;
 use crate::{Base, Damage, DamageKind};
 
-/// A group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     pub(crate) replica: ReplicaId,

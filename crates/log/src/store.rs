@@ -52,18 +52,12 @@ pub struct Base {
 #[derive(Clone, Debug)]
 pub enum GroupWrite {
     /// Creates the group with an empty log. The replica id was never used on this node before.
-    Create {
-        /// The group.
-        group: GroupId,
-        /// Its replica.
-        replica: ReplicaId,
-    },
+    Create { group: GroupId, replica: ReplicaId },
     /// Appends entries, updates the hard state, or both. The entries are contiguous. They follow
     /// the last one or replace all entries from their first index on, but never committed ones.
     /// They are written before the hard state: if a crash separates the two, a start reopens the
     /// term of the newest entry and no vote.
     Append {
-        /// The group.
         group: GroupId,
         /// The new hard state, if it changed.
         hard_state: Option<HardState>,
@@ -74,16 +68,12 @@ pub enum GroupWrite {
     /// are no longer needed. If the log does not contain the entry at the base, all entries are
     /// removed.
     Compact {
-        /// The group.
         group: GroupId,
         /// The new start of the log.
         base: Base,
     },
     /// Removes the group: its replica no longer exists.
-    Drop {
-        /// The group.
-        group: GroupId,
-    },
+    Drop { group: GroupId },
 }
 
 /// The writes of one turn of a worker. They are durable when [`LogEvent::Durable`] names the
@@ -126,12 +116,10 @@ impl Headroom {
     }
 }
 
-/// An event of the log.
 #[derive(Clone, Debug)]
 pub enum LogEvent {
     /// This submission and all earlier ones of its source are durable.
     Durable {
-        /// The source.
         source: SourceId,
         /// The last durable submission.
         id: SubmissionId,
@@ -250,7 +238,6 @@ impl Damage {
 /// The reopened state of a group.
 #[derive(Clone, Debug, Default)]
 pub struct ReopenedGroup {
-    /// Its replica.
     pub replica: ReplicaId,
     /// Its hard state. If it is damaged, the newest known one.
     pub hard_state: HardState,

@@ -39,7 +39,6 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Command {
-    /// What it does.
     pub action: Action,
     /// The addresses of the other cluster. Empty: those that are known.
     #[serde(default)]

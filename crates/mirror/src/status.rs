@@ -21,7 +21,6 @@ pub const SOURCE_REPLACED: &str = "the cluster was replaced by another one";
 pub struct Status {
     /// `primary`, `mirror` or `former_primary`.
     pub role: String,
-    /// What it does.
     pub state: String,
     /// Counts the primaries so far.
     pub generation: u64,
@@ -31,7 +30,6 @@ pub struct Status {
     pub promotable: bool,
     /// The addresses of the other cluster.
     pub peer: Vec<String>,
-    /// Its id.
     pub peer_cluster_id: Option<String>,
     /// While it copies: how many shards have all items.
     pub copied_shards: Option<u32>,

@@ -20,7 +20,6 @@ use ringfort_proto::peer::{Consensus, Frame, consensus};
 use ringfort_raft::{Body, Message};
 use ringfort_types::{GroupId, Index, NodeNumber, ReplicaId, Term};
 
-/// One replica of one group.
 type Peer = (GroupId, ReplicaId);
 
 /// The newest append that a replica was sent: its term, and the end of the receiver's log after it.

@@ -41,21 +41,13 @@ mod watch;
 #[derive(Debug)]
 pub enum Input {
     /// Another node sent a frame for this worker.
-    Frame {
-        /// The node.
-        from: NodeNumber,
-        /// The frame.
-        frame: Box<Frame>,
-    },
+    Frame { from: NodeNumber, frame: Box<Frame> },
     /// No connection accepted a frame.
     Unsent {
         /// The node that it was for.
         to: NodeNumber,
-        /// Its channel.
         channel: Channel,
-        /// The frame.
         frame: Box<Frame>,
-        /// Why.
         why: Untaken,
     },
     /// A connection with another node changed.
@@ -115,7 +107,6 @@ pub enum Connection {
 /// The owner of a disk operation. Each owner has its own operation ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskOwner {
-    /// The worker.
     Worker,
     /// The file with this node's copy of the catalog.
     CatalogFile,
@@ -159,7 +150,6 @@ pub enum Output<W> {
     Response {
         /// The host's handle for the request.
         waiter: W,
-        /// The result.
         result: RequestResult,
         /// How long it spent in each stage.
         stages: Stages,

@@ -153,7 +153,6 @@ impl Listing {
         }
     }
 
-    /// The request.
     pub(crate) fn list(&self) -> &List {
         &self.list
     }

@@ -42,7 +42,6 @@ pub enum MemberEffect {
     ProbeAddress {
         /// The node, possibly this one.
         node: NodeNumber,
-        /// The address.
         address: String,
     },
     /// Send these records to [`Member::handle_introduction`] of a node, without a connection for frames.

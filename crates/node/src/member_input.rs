@@ -14,7 +14,6 @@ pub enum MemberInput {
     Status {
         /// The slowest recent sync of its log.
         sync: Duration,
-        /// Its warnings.
         warnings: Vec<String>,
     },
     /// The wall clock, in milliseconds of Unix time.

@@ -95,7 +95,6 @@ pub struct WorkerPart {
 
 /// An opened worker.
 pub struct Opened<W> {
-    /// The worker.
     pub worker: Worker<W>,
     /// New groups, for [`creation_submission`].
     pub created: Vec<GroupWrite>,

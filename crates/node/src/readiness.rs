@@ -32,9 +32,7 @@ pub struct Routes<'a> {
     pub now: Monotonic,
     /// When the process started.
     pub started: Monotonic,
-    /// This node.
     pub me: NodeNumber,
-    /// Its map.
     pub map: &'a ClusterMap,
     /// The other members.
     pub contacts: BTreeMap<NodeNumber, Contact>,

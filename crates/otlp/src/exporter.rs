@@ -62,7 +62,6 @@ impl Exporter {
         Ok(Self { queue, running })
     }
 
-    /// Its queue.
     #[must_use]
     pub fn queue(&self) -> Arc<TraceQueue> {
         Arc::clone(&self.queue)

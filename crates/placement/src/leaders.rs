@@ -22,7 +22,6 @@ use crate::share::{Bin, Share, WHOLE, fill};
 /// A leadership that should move to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderTransfer {
-    /// The shard.
     pub shard: ShardId,
     /// The node that leads the shard.
     pub from: NodeId,

@@ -90,7 +90,6 @@ pub enum MemberState {
 /// One node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The node's id.
     pub id: NodeId,
     /// Its failure domain.
     pub zone: Zone,

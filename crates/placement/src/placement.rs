@@ -133,12 +133,10 @@ impl ShardPlacement {
         &self.replicas
     }
 
-    /// The voters.
     pub fn voters(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().filter(|replica| replica.is_voter())
     }
 
-    /// The learners.
     pub fn learners(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().filter(|replica| !replica.is_voter())
     }

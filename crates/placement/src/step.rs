@@ -73,7 +73,6 @@ pub enum Step {
 pub enum NextStep {
     /// Nothing: the shard has sound voters on its desired nodes.
     Settled,
-    /// Take this step.
     Take(Step),
     /// A step is necessary, but not possible at present.
     Blocked(Blocker),

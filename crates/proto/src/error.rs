@@ -10,7 +10,6 @@ use ringfort_types::KeyError;
 pub struct DecodeError {
     /// The path of the field in the schema.
     pub field: &'static str,
-    /// The reason.
     pub reason: Reason,
 }
 

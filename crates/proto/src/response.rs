@@ -14,7 +14,6 @@ use crate::request_id::RequestId;
 /// A node's response to a request that another node forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedResponse {
-    /// The id of the request.
     pub id: RequestId,
     /// The result of the request.
     pub result: ForwardResult,

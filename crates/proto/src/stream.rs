@@ -18,7 +18,6 @@ pub type StreamId = RequestId;
 /// Identifies one of the producers of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProducerId {
-    /// The stream.
     pub stream: StreamId,
     /// Counts the producers that the reader has opened.
     pub number: u32,
@@ -39,7 +38,6 @@ pub struct OpenStream {
     pub credit: u64,
     /// The keys.
     pub scan: Scan,
-    /// Their shards.
     pub shards: Vec<ShardId>,
 }
 
@@ -65,7 +63,6 @@ pub enum StreamMessage {
     End {
         /// The position behind its items, if it knows the stream.
         position: Option<Key>,
-        /// Why.
         refusal: Refusal,
     },
 }

@@ -10,7 +10,6 @@ use crate::guard::Guards;
 /// The configuration of a replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// The id of this replica.
     pub replica: ReplicaId,
     /// A random number, new at each start. It spreads election timeouts and distinguishes the reads
     /// of this start from earlier ones.
@@ -176,7 +175,6 @@ pub enum DataLoss {
 /// The reopened state of a group.
 #[derive(Clone, Debug, Default)]
 pub struct InitialState {
-    /// The hard state.
     pub hard_state: HardState,
     /// The position up to which the engine's state is applied.
     pub applied: Applied,

@@ -84,7 +84,6 @@ impl ConfigurationAge {
 /// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a learner.
     AddLearner(Learner),
     /// Makes a learner a voter, in place of the voter that it replaces, if any.
     Promote(ReplicaId),
@@ -193,7 +192,6 @@ impl Configuration {
         &self.outgoing
     }
 
-    /// The learners.
     #[must_use]
     pub fn learners(&self) -> &[Learner] {
         &self.learners

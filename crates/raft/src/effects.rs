@@ -40,7 +40,6 @@ pub struct ReadId(pub u64);
 /// A confirmed read. It can be served once `index` is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadReady {
-    /// The read.
     pub id: ReadId,
     /// The index that must be applied first.
     pub index: Index,
@@ -71,20 +70,15 @@ pub enum SnapshotEffect {
     /// Append a chunk to those received before; offset 0 begins a new snapshot. Then call
     /// [`Group::handle_staged`](crate::Group::handle_staged). The chunk need not be durable.
     Stage {
-        /// The snapshot.
         snapshot: SnapshotMeta,
         /// Offset of the chunk.
         offset: u64,
-        /// The bytes.
         data: Bytes,
     },
     /// Replace the group's state by the complete snapshot, durably. Then call
     /// [`Group::handle_installed`](crate::Group::handle_installed). This removes all entries from
     /// the log unless it contains the snapshot's position.
-    Install {
-        /// The snapshot.
-        snapshot: SnapshotMeta,
-    },
+    Install { snapshot: SnapshotMeta },
     /// Discard the chunks received so far.
     Discard,
 }

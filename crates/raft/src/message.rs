@@ -97,7 +97,6 @@ pub enum Body {
     },
     /// A chunk of a snapshot.
     Snapshot {
-        /// The snapshot.
         snapshot: SnapshotMeta,
         /// Offset of the chunk.
         offset: u64,
@@ -111,7 +110,6 @@ pub enum Body {
     },
     /// The sender has received the snapshot up to an offset.
     SnapshotAck {
-        /// The snapshot.
         id: SnapshotId,
         /// The offset of the next chunk.
         offset: u64,
@@ -164,7 +162,6 @@ pub struct SnapshotId(pub u64);
 /// The description of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotMeta {
-    /// The snapshot's id.
     pub id: SnapshotId,
     /// The snapshot contains the state after this committed entry.
     pub position: Position,

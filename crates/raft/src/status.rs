@@ -91,11 +91,9 @@ pub struct Status {
     pub vote: Option<ReplicaId>,
     /// The leader, if known.
     pub leader: Option<ReplicaId>,
-    /// The commit index.
     pub commit: Index,
     /// The highest commit index in a leader's appends since the start. It is above `commit` while this replica catches up.
     pub announced: Index,
-    /// The last index.
     pub last: Index,
     /// The last durable index.
     pub durable: Index,

@@ -98,7 +98,6 @@ pub enum CommandIdentity {
 pub struct SessionWrite {
     /// The user who sent the request.
     pub principal: Bytes,
-    /// The session.
     pub session: SessionId,
     /// The number of the request in its session.
     pub sequence: u64,
@@ -143,7 +142,6 @@ pub enum Action {
     Put {
         /// Time to live in milliseconds.
         ttl_ms: Option<u64>,
-        /// The value.
         value: Bytes,
     },
     /// Removes the key.
@@ -180,7 +178,6 @@ pub enum MessageAction {
     Append {
         /// Time to live in milliseconds.
         ttl_ms: Option<u64>,
-        /// The message.
         value: Bytes,
     },
     /// Claims, acknowledges or deletes.
@@ -203,7 +200,6 @@ pub struct Listed {
 pub struct CommandOperation {
     /// The key under which the engine stores the value.
     pub data_key: Bytes,
-    /// The condition.
     pub condition: Condition,
     /// The effect if the condition holds.
     pub action: Action,
@@ -233,7 +229,6 @@ pub struct Operations {
     pub step: Option<Box<TxnStep>>,
 }
 
-/// A command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Reads and writes of a client.

@@ -19,7 +19,6 @@ pub struct Ticket(pub u64);
 pub struct ReplicaConfig {
     /// The replica's group.
     pub group: GroupId,
-    /// The replica's id.
     pub replica: ReplicaId,
     /// The reopened hard state, which is proven.
     pub hard_state: HardState,
@@ -88,7 +87,6 @@ pub struct Output {
 /// A request to send a chunk of a snapshot. The chunk is read when it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRequest {
-    /// The group.
     pub group: GroupId,
     /// The receiving replica.
     pub to: ReplicaId,
@@ -102,7 +100,6 @@ pub struct ChunkRequest {
 /// [`Replica::handle_install_failed`](crate::Replica::handle_install_failed).
 #[derive(Debug)]
 pub struct Install {
-    /// The group.
     pub group: GroupId,
     /// Position and configuration of the snapshot.
     pub snapshot: SnapshotMeta,
@@ -110,7 +107,6 @@ pub struct Install {
     pub stream: Option<Vec<Bytes>>,
 }
 
-/// The status of a replica.
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
     /// The status of its Raft group.

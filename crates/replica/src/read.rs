@@ -136,7 +136,6 @@ fn short_data_key(namespace: NamespaceId, key: &[u8]) -> ShortKey {
 /// A request for a part of a list from one shard.
 #[derive(Clone, Debug)]
 pub struct ListQuery {
-    /// The namespace.
     pub namespace: NamespaceId,
     /// Only keys with this prefix.
     pub prefix: Bytes,

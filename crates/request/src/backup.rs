@@ -62,7 +62,6 @@ pub struct BackupPage {
 /// A group of consumers in a backup. Leases and receipts are left out.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GroupState {
-    /// Its name.
     #[prost(bytes = "bytes", tag = 1)]
     pub name: Bytes,
     /// The messages up to this id were claimed or have expired.

@@ -8,7 +8,6 @@ use crate::{BackupRead, MirrorRead};
 /// The media type of calls and answers.
 pub const BACKUP_MEDIA_TYPE: &str = "application/vnd.ringfort.backup.v1+protobuf";
 
-/// One call.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupCall {
     /// A cluster with another origin answers `history_gone`. `None`: any cluster answers.
@@ -17,7 +16,6 @@ pub struct BackupCall {
     /// The shard, if the call concerns one.
     #[prost(uint32, tag = 2)]
     pub shard: u32,
-    /// What it does.
     #[prost(oneof = "BackupStep", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub step: Option<BackupStep>,
 }
@@ -57,7 +55,6 @@ pub enum BackupStep {
 /// Positions in the history are comparable only within one origin.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Origin {
-    /// The id of the cluster.
     #[prost(string, tag = 1)]
     pub cluster_id: String,
     /// It changes with each recovery from a lost majority.
@@ -79,7 +76,6 @@ pub struct Intent {
 /// A cluster, for a backup or a restore.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Description {
-    /// Its origin.
     #[prost(message, required, tag = 1)]
     pub origin: Origin,
     /// The number of its shards.
@@ -99,7 +95,6 @@ pub struct Description {
 /// How much a node can take.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeCapacity {
-    /// Its id.
     #[prost(string, tag = 1)]
     pub id: String,
     /// The number of shards that it holds.

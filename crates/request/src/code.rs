@@ -11,7 +11,6 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// All codes.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$code),*];
 
             /// The code in responses, metrics and logs.

@@ -42,7 +42,6 @@ pub enum Followed {
 }
 
 impl Follow {
-    /// The shard.
     #[must_use]
     pub fn shard_id(&self) -> ShardId {
         ShardId(self.shard)

@@ -119,7 +119,6 @@ pub struct Change {
     /// The key, or the name of the channel.
     #[prost(bytes = "bytes", tag = 3)]
     pub key: Bytes,
-    /// The version.
     #[prost(uint64, tag = 4)]
     pub version: u64,
     /// What is left of the key's time to live.

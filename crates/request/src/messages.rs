@@ -14,7 +14,6 @@ pub const GROUP_BYTES_MAX: usize = 128;
 /// The stream in which nodes keep the positions that are too many for a watch token. Clients cannot use this name.
 pub const MARKS_STREAM: &[u8] = b"\0marks";
 
-/// A read of a stream.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StreamRead {
     /// The name of the stream.
@@ -75,7 +74,6 @@ pub struct Claim {
 /// Ends deliveries.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Ack {
-    /// Their receipts.
     #[prost(message, repeated, tag = 1)]
     pub receipts: Vec<Receipt>,
 }
@@ -83,7 +81,6 @@ pub struct Ack {
 /// Names one delivery.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Receipt {
-    /// The message.
     #[prost(uint64, tag = 1)]
     pub id: u64,
     /// The version that its claim has taken.
@@ -126,7 +123,6 @@ pub struct Message {
 /// The state of a group.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GroupInfo {
-    /// Its name.
     #[prost(bytes = "bytes", tag = 1)]
     pub name: Bytes,
     /// Messages that were claimed and not acknowledged.

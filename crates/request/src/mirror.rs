@@ -153,7 +153,6 @@ pub struct MirrorStep {
     /// The epoch of the record that the sender has written. It is also the label of what the step stages.
     #[prost(uint64, tag = 2)]
     pub epoch: u64,
-    /// What it does.
     #[prost(oneof = "MirrorAction", tags = "3, 4, 5, 6, 7")]
     pub action: Option<MirrorAction>,
 }
@@ -181,7 +180,6 @@ pub enum MirrorAction {
 /// A change of a shard's role.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NewRole {
-    /// The role.
     #[prost(enumeration = "ShardRole", tag = 1)]
     pub role: i32,
     /// As in [`MirrorShard`].

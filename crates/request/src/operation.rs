@@ -12,64 +12,37 @@ use crate::{Code, Consume, Found, ListedKeys, MirrorStep, Refusal, RestoreStep};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads the key.
-    Get {
-        /// The key.
-        key: Key,
-    },
+    Get { key: Key },
     /// Sets the value.
     Put {
-        /// The key.
         key: Key,
-        /// The value.
         value: Bytes,
         /// The time to live, in whole milliseconds, at least 1. `None` removes an earlier one.
         ttl: Option<Duration>,
-        /// The condition.
         condition: Condition,
     },
     /// Removes the key.
-    Delete {
-        /// The key.
-        key: Key,
-        /// The condition.
-        condition: Condition,
-    },
+    Delete { key: Key, condition: Condition },
     /// Sets the value, and keeps the deadline.
-    PutKeepingTtl {
-        /// The key.
-        key: Key,
-        /// The value.
-        value: Bytes,
-        /// The condition.
-        condition: Condition,
-    },
+    PutKeepingTtl { key: Key, value: Bytes, condition: Condition },
     /// Adds to the number that the key holds.
     Increment {
-        /// The key.
         key: Key,
         /// The amount and the bounds.
         step: Step,
         /// The time to live if the key is created. An existing key keeps its deadline.
         ttl: Option<Duration>,
-        /// The condition.
         condition: Condition,
     },
     /// Sets or removes the time to live of an existing key.
     Expire {
-        /// The key.
         key: Key,
         /// The time to live. `None`: the key does not expire.
         ttl: Option<Duration>,
-        /// The condition.
         condition: Condition,
     },
     /// A check of a transaction. Its result is a [`Done::Put`] with the key's version, which is 0 if the key is absent.
-    Check {
-        /// The key.
-        key: Key,
-        /// The condition.
-        condition: Condition,
-    },
+    Check { key: Key, condition: Condition },
     /// Removes the keys that a shard has listed for the delete of a range. Only nodes make it, and never as a part of a batch.
     DeleteListed {
         /// A key that stands for the shard. It is neither read nor changed.
@@ -81,14 +54,12 @@ pub enum Operation {
     Publish {
         /// The name of the channel.
         key: Key,
-        /// The message.
         value: Bytes,
     },
     /// Adds a message to a stream.
     Append {
         /// The name of the stream.
         key: Key,
-        /// The message.
         value: Bytes,
         /// How long it is kept. `None`: until the stream is deleted.
         ttl: Option<Duration>,
@@ -97,21 +68,18 @@ pub enum Operation {
     Consume {
         /// The name of the stream.
         key: Key,
-        /// What it does.
         consume: Arc<Consume>,
     },
     /// A step of a restore. It is never a part of a batch, and its result is a [`Done::Encoded`].
     Restore {
         /// A key that stands for the shard. It is neither read nor changed.
         key: Key,
-        /// What it does.
         step: Arc<RestoreStep>,
     },
     /// A step of a mirror. It is never a part of a batch, and its result is a [`Done::Encoded`].
     Mirror {
         /// A key that stands for the shard. It is neither read nor changed.
         key: Key,
-        /// What it does.
         step: Arc<MirrorStep>,
     },
 }
@@ -136,7 +104,6 @@ impl Operation {
         }
     }
 
-    /// The key.
     #[must_use]
     pub fn key(&self) -> &Key {
         match self {
@@ -370,7 +337,6 @@ pub enum Done {
     Incremented {
         /// The new number.
         value: i64,
-        /// The new version.
         version: Version,
     },
     /// An append, with the id of its message.
@@ -379,7 +345,6 @@ pub enum Done {
     Encoded(Bytes),
 }
 
-/// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationResult {
     /// The effect.

@@ -10,7 +10,6 @@ use crate::Code;
 /// A request that was not served. This is the error type between protocol modules and nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The reason.
     pub code: Code,
     /// The explanation for people. It names the part at fault and the limit.
     pub detail: Cow<'static, str>,
@@ -29,9 +28,7 @@ pub struct Refusal {
 /// The part of a transaction that is at fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AtFault {
-    /// Its key.
     pub key: Key,
-    /// It is a check.
     pub is_check: bool,
 }
 

@@ -23,9 +23,7 @@ pub struct Context {
 /// A read of one key.
 #[derive(Clone, Debug)]
 pub struct Get {
-    /// The key.
     pub key: Key,
-    /// The consistency.
     pub consistency: Consistency,
     /// For a stale read: the greatest age that its answer may have. The node that takes the request chooses a replica by it, and does
     /// not pass it on to other nodes.
@@ -73,7 +71,6 @@ pub struct List {
     pub reverse: bool,
     /// The names of streams are listed in place of keys. Only with `keys_only`.
     pub of_streams: bool,
-    /// The consistency.
     pub consistency: Consistency,
     /// As in [`Get`].
     pub max_staleness: Option<Duration>,
@@ -100,12 +97,7 @@ pub enum Request {
     /// A read that may wait.
     Follow(Box<Follow>),
     /// One page of the keys of some shards.
-    List {
-        /// The listing.
-        list: List,
-        /// The shards.
-        shards: Vec<ShardId>,
-    },
+    List { list: List, shards: Vec<ShardId> },
 }
 
 impl Request {

@@ -11,7 +11,6 @@ pub enum Response {
     Read(Got),
     /// The result of a write of one key, or of one operation.
     Operation(OperationResult),
-    /// The results of a batch.
     Batch(BatchResults),
     /// A page of a listing.
     Page(Page),
@@ -19,7 +18,6 @@ pub enum Response {
     RangeDeleted(RangeDeleted),
 }
 
-/// The result of a request.
 pub type RequestResult = Result<Response, Refusal>;
 
 /// The results of a batch, in the order of its operations.

@@ -46,7 +46,6 @@ pub struct RestoreState {
     /// Counts the changes of the claim.
     #[prost(uint64, tag = 1)]
     pub serial: u64,
-    /// The claim.
     #[prost(message, optional, tag = 2)]
     pub claim: Option<RestoreClaim>,
     /// The `through` of the last [`Load`] since the range was closed.

@@ -52,7 +52,6 @@ pub enum StreamEvent {
     End {
         /// The position behind the last item. A stream that is opened there continues this one.
         position: Option<Key>,
-        /// Why.
         refusal: Refusal,
     },
 }

@@ -46,7 +46,6 @@ pub struct TraceParent {
     pub trace_id: u128,
     /// The span of the caller. Never zero.
     pub span_id: u64,
-    /// The flags.
     pub flags: u8,
 }
 

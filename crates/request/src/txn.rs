@@ -32,9 +32,7 @@ impl fmt::Display for TxnId {
 /// A request to the leader of one shard.
 #[derive(Clone, Debug)]
 pub struct TxnRequest {
-    /// The shard.
     pub shard: ShardId,
-    /// What it does.
     pub step: TxnStep,
     /// That of the client's request, for [`TxnStep::Run`] and [`TxnStep::Decide`].
     pub identity: Identity,

@@ -14,7 +14,6 @@ use crate::starting::is_refused_connection;
 /// How a command ended. The numbers are part of the outside contract.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Done.
     Done = 0,
     /// The answer is no: absent, or a condition did not hold.
     No = 1,

@@ -9,7 +9,6 @@ use ringfort_request::Limits;
 
 use crate::node_tls::NodeTlsFiles;
 
-/// The options of a router.
 #[derive(Clone, Debug)]
 pub struct RouterOptions {
     /// Where and how clients are served.

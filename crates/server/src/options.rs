@@ -80,13 +80,11 @@ impl Default for BackupOptions {
 pub struct MirrorOptions {
     /// A user of the other cluster that has the permission `backup`.
     pub user: Option<String>,
-    /// Its password.
     pub password_file: Option<PathBuf>,
     /// The authorities of the other cluster. `None`: those of the system.
     pub ca: Option<PathBuf>,
     /// A client certificate.
     pub cert: Option<PathBuf>,
-    /// Its key.
     pub key: Option<PathBuf>,
 }
 
@@ -269,7 +267,6 @@ impl Default for StorageOptions {
     }
 }
 
-/// The process.
 #[derive(Clone, Debug)]
 pub struct ProcessOptions {
     /// Threads that serve connections and own shards. 0: half the cores, as far as the memory allows, and at least one.

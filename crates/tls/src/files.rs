@@ -26,16 +26,10 @@ const CUT_OFF: &str = "a PEM section has no end: the file is incomplete";
 pub enum FileError {
     /// The operating system refused it.
     #[error("{} cannot be used: {source}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    Unreadable { path: PathBuf, source: io::Error },
     /// It does not contain what is needed.
     #[error("{} cannot be used: {why}", path.display())]
     Content {
-        /// The file.
         path: PathBuf,
         /// The cause, and what to do.
         why: String,

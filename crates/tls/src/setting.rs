@@ -9,7 +9,6 @@ use crate::files::{FileError, unusable};
 pub struct FileSetting {
     /// The setting, such as `security.client_cert`.
     pub setting: &'static str,
-    /// Its value.
     pub path: PathBuf,
 }
 
@@ -17,7 +16,6 @@ pub struct FileSetting {
 #[derive(Debug, thiserror::Error)]
 #[error("{source}")]
 pub struct SettingError {
-    /// The setting.
     pub setting: &'static str,
     /// The file and the cause.
     pub source: FileError,

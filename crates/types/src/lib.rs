@@ -4,6 +4,8 @@
 //! These types are plain data. This crate depends on no other crate of the project. A value is valid by construction: after a
 //! request was parsed, no code checks the length of its [`Key`] again.
 
+#![warn(missing_docs)]
+
 mod condition;
 mod consensus;
 mod duration;

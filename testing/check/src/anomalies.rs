@@ -13,7 +13,6 @@ use crate::{Event, Rule, Violation, cycles};
 
 /// A violation of isolation. With `realtime`, the cycle needs a transaction that ended before another began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // `realtime` is described above
 pub enum Anomaly {
     /// A cycle of overwrites.
     G0 { realtime: bool },

@@ -16,7 +16,6 @@ pub enum Ack {
 /// A message in the answer to a claim.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery {
-    /// The message.
     pub id: u64,
     /// The count of its deliveries in the answer.
     pub number: u64,

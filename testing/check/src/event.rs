@@ -8,15 +8,12 @@ use serde::{Deserialize, Serialize};
 pub struct Event {
     /// The client. It sends one request at a time.
     pub client: u32,
-    /// The key.
     pub key: String,
-    /// The operation.
     pub operation: Operation,
     /// The time of the request, in microseconds since the start of the history. All clients use the same monotonic clock.
     pub invoked_us: u64,
     /// The time of the response or failure. A write with [`Outcome::Unknown`] may take effect later.
     pub returned_us: u64,
-    /// The result.
     pub outcome: Outcome,
     /// The position in a batch, if the operation is part of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,15 +40,12 @@ pub struct Member {
     pub atomic: bool,
 }
 
-/// An operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Operation {
     /// Writes the key. No value is put twice on the same key, so each value identifies its put.
     Put {
-        /// The value.
         value: String,
-        /// The condition.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
         /// The TTL in milliseconds. `None`: the key does not expire.
@@ -60,17 +54,13 @@ pub enum Operation {
     },
     /// Deletes the key.
     Delete {
-        /// The condition.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
     },
     /// Reads the key.
     Get,
     /// Tests a condition of a transaction. It writes nothing, and precedes the other operations.
-    Check {
-        /// The condition.
-        condition: Condition,
-    },
+    Check { condition: Condition },
     /// Adds 1 to a counter. Its result is [`Outcome::Found`], with the new number.
     Increment {
         /// The highest result that is allowed.
@@ -87,10 +77,7 @@ pub enum Operation {
         ttl_ms: Option<u64>,
     },
     /// Puts a number again if the counter has it, and keeps the deadline.
-    Rewrite {
-        /// The number.
-        value: u64,
-    },
+    Rewrite { value: u64 },
 }
 
 impl Operation {
@@ -145,12 +132,7 @@ pub enum Outcome {
     /// The key did not exist, for a get, a delete or an expire.
     Absent,
     /// A get found the key, or an increment took effect.
-    Found {
-        /// The value.
-        value: String,
-        /// Its version.
-        version: u64,
-    },
+    Found { value: String, version: u64 },
     /// The condition of a check held, and its transaction took effect.
     Held,
     /// The condition of a write or a check did not hold.

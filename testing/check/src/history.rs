@@ -15,7 +15,6 @@ pub enum HistoryError {
     Line {
         /// The number of the line, from 1.
         line: usize,
-        /// The reason.
         source: serde_json::Error,
     },
 }

@@ -42,15 +42,11 @@ use faults::Faults;
 pub struct DiskCounts {
     /// All operations.
     pub operations: u64,
-    /// Writes.
     pub writes: u64,
-    /// Bytes written.
     pub bytes_written: u64,
-    /// Reads.
     pub reads: u64,
     /// Syncs of files.
     pub syncs: u64,
-    /// Syncs of the directory.
     pub directory_syncs: u64,
 }
 

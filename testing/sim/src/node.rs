@@ -26,7 +26,6 @@ use crate::SimDisk;
 /// The settings of a simulated node.
 #[derive(Clone, Debug)]
 pub struct SimNodeOptions {
-    /// The node's number.
     pub node: NodeNumber,
     /// The groups that the node has held since its cluster was formed.
     pub initial_groups: Arc<InitialGroups>,
@@ -34,11 +33,9 @@ pub struct SimNodeOptions {
     pub raft: Settings,
     /// The feature levels that its replicas write and apply.
     pub levels: Levels,
-    /// The limits of its worker.
     pub limits: WorkerLimits,
     /// The number of shards.
     pub shards: u32,
-    /// The options of the log.
     pub log: LogOptions,
     /// The groups that an earlier start has created.
     pub created_groups: CreatedGroups,

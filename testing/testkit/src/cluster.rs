@@ -23,7 +23,6 @@ pub struct Cluster {
 /// By shard, the id of the leading node and its term.
 pub type Leaders = BTreeMap<u64, (String, u64)>;
 
-/// The id of a node.
 #[must_use]
 pub fn node_id(node: usize) -> String {
     format!("n{node}")
@@ -171,7 +170,6 @@ impl Cluster {
         self.live().into_iter().try_for_each(|node| self.kill(node))
     }
 
-    /// A node.
     #[must_use]
     pub fn node(&self, node: usize) -> &Server {
         &self.nodes[node]

@@ -18,27 +18,22 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 64;
 const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// A request.
 #[derive(Clone, Debug, Default)]
 pub struct Request<'a> {
-    /// The method.
     pub method: &'a str,
     /// The encoded path and query.
     pub target: &'a str,
     /// The headers besides `Host` and `Content-Length`.
     pub headers: &'a [(&'a str, &'a str)],
-    /// The body.
     pub body: &'a [u8],
 }
 
 /// An answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
-    /// The status.
     pub status: u16,
     /// The headers with lowercase names.
     pub headers: Vec<(String, String)>,
-    /// The body.
     pub body: Vec<u8>,
 }
 

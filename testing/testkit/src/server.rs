@@ -19,7 +19,6 @@ const READY_DEADLINE: Duration = Duration::from_secs(60);
 const STOP_DEADLINE: Duration = Duration::from_secs(30);
 const PORT_ATTEMPTS: usize = 5;
 
-/// The options of a server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
     is_router: bool,

@@ -31,7 +31,6 @@ pub const ARGUMENTS: [&str; 7] = [
 /// A system call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// The name.
     pub name: String,
     /// The text between its parentheses.
     pub arguments: String,
@@ -143,7 +142,6 @@ pub struct Covered {
     pub written: usize,
     /// The sync that covers it was entered.
     pub sync_entered: usize,
-    /// That sync returned.
     pub sync_returned: usize,
     /// The answer was passed to the kernel.
     pub answered: usize,

@@ -98,7 +98,10 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/server/tests/crash/cycles.rs", "a crash comes at a random moment"),
     ("testing/faults/src/faults.rs", "a fault has a length in time"),
     ("testing/faults/src/operator.rs", "the pause before a command is repeated"),
-    ("testing/testkit/src/wait.rs", "the one place where tests look at a condition again and again"),
+    (
+        "testing/testkit/src/wait.rs",
+        "the one place where tests look at a condition again and again",
+    ),
     ("xtask/src/lab/cluster/catch_up.rs", "a warm-up is a time"),
     ("xtask/src/lab/cluster/idle.rs", "what idle nodes use is measured over a time"),
     ("xtask/src/lab/failover/lanes.rs", "an open loop begins its writes at fixed times"),

@@ -31,7 +31,6 @@ pub struct DiagnosticsReport {
     /// Why traces are lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace_warning: Option<String>,
-    /// Its settings.
     pub settings: BTreeMap<String, serde_json::Value>,
     /// The operations that its clients asked for. A router leaves counting to the nodes.
     pub traffic: TrafficView,
@@ -154,7 +153,6 @@ impl KeyName {
         }
     }
 
-    /// The bytes.
     #[must_use]
     pub fn bytes(&self) -> Option<Vec<u8>> {
         let decoded = || BASE64_STANDARD.decode(self.key_b64.as_ref()?).ok();

@@ -17,7 +17,6 @@ pub enum Inquiry {
     Figures,
     /// The same with requests.
     Requests,
-    /// Its samples.
     Samples,
 }
 

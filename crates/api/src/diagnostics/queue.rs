@@ -15,13 +15,10 @@ const LOSS_SHOWN: Duration = Duration::from_secs(60);
 /// A request with what its spans need besides.
 #[derive(Debug)]
 pub struct TracedRequest {
-    /// The request.
     pub record: RequestRecord,
-    /// The ids.
     pub ids: SpanIds,
     /// The caller's `tracestate`.
     pub state: Option<Arc<str>>,
-    /// The HTTP method.
     pub method: http::Method,
     /// The route with the names of its parts, or the path of the gRPC method.
     pub route: &'static str,

@@ -27,7 +27,6 @@ impl Sampling {
 /// The ids of a request's spans. They follow from its request id, so nothing is stored while it runs.
 #[derive(Clone, Copy, Debug)]
 pub struct SpanIds {
-    /// The trace.
     pub trace_id: u128,
     /// The caller's span.
     pub parent: Option<TraceParent>,

@@ -35,16 +35,13 @@ pub struct TrafficView {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct KeyTraffic {
-    /// The key.
     #[serde(flatten)]
     pub name: KeyName,
     /// A hash of the whole key, by which the figures of several nodes are added.
     #[serde(with = "hexadecimal")]
     pub hash: Token,
-    /// Its token.
     #[serde(with = "hexadecimal")]
     pub token: Token,
-    /// Its shard.
     pub shard: u32,
     /// Operations per second.
     pub per_second: u64,

@@ -53,7 +53,6 @@ impl State {
 /// The state and its reasons.
 #[derive(Clone, Debug)]
 pub struct Health {
-    /// The state.
     pub state: State,
     /// The worst first; none where all is well.
     pub reasons: Vec<String>,

@@ -26,7 +26,6 @@ pub enum Place {
     Local(PathBuf),
     /// An object, or the objects below a path.
     S3 {
-        /// The bucket.
         bucket: String,
         /// Without slashes at its ends.
         path: String,

@@ -92,7 +92,6 @@ impl Cost {
     }
 }
 
-/// The sources of the costs.
 #[derive(Clone, Debug)]
 pub(crate) struct CostSources {
     target: TargetKind,

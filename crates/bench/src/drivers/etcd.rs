@@ -89,7 +89,6 @@ struct KeyValue {
     value: Bytes,
 }
 
-/// Creates a watch.
 #[derive(Clone, PartialEq, Message)]
 struct WatchRequest {
     #[prost(message, required, tag = "1")]

@@ -46,7 +46,6 @@ pub(crate) trait Client {
 pub(crate) struct Failure {
     /// The code under which it is counted.
     pub(crate) code: ErrorCode,
-    /// The details.
     pub(crate) detail: String,
 }
 

@@ -101,7 +101,6 @@ impl Drop for Fake {
     }
 }
 
-/// A request.
 enum Request {
     Get,
     Put(Vec<u8>),

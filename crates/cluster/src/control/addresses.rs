@@ -44,7 +44,6 @@ pub(super) struct AnnouncedAddresses {
 struct Announcement {
     /// The version of the record that the announcement is newer than.
     version: Version,
-    /// That record.
     recorded: NodeRecord,
     addresses: Addresses,
     /// The process that announces them.

@@ -14,7 +14,6 @@ use super::sites::{SiteSettings, Timing};
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapMember {
-    /// The node's number.
     pub number: NodeNumber,
     /// Id, incarnation, addresses, zone and capacity. The addresses are those that the node announces; they may be
     /// newer than its record.
@@ -61,12 +60,7 @@ pub enum MapError {
     },
     /// A replica is on an unknown node, or on another node than its id says.
     #[error("replica {replica} of group {group} is not on the member that its id names")]
-    Replica {
-        /// The group.
-        group: GroupId,
-        /// The replica.
-        replica: ReplicaId,
-    },
+    Replica { group: GroupId, replica: ReplicaId },
 }
 
 impl ClusterMap {
@@ -171,7 +165,6 @@ impl ClusterMap {
         self.epoch
     }
 
-    /// The id of the cluster.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster_id

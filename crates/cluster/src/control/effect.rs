@@ -43,7 +43,6 @@ pub enum ControlEffect {
     ChangeMembers {
         /// The leader's node.
         to: NodeNumber,
-        /// The change.
         change: MembershipChange,
     },
     /// Propose one atomic command to the catalog, whose leader is on this node. Then call
@@ -68,7 +67,6 @@ pub enum ControlEffect {
         to: NodeNumber,
         /// Identifies the command on this node.
         id: CommandId,
-        /// The command.
         request: CommandRequest,
     },
     /// Send the answer to a command of another node.
@@ -82,7 +80,6 @@ pub enum ControlEffect {
     },
     /// A command that this node submitted has ended.
     CommandEnded {
-        /// The command.
         id: CommandId,
         /// The answer.
         result: CommandResult,
@@ -100,15 +97,12 @@ pub struct ProposalId(pub u64);
 /// The new value of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordUpdate {
-    /// The record.
     pub key: RecordKey,
     /// The version that the record must have. 0: it must be absent.
     pub version: Version,
-    /// The new value.
     pub value: RecordValue,
 }
 
-/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalOutcome {
     /// The records were written. They are passed to

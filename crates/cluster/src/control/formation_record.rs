@@ -26,7 +26,6 @@ const INITIAL_COUNTER: u64 = 1;
 /// Identifies a node together with its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeName {
-    /// The node's id.
     pub id: NodeId,
     /// Identifies the data directory.
     pub incarnation: Incarnation,
@@ -68,7 +67,6 @@ impl Addresses {
 /// The result of the formation of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormationRecord {
-    /// The id of the cluster.
     pub cluster_id: ClusterId,
     /// The initial settings.
     pub settings: ClusterSettings,

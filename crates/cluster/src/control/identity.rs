@@ -23,14 +23,12 @@ const FOUNDER_FORMAT: u32 = 3;
 /// does not contain is lost; any other missing group is created at the next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CreatedGroups {
-    /// None.
     #[default]
     #[serde(rename = "nothing")]
     None,
     /// The groups of all shards, but not the catalog's.
     #[serde(rename = "shards")]
     Shards,
-    /// All.
     #[serde(rename = "everything")]
     All,
 }
@@ -57,9 +55,7 @@ pub struct IdentityContent {
 pub struct SingleNode {
     /// The format of the file.
     pub format: u32,
-    /// The node's id.
     pub node_id: NodeId,
-    /// The id of the cluster.
     pub cluster_id: ClusterId,
     /// The number of shards.
     pub shards: u32,

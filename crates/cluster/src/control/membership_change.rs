@@ -10,7 +10,6 @@ use super::wire::{WireError, wrong};
 /// longer the expected one. A deposed leader of the catalog can therefore do no harm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// The group.
     pub group: GroupId,
     /// The expected configuration. A group never has the same configuration twice.
     pub configuration: Configuration,

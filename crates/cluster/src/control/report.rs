@@ -12,7 +12,6 @@ use super::wire::{WireError, wrong};
 /// The state of a group on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
-    /// The group.
     pub group: GroupId,
     /// The replica that the node holds.
     pub held: HeldReplica,
@@ -23,7 +22,6 @@ pub struct GroupReport {
 /// The replica of a group that a node holds. A node holds at most one; its earlier replicas no longer exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldReplica {
-    /// The replica's id.
     pub replica: ReplicaId,
     /// The replica is damaged: it neither votes nor acknowledges.
     pub quarantined: bool,
@@ -59,7 +57,6 @@ pub struct GroupProgress {
     pub bytes: u64,
     /// About how much room another replica needs.
     pub room_bytes: u64,
-    /// The learners.
     pub learners: Vec<LearnerProgress>,
 }
 

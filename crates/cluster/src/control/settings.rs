@@ -59,7 +59,6 @@ impl BalancerSettings {
     }
 }
 
-/// The settings of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterSettings {
     /// The number of shards, 1 to 4,096. It never changes.
@@ -95,7 +94,6 @@ pub enum SettingsError {
     Timing {
         /// The heartbeat interval.
         heartbeat_ms: u64,
-        /// The election timeout.
         election_timeout_ms: u64,
     },
     /// This version does not know the feature level.

@@ -28,7 +28,6 @@ const TEXT_CHARS_MAX: usize = 600;
 /// A node accepts at most this many tasks.
 const TASKS_MAX: usize = 64;
 
-/// The kind of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskKind {
     /// A new node receives its share.
@@ -60,7 +59,6 @@ impl TaskKind {
     }
 }
 
-/// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TaskState {
     /// Replicas are being created or removed.
@@ -89,11 +87,9 @@ impl TaskState {
 /// Something that the cluster does with its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// The kind.
     pub kind: TaskKind,
     /// The node that it is about. `None`: the whole cluster.
     pub node: Option<NodeNumber>,
-    /// The state.
     pub state: TaskState,
     /// Replicas that are where they should be, of those that were not when it began.
     pub replicas_done: u32,

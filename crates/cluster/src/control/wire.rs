@@ -39,9 +39,7 @@ pub(super) fn wrong(field: &'static str) -> WireError {
 /// A message on the formation channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FormationMessage {
-    /// A request.
     Request(FormationRequest),
-    /// A response.
     Response(FormationResponse),
 }
 

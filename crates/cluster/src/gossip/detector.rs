@@ -51,7 +51,6 @@ pub(crate) struct Detector {
     runtime: Runtime,
     highest: Rc<Cell<NodeNumber>>,
     rumors: Received,
-    /// The other nodes of the map.
     others: BTreeMap<NodeNumber, Other>,
     /// Nodes that get this node's status at the next tick, because one of the two has an outdated view of the other.
     to_greet: BTreeSet<NodeNumber>,

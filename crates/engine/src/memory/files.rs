@@ -13,7 +13,6 @@ use crate::store::Generation;
 /// The kind of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SnapshotFile {
-    /// A complete generation.
     Complete(GroupId, Generation),
     /// A file that is being written, or was when the process ended.
     Temporary(GroupId),

@@ -88,13 +88,11 @@ impl Record {
         Sequence(self.0.header.header.0 >> KEY_LEN_BITS)
     }
 
-    /// The key.
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
         &self.0.slice[..self.key_len()]
     }
 
-    /// The value.
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
         &self.0.slice[self.key_len()..]

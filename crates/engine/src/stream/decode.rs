@@ -27,14 +27,10 @@ pub(crate) enum Fault {
     Damaged {
         /// Offset in bytes.
         offset: u64,
-        /// The reason.
         reason: String,
     },
     /// The data is intact, but has a newer format version.
-    Newer {
-        /// The version.
-        found: u16,
-    },
+    Newer { found: u16 },
 }
 
 impl Fault {

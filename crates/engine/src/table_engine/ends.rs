@@ -16,7 +16,6 @@ use super::store::Flushing;
 use crate::store::{CompletedFlush, SnapshotId};
 use crate::tables::{Change, TableError, TableStore, Tables, TablesId, TablesState};
 
-/// The result of a job.
 pub(crate) enum JobResult {
     Loaded(LoadJob),
     Part(SnapshotId, Result<(), TableError>),

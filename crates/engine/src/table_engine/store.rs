@@ -24,7 +24,6 @@ pub(super) struct Flushing {
     pub(super) buffers: usize,
 }
 
-/// A store.
 pub(super) struct Store {
     pub(super) applied: Applied,
     pub(super) content: ContentId,

@@ -9,7 +9,6 @@ use super::{
 
 /// The first bytes of every batch.
 const MAGIC: [u8; 8] = *b"RingfLog";
-/// Bytes of a batch header.
 pub(crate) const BATCH_HEADER_BYTES: usize = 72;
 /// Offset of the bytes that a header's checksum covers.
 const CHECKED_FROM: usize = 12;
@@ -25,7 +24,6 @@ pub(crate) mod flags {
     pub(crate) const HIDDEN: u16 = 4;
 }
 
-/// The header of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     /// Bits of [`flags`].

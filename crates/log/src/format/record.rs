@@ -234,7 +234,6 @@ pub(crate) struct Target<'a> {
     pub(crate) bytes: &'a mut BytesMut,
     /// Offset of the batch in its segment.
     pub(crate) offset: u64,
-    /// Checksums of the segment.
     pub(crate) checksum: SegmentChecksum,
 }
 

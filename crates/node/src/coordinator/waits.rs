@@ -59,7 +59,6 @@ pub enum Waited {
         /// The others.
         unreachable: Vec<NodeId>,
     },
-    /// The id of a new session.
     Session(SessionId),
 }
 

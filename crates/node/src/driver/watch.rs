@@ -33,7 +33,6 @@ impl<W: Waiter> Driver<W> {
         self.coordinator.hub.pull(now, id)
     }
 
-    /// Closes a watch.
     pub fn close_watch(&mut self, id: WatchId) {
         self.coordinator.hub.close(id);
     }

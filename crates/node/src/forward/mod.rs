@@ -46,7 +46,6 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(200);
 /// Settings of a forwarder.
 #[derive(Clone, Copy, Debug)]
 pub struct ForwardConfig {
-    /// This node's number.
     pub node: NodeNumber,
     /// The worker that the requests belong to. It is the high 16 bits of their ids.
     pub worker: u16,
@@ -82,7 +81,6 @@ pub struct ForwardRequest<'a> {
 /// [`Forwarder::divide`]).
 #[derive(Debug)]
 pub struct Returned<W> {
-    /// The request.
     pub forwarded: Forwarded,
     /// The handle under which the caller waits.
     pub waiter: W,

@@ -18,7 +18,6 @@ pub struct Forwarded {
     pub principal: Principal,
     /// The trace that it belongs to, if any.
     pub trace: Trace,
-    /// The request.
     pub request: Request,
 }
 

@@ -20,7 +20,6 @@ pub enum Cause {
 /// The content of [`REFUSAL_FILE`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredRefusal {
-    /// Why.
     pub cause: Cause,
     /// The evidence, for the operator.
     pub evidence: String,

@@ -9,9 +9,7 @@ use ringfort_types::{Applied, GroupId, Index, NodeNumber, ReplicaId, Term, Versi
 /// The content of one data directory, without its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The node.
     pub name: NodeName,
-    /// Its number.
     pub number: NodeNumber,
     /// The latest recovery that it took part in.
     pub recovery: RecoveryId,
@@ -21,7 +19,6 @@ pub struct Report {
     pub cached_catalog: CatalogCopy,
     /// The content of its replica of the catalog, if it has a usable one.
     pub replicated_catalog: Option<CatalogCopy>,
-    /// Its replicas.
     pub copies: BTreeMap<GroupId, ReplicaCopy>,
 }
 
@@ -42,7 +39,6 @@ pub enum CopyHealth {
 /// One replica in a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaCopy {
-    /// Its id.
     pub replica: ReplicaId,
     /// How much of it can be read.
     pub health: CopyHealth,

@@ -32,7 +32,6 @@ pub(crate) struct CatalogState {
     pub(crate) leads: bool,
     /// It is the only voter of its group.
     pub(crate) is_alone: bool,
-    /// Its revision.
     pub(crate) revision: Version,
 }
 

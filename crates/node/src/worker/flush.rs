@@ -18,7 +18,6 @@ const SHRUNK_SHARE: u64 = 32;
 pub(super) enum Record {
     /// A flush of applied state is the group's new base.
     Compacted(GroupId, Base),
-    /// An installed snapshot is the group's new base.
     Installed(GroupId, SnapshotId, Base),
     /// A replica was created or removed.
     Lifecycle(GroupId),

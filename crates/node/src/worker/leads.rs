@@ -27,7 +27,6 @@ const ANNOUNCEMENT_LASTS: Duration = Duration::from_secs(3);
 /// What a node knows about a shard, whether or not it has a replica of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardLead {
-    /// The shard.
     pub shard: ShardId,
     /// The leader, if one is known, and the newest known term.
     pub hint: LeaderHint,

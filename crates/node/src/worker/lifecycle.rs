@@ -57,7 +57,6 @@ pub enum LifecycleError {
     /// The record of a creation or removal is on its way to the log. The request may succeed later.
     #[error("replica {0} is just being made or dropped")]
     UnderWay(ReplicaId),
-    /// This replica is not here.
     #[error("replica {0} is not here")]
     NotHere(ReplicaId),
     /// This replica is the only copy of its group.

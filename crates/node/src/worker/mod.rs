@@ -98,7 +98,6 @@ const ANSWERS_SHARE: usize = 4;
 pub struct WorkerConfig {
     /// This worker, as a source of submissions to the log.
     pub source: SourceId,
-    /// This node.
     pub node: NodeNumber,
     /// Number of workers of the node. Shard `s` belongs to worker `s % workers`.
     pub workers: u16,
@@ -140,7 +139,6 @@ pub enum WorkerError {
 /// A shard as a worker sees it.
 #[derive(Clone, Debug)]
 pub struct ShardSummary {
-    /// The shard.
     pub shard: ShardId,
     /// The replica on this node.
     pub replica: ReplicaId,
@@ -168,7 +166,6 @@ pub struct WorkerStats {
     pub commands: u64,
     /// Flushes that succeeded.
     pub flushes: u64,
-    /// Flushes that failed.
     pub flushes_failed: u64,
     /// Bytes written by successful flushes.
     pub flush_bytes: u64,

@@ -73,7 +73,6 @@ pub(super) struct OpenReplica {
 /// All replicas of a worker.
 pub(super) struct Replicas {
     pub(super) engine: Box<dyn StorageEngine>,
-    /// The settings of new replicas.
     pub(super) settings: ReplicaSettings,
     /// The saved clocks of the shards.
     pub(super) clocks: Clocks,

@@ -32,7 +32,6 @@ pub(super) struct Writes {
     pub(super) operations: u32,
 }
 
-/// One queue.
 #[derive(Debug, Default)]
 struct Queue {
     last: SubmissionId,

@@ -11,7 +11,6 @@ use crate::share::{Share, fair_shares};
 /// A node, as its position among the members.
 pub(super) type Position = usize;
 
-/// One shard.
 pub(super) struct DraftShard {
     /// The old desired nodes that are still members.
     previous: Vec<Position>,
@@ -25,7 +24,6 @@ pub(super) struct DraftShard {
     rank: Vec<u16>,
 }
 
-/// One node.
 pub(super) struct DraftNode {
     state: MemberState,
     zone: usize,

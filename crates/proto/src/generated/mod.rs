@@ -1,6 +1,6 @@
 //! The generated code of the schemas in `crates/proto/proto`, which document each field.
 
-#![allow(missing_docs, clippy::all, clippy::pedantic)]
+#![allow(clippy::all, clippy::pedantic)]
 
 // The modules are nested like the packages of the schemas, because the generated code refers to the other package by a relative path.
 

@@ -199,7 +199,6 @@ impl Group {
         }
     }
 
-    /// Handles a message.
     pub fn handle_message(&mut self, now: Monotonic, message: Message) {
         self.advance(now);
         if self.is_silent() || !self.admit(&message) || !self.check_term(&message) {
@@ -344,7 +343,6 @@ impl Group {
         self.config.replica
     }
 
-    /// Its role.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.state {

@@ -117,7 +117,6 @@ pub enum Unsuitable {
 /// The answer to one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The result.
     pub reply: Reply,
     /// The command was executed before; this is its remembered answer.
     pub replayed: bool,

@@ -246,7 +246,6 @@ impl Replica {
             }
     }
 
-    /// Bytes of the history.
     #[must_use]
     pub fn history_bytes(&self) -> u64 {
         self.machine.history().bytes()

@@ -17,7 +17,6 @@ pub struct Submitted<'a> {
     pub identity: &'a CommandIdentity,
     /// The operations take effect together or not at all.
     pub atomic: bool,
-    /// The operations.
     pub operations: &'a [Operation],
     /// It is this step of a transaction.
     pub step: Option<&'a TxnStep>,

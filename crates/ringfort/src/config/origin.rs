@@ -9,9 +9,13 @@ pub(crate) enum Origin {
     /// No layer sets the value.
     Default,
     /// A line of a file, from 1; 0 means the file as a whole.
-    File { path: PathBuf, line: usize },
-    /// An environment variable.
-    Environment { variable: String },
+    File {
+        path: PathBuf,
+        line: usize,
+    },
+    Environment {
+        variable: String,
+    },
     /// A flag of the command line.
     Flag,
 }

@@ -20,7 +20,6 @@ const GIB: u64 = 1 << 30;
 /// What a message between nodes holds.
 const REQUEST_MAX: u64 = limits::REQUEST_BYTES_MAX as u64;
 
-/// One setting.
 pub(crate) struct Setting {
     /// `section.name`.
     pub(crate) key: &'static str,

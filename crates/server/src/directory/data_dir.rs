@@ -20,7 +20,6 @@ pub enum DataDirError {
     Unusable {
         /// Where.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// Another process has locked it.

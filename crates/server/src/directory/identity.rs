@@ -17,7 +17,6 @@ const BYTES_MAX: usize = 1 << 20;
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The disk.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// A newer format.

@@ -13,7 +13,6 @@ use super::hello::{Channel, Hello, RefusalCode};
 pub(crate) struct Own {
     /// None before the cluster is formed.
     pub(crate) cluster: Option<ClusterId>,
-    /// This node.
     pub(crate) node_id: NodeId,
     /// Its data directory.
     pub(crate) incarnation: Incarnation,

@@ -31,7 +31,6 @@ pub enum TlsError {
     Name {
         /// The certificate's file.
         path: PathBuf,
-        /// This node.
         node_id: NodeId,
         /// The names that the certificate has.
         found: String,

@@ -41,7 +41,6 @@ pub enum StartError {
     /// A setting is out of range.
     #[error("{setting}: {reason}")]
     Setting {
-        /// The setting.
         setting: &'static str,
         /// What is wrong with it.
         reason: String,
@@ -54,22 +53,10 @@ pub enum StartError {
     Stopped,
     /// An address cannot be bound.
     #[error("{setting} {address} cannot be bound: {source}")]
-    Listen {
-        /// The setting.
-        setting: &'static str,
-        /// The address.
-        address: SocketAddr,
-        /// Why.
-        source: std::io::Error,
-    },
+    Listen { setting: &'static str, address: SocketAddr, source: std::io::Error },
     /// The operating system refused a thread, a runtime or random bytes.
     #[error("the operating system refused {what}: {source}")]
-    System {
-        /// What.
-        what: &'static str,
-        /// Why.
-        source: std::io::Error,
-    },
+    System { what: &'static str, source: std::io::Error },
 }
 
 impl StartError {

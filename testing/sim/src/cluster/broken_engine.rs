@@ -25,7 +25,6 @@ pub(super) enum EngineFault {
 /// The first bytes of the keys of the retry table and of its expiry index: see the key layout in `replica`.
 const RETRIES: [u8; 2] = [3, 6];
 
-/// The engine.
 pub(super) struct BrokenEngine {
     inner: Box<dyn StorageEngine>,
     fault: EngineFault,

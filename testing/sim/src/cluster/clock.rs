@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use ringfort_types::Monotonic;
 
-/// The clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     /// The time that it showed at `since`.

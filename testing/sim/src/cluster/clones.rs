@@ -24,7 +24,6 @@ use crate::{PowerLoss, Random, SimDisk};
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x636c_6f6e_6573;
-/// The mutant that admits copies.
 const ADMITS_COPIES: Mutant = Mutant::WithoutNode(NodeGuard::CopiesAreRefused);
 
 /// What the timer of the clones triggers.

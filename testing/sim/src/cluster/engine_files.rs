@@ -13,8 +13,9 @@ use ringfort_node::EngineFiles;
 #[derive(Clone)]
 pub(super) enum Files {
     /// Snapshots of the engine in memory.
-    Memory { hash_seed: u128 },
-    /// Tables.
+    Memory {
+        hash_seed: u128,
+    },
     Tables(TableOptions),
 }
 

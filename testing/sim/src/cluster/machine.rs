@@ -11,7 +11,6 @@ use super::clock::Clock;
 use super::node::{ClusterNode, Thread};
 use crate::{PowerLoss, SimDisk};
 
-/// A machine.
 pub(super) struct Machine {
     /// What the node says about itself.
     pub(super) info: NodeInfo,

@@ -169,7 +169,6 @@ pub struct RunOptions {
     pub trace: bool,
 }
 
-/// One run.
 struct Run {
     options: RunOptions,
     mix: Mix,

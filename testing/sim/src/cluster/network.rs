@@ -92,7 +92,6 @@ pub(super) struct NetworkCounts {
     pub(super) cuts: u64,
 }
 
-/// The network.
 #[derive(Debug)]
 pub(super) struct Network {
     /// The nodes so far.

@@ -96,7 +96,6 @@ pub(super) struct NodeOptions {
     pub(super) mutant: Option<Mutant>,
 }
 
-/// A client's request.
 #[derive(Clone, Debug)]
 pub(super) struct ClientRequest {
     pub(super) client: usize,

@@ -48,7 +48,6 @@ pub(super) enum Act {
     Repeat(u64),
 }
 
-/// The operator.
 #[derive(Debug)]
 pub(super) struct Operator {
     pub(super) random: Random,

@@ -18,42 +18,86 @@ use super::outages::Outage;
 #[derive(Debug)]
 pub(super) enum Event {
     /// A thread takes a turn.
-    Turn { node: usize, boot: u64, thread: Thread },
+    Turn {
+        node: usize,
+        boot: u64,
+        thread: Thread,
+    },
     /// A worker's timer fires.
-    Tick { node: usize, boot: u64 },
+    Tick {
+        node: usize,
+        boot: u64,
+    },
     /// The log's timer fires.
-    LogTimer { node: usize, boot: u64 },
+    LogTimer {
+        node: usize,
+        boot: u64,
+    },
     /// The operation at the head of a disk lane completes.
-    Disk { node: usize, boot: u64, lane: Lane },
+    Disk {
+        node: usize,
+        boot: u64,
+        lane: Lane,
+    },
     /// A job of a worker's engine runs.
-    Job { node: usize, boot: u64, worker: usize, job: Job },
+    Job {
+        node: usize,
+        boot: u64,
+        worker: usize,
+        job: Job,
+    },
     /// The result of a job is delivered.
-    JobDone { node: usize, boot: u64, worker: usize, done: JobDone },
+    JobDone {
+        node: usize,
+        boot: u64,
+        worker: usize,
+        done: JobDone,
+    },
     /// A delayed disk completion is delivered.
-    Late { node: usize, boot: u64, lane: Lane, completion: DiskCompletion },
+    Late {
+        node: usize,
+        boot: u64,
+        lane: Lane,
+        completion: DiskCompletion,
+    },
     /// A frame arrives at its node.
     Arrive(Arrival),
     /// A connection between two nodes is attempted.
     Connect(LinkId),
     /// A client's request arrives at a node.
-    Request { node: usize, inbound: ClientRequest },
+    Request {
+        node: usize,
+        inbound: ClientRequest,
+    },
     /// An answer arrives at its client.
-    Reply { client: usize, request: u64, reply: Reply },
+    Reply {
+        client: usize,
+        request: u64,
+        reply: Reply,
+    },
     /// A client notices that its connection is broken. `sent` is true if it had already sent the request.
-    Broken { client: usize, request: u64, sent: bool },
+    Broken {
+        client: usize,
+        request: u64,
+        sent: bool,
+    },
     /// A client acts on its own timer.
-    Client { client: usize, wake: Wake },
+    Client {
+        client: usize,
+        wake: Wake,
+    },
     /// A watcher acts.
     Watcher(usize),
     /// A process starts.
-    Start { node: usize },
+    Start {
+        node: usize,
+    },
     /// A fault begins.
     Fault(Fault),
     /// A fault ends.
     Undo(Undo),
     /// The replicas are compared.
     Check,
-    /// The operator acts.
     Operator(Act),
     /// The timer of the outages.
     Outage(Outage),

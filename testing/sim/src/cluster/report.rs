@@ -502,7 +502,6 @@ impl Totals {
 /// The result of one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// The first violation, if any.
     pub violation: Option<Violation>,

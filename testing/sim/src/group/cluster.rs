@@ -14,7 +14,6 @@ use super::checks::{Checks, Violation};
 use super::disk::GroupDisk;
 use super::node::{Crash, Node, ReadState};
 
-/// The options of a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// The founding voters.
@@ -32,7 +31,6 @@ pub struct ClusterOptions {
 pub struct InFlight {
     /// Increases with each message sent.
     pub number: u64,
-    /// The message.
     pub message: Message,
 }
 

@@ -89,7 +89,6 @@ pub struct ReadState {
 pub struct Node {
     /// The configuration for each start.
     pub config: Config,
-    /// Its disk.
     pub disk: GroupDisk,
     /// The group, while it runs.
     pub group: Option<Group>,

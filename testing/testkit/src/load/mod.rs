@@ -38,7 +38,6 @@ pub use wire::{batch_json, name_of, outcome_in_batch, outcome_of_get, staleness_
 use crate::http::HttpClient;
 use crate::{Random, wait_until};
 
-/// The options of a load.
 #[derive(Clone, Debug)]
 pub struct LoadOptions {
     /// What all keys and idempotency keys begin with. Default `crash/`.

@@ -1,7 +1,7 @@
 //! The generated code of the schemas in `proto/`, which document each field.
 
 /// The messages of the gRPC package `ringfort.v1`.
-#[allow(missing_docs, clippy::all, clippy::pedantic)]
+#[allow(clippy::all, clippy::pedantic)]
 pub mod v1 {
     include!("ringfort.v1.rs");
 }

@@ -26,7 +26,6 @@ const SKIP_BYTES_MAX: u64 = 64 << 10;
 
 /// A complete body, and the reservation for it.
 pub(crate) struct Upload<A> {
-    /// The body.
     pub(crate) bytes: Bytes,
     /// Held until the request is answered.
     pub(crate) reservation: Reservation<A>,

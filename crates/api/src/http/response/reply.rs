@@ -44,7 +44,6 @@ pub(crate) enum Content {
     None,
     /// A value.
     Octets,
-    /// JSON.
     Json,
     /// Protobuf for a gateway.
     Protobuf,
@@ -60,7 +59,6 @@ pub(crate) enum Content {
     Page,
     /// A refusal.
     Problem,
-    /// Metrics.
     Metrics(MetricsFormat),
 }
 
@@ -89,7 +87,6 @@ impl Content {
 
 /// An answer.
 pub(crate) struct Reply {
-    /// Its status.
     pub(crate) status: StatusCode,
     /// What the body is.
     pub(crate) content: Content,

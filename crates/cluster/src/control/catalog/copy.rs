@@ -54,7 +54,6 @@ pub enum DeltaError {
     Map(#[from] MapError),
 }
 
-/// A copy of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogCopy {
     cluster_id: ClusterId,
@@ -88,7 +87,6 @@ impl CatalogCopy {
         Ok(copy)
     }
 
-    /// The id of the cluster.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster_id

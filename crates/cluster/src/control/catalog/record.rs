@@ -15,7 +15,6 @@ use super::recovery_record::RecoveryRecord;
 /// The counter of the first replica that is added after the formation.
 const FIRST_COUNTER: u64 = 2;
 
-/// The key of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKey {
     /// The settings of the cluster.
@@ -24,7 +23,6 @@ pub enum RecordKey {
     Sites,
     /// The counter of the next replica id.
     Counter,
-    /// A node.
     Node(NodeNumber),
     /// The group of a shard, or the catalog's own.
     Group(GroupId),
@@ -36,18 +34,14 @@ pub enum RecordKey {
     Recovery(u32),
 }
 
-/// The value of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordValue {
-    /// The settings of the cluster.
     Settings(ClusterSettings),
     /// The settings for several sites.
     Sites(SiteSettings),
     /// The counter of the next replica id.
     Counter(u64),
-    /// A node.
     Node(NodeRecord),
-    /// A group.
     Group(GroupRecord),
     /// Users, roles and signing keys.
     Accounts(AccountsRecord),
@@ -109,7 +103,6 @@ pub enum NodeState {
 }
 
 impl NodeState {
-    /// An active member.
     pub const ACTIVE: Self = Self::Member(MemberState::Active);
     /// A member whose replicas move to other nodes.
     pub const DRAINING: Self = Self::Member(MemberState::Draining);
@@ -132,7 +125,6 @@ pub struct GroupRecord {
 /// A replica in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaRecord {
-    /// The replica's id.
     pub id: ReplicaId,
     /// Voter or learner.
     pub role: Role,
@@ -153,22 +145,17 @@ pub struct PendingLearner {
 /// A record with its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The key.
     pub key: RecordKey,
     /// The epoch at which it was written.
     pub version: Version,
-    /// The value.
     pub value: RecordValue,
 }
 
 /// A record as bytes, as the catalog's state machine stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawRecord {
-    /// The key.
     pub key: Bytes,
-    /// The version.
     pub version: Version,
-    /// The value.
     pub value: Bytes,
 }
 

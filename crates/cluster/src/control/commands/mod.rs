@@ -42,7 +42,6 @@ pub struct CommandId(pub u64);
 pub enum Command {
     /// The node is a member.
     Join {
-        /// The node.
         node: NodeInfo,
         /// The dead node whose place it takes.
         replaces: Option<NodeId>,
@@ -65,7 +64,6 @@ pub enum Command {
     Accounts {
         /// The version of the record that they follow. 0: there was none.
         replaces: Version,
-        /// The new record.
         record: AccountsRecord,
     },
     /// The record of the backups is this.
@@ -101,7 +99,6 @@ pub struct SettingsChange {
 /// New values for the placement of a node's replicas. `None`: unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeChange {
-    /// The node.
     pub node: NodeId,
     /// Its failure domain.
     pub zone: Option<Zone>,
@@ -112,7 +109,6 @@ pub struct NodeChange {
 /// A command, or the question what it would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandRequest {
-    /// The command.
     pub command: Command,
     /// Nothing changes; the answer says what would.
     pub dry_run: bool,

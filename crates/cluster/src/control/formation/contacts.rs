@@ -28,7 +28,6 @@ const ADDRESSES_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestOutcome {
     Answered,
@@ -49,7 +48,6 @@ pub(super) struct Contact {
     pub(super) name: Option<NodeName>,
     /// At least one request has ended, with or without a response.
     pub(super) is_tried: bool,
-    /// The open request.
     pub(super) open: Option<RequestId>,
     pub(super) next_at: Monotonic,
     failures: u32,

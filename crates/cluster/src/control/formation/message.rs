@@ -22,7 +22,6 @@ pub struct Grant {
 /// What a node says about itself in every message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// The node.
     pub node: NodeInfo,
     /// Identifies the process.
     pub boot: BootId,
@@ -79,7 +78,6 @@ pub struct JoinRequest {
 /// What a node needs to be a member of a cluster that was formed without it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// Its number.
     pub number: NodeNumber,
     /// The record of the cluster's formation.
     pub formation: FormationRecord,

@@ -75,7 +75,6 @@ pub use message::{
 /// The configuration of a node, as far as the formation needs it.
 #[derive(Clone, Debug)]
 pub struct FormationConfig {
-    /// This node.
     pub me: NodeInfo,
     /// Identifies this process.
     pub boot: BootId,
@@ -124,7 +123,6 @@ pub enum FormationEffect {
         id: RequestId,
         /// The address, as `host:port`.
         address: String,
-        /// The request.
         request: FormationRequest,
     },
     /// Resolve a seed in DNS, then call [`Formation::handle_resolved`] once.
@@ -133,17 +131,11 @@ pub enum FormationEffect {
         seed: String,
     },
     /// Send the response to an incoming request.
-    SendResponse {
-        /// The request.
-        to: IncomingId,
-        /// The response.
-        response: FormationResponse,
-    },
+    SendResponse { to: IncomingId, response: FormationResponse },
     /// Ask the cluster to admit a node, then call [`Formation::handle_admission`].
     Admit {
         /// The request of the node.
         to: IncomingId,
-        /// The node.
         node: NodeInfo,
         /// What it asks for.
         request: JoinRequest,
@@ -179,7 +171,6 @@ pub enum InitError {
     /// The node has granted the formation of another proposer.
     #[error("this node has agreed to form a cluster with node {proposer} at {peer}")]
     Granted {
-        /// The proposer.
         proposer: NodeId,
         /// The proposer's address.
         peer: String,

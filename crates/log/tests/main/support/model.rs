@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ringfort_log::{Base, GroupWrite, ReopenedLog, Submission};
 use ringfort_types::{Entry, GroupId, HardState, Index, ReplicaId};
 
-/// One group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ModelGroup {
     pub(crate) replica: ReplicaId,

@@ -4,10 +4,8 @@ use ringfort_cluster::control::CatalogCopy;
 use ringfort_node::recovery::{CopyHealth, GroupOutcome, GroupPlan, Plan, ReplicaCopy};
 use ringfort_types::{ClusterId, GroupId, NodeId, NodeNumber, ShardId};
 
-/// What a recovery does.
 #[derive(Clone, Debug)]
 pub struct RecoverySummary {
-    /// The cluster.
     pub cluster_id: ClusterId,
     /// The recovery number.
     pub number: u32,

@@ -64,7 +64,6 @@ pub struct Counts {
     pub reads: u64,
     /// Changes of the primary, in any way.
     pub generations: u64,
-    /// Promotions.
     pub promotions: u64,
     /// Old primaries that have rejoined.
     pub rejoins: u64,

@@ -12,11 +12,9 @@ pub(in crate::cluster) enum Source {
     Host,
     /// Other nodes.
     Peers,
-    /// Clients.
     Clients,
     /// Other threads: the log, a worker, the member.
     Threads,
-    /// The disk.
     Disk,
 }
 

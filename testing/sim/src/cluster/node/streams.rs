@@ -20,7 +20,6 @@ pub(super) struct NextItem {
     pub(super) list: List,
 }
 
-/// The stream of one client.
 #[derive(Debug)]
 pub(super) struct ClientStream {
     worker: usize,

@@ -67,7 +67,6 @@ pub struct RunOptions {
 /// The number of delivered messages that are kept for a later replay.
 const REPLAYS_MAX: usize = 48;
 
-/// One run.
 #[derive(Debug)]
 struct Run {
     options: RunOptions,

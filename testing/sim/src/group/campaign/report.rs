@@ -10,7 +10,6 @@ use super::Violation;
 /// The events that are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
-#[expect(missing_docs, reason = "the names say it, and NAMES says it in words")]
 pub enum Count {
     Steps,
     VirtualMillis,
@@ -185,7 +184,6 @@ impl Totals {
 /// The result of one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// The first violation, if any.
     pub violation: Option<Violation>,

@@ -6,8 +6,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort-node
   namespace: ringfort
 spec:
@@ -24,8 +24,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort-router
   namespace: ringfort
 spec:
@@ -45,8 +45,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort-formation
   namespace: ringfort
 ---
@@ -56,8 +56,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort-nodes
   namespace: ringfort
 spec:
@@ -83,8 +83,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort
   namespace: ringfort
 spec:
@@ -105,8 +105,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort-router
   namespace: ringfort
 spec:
@@ -159,7 +159,7 @@ spec:
       - args:
         - router
         - --config=/config/ringfort.toml
-        image: ringfort:0.2.0
+        image: ringfort:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -222,7 +222,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: ringfort:0.2.0
+        image: ringfort:0.3.0
         imagePullPolicy: IfNotPresent
         name: certificate
         resources:
@@ -292,8 +292,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort-router
   namespace: ringfort
 spec:
@@ -317,8 +317,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: ringfort-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: ringfort-0.3.0
   name: ringfort
   namespace: ringfort
 spec:
@@ -409,7 +409,7 @@ spec:
           value: root
         - name: RINGFORT_PASSWORD_FILE
           value: /password/password
-        image: ringfort:0.2.0
+        image: ringfort:0.3.0
         imagePullPolicy: IfNotPresent
         lifecycle:
           preStop:
@@ -480,7 +480,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: ringfort:0.2.0
+        image: ringfort:0.3.0
         imagePullPolicy: IfNotPresent
         name: certificate
         resources:

@@ -33,7 +33,7 @@ impl FeatureLevel {
     /// Increments, changes of a time to live, and conditions on values.
     pub const OPERATIONS: Self = Self::STREAMS;
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 }
 
 /// The feature levels of a replica.

@@ -26,6 +26,8 @@ pub struct ServerOptions {
     host: Option<(Ipv4Addr, PathBuf)>,
     binary: Option<PathBuf>,
     data_dir: Option<PathBuf>,
+    /// An archive with the first content of the data directory.
+    archive: Option<&'static [u8]>,
     peer_port: Option<u16>,
     settings: Vec<(String, String)>,
     environment: Vec<(String, String)>,
@@ -67,6 +69,13 @@ impl ServerOptions {
     pub fn data_dir(mut self, path: &Path) -> Self {
         self.data_dir = Some(path.to_owned());
         self
+    }
+
+    /// Starts the node `a` on a data directory that version 0.2.0 wrote at feature level 4, and holds the upgrade.
+    #[must_use]
+    pub fn held_at_level_4(self) -> Self {
+        let archive = Some(&include_bytes!("../fixtures/data-level4.tar.gz")[..]);
+        Self { archive, ..self }.set("node.id", "a").set("cluster.hold_upgrade", "true")
     }
 
     /// Uses this port for other nodes. It may belong to another server that is stopped.
@@ -159,6 +168,9 @@ impl ServerOptions {
             None => home.path().join("data"),
         };
         std::fs::create_dir_all(&data_dir)?;
+        if let Some(archive) = self.archive {
+            tar::Archive::new(flate2::read::GzDecoder::new(archive)).unpack(&data_dir)?;
+        }
         let shim = match self.shim {
             Some(_) => Some(Shim::new(&data_dir, home.path())?),
             None => None,

@@ -11,7 +11,7 @@ use super::cluster_map::ClusterMap;
 use super::commands::{Liveness, NodeLife};
 
 /// The level of the previous release. A new cluster that holds the upgrade rises to it.
-pub(super) const PREVIOUS_RELEASE: FeatureLevel = FeatureLevel::GOSSIP;
+pub(super) const PREVIOUS_RELEASE: FeatureLevel = FeatureLevel::OPERATIONS;
 
 /// How far an upgrade is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,19 +35,21 @@ impl UpgradeState {
         Self {
             level,
             held_by: nodes(|life| life.withheld.is_some()),
-            waits_for: nodes(|life| life.liveness != Liveness::Alive || !life.is_upgraded()),
+            waits_for: nodes(|life| {
+                life.liveness != Liveness::Alive || !life.supports(FeatureLevel::NEWEST)
+            }),
         }
     }
 }
 
 impl NodeLife {
-    /// Whether the node is known to support the newest level of this version, whether it holds the upgrade or not.
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.withheld.or(self.level) >= Some(FeatureLevel::NEWEST)
+    /// Whether the node's version is known to support a level, whether the node holds the upgrade or not.
+    fn supports(&self, level: FeatureLevel) -> bool {
+        self.withheld.or(self.level) >= Some(level)
     }
 
-    /// Whether the node runs an earlier version now.
-    pub(super) fn runs_earlier_version(&self) -> bool {
-        self.liveness == Liveness::Alive && self.level.is_some() && !self.is_upgraded()
+    /// Whether the node now runs a version that lacks a level.
+    pub(super) fn runs_version_below(&self, level: FeatureLevel) -> bool {
+        self.liveness == Liveness::Alive && self.level.is_some() && !self.supports(level)
     }
 }

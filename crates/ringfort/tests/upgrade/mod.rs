@@ -18,13 +18,13 @@ fn await_status(target: &Target, holds: impl Fn(&str) -> bool) -> String {
 #[test]
 fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
     let mut target = Target::with(|options| options.set("cluster.hold_upgrade", "true"));
-    await_status(&target, |text| text.contains("feature level 4 of 5"));
+    await_status(&target, |text| text.contains("feature level 5 of 6"));
     assert!(target.server.terminate().unwrap().success());
     target.server.spawn().unwrap();
     target.server.await_ready().unwrap();
     target.run(&["cluster", "upgrade", "finish"]).exits(2).says("confirm with --yes");
     let plan = target.run(&["cluster", "upgrade", "finish", "--dry-run"]).exits(0);
-    assert!(plan.text().contains("from 4 to 5"), "{plan:?}");
+    assert!(plan.text().contains("from 5 to 6"), "{plan:?}");
     let status = target.run(&["cluster", "status"]).exits(0);
     assert!(
         status.text().contains("held by a until `ringfort cluster upgrade finish`"),
@@ -33,13 +33,13 @@ fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
 
     target.run(&["cluster", "upgrade", "finish", "--yes"]).exits(0);
     let status = target.run(&["cluster", "status", "-o", "json"]).exits(0).json();
-    assert_eq!(status["upgrade"]["feature_level"], 5, "{status}");
+    assert_eq!(status["upgrade"]["feature_level"], 6, "{status}");
     assert_eq!(status["nodes"][0]["version"], env!("CARGO_PKG_VERSION"));
     wait_until("the log to say that the way back has closed", Duration::from_secs(60), || {
         Ok(target
             .server
             .log_text()
-            .contains("rose from 4 to 5: there is no way back")
+            .contains("rose from 5 to 6: there is no way back")
             .then_some(()))
     })
     .unwrap();
@@ -49,13 +49,14 @@ fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
 fn a_held_upgrade_says_that_it_keeps_backups_and_mirrors_waiting() {
     let backups = tempfile::tempdir().unwrap();
     let target = Target::with(|options| {
-        let options = options.set("cluster.hold_upgrade", "true");
+        let options = options.held_at_level_4();
         options.set("backup.target", backups.path().to_str().unwrap())
     });
     let warning = "backup.target has no effect";
     await_status(&target, |text| {
         text.contains(warning) && target.server.log_text().contains(warning)
     });
+    assert_eq!(target.run(&["kv", "get", "from-0.2.0"]).exits(0).text().trim_end(), "kept");
     let own = format!("http://127.0.0.1:{}", target.server.port());
     target.run(&["mirror", "start", "--from", &own]).exits(3).says("cluster upgrade finish");
     target.run(&["cluster", "upgrade", "finish", "--yes"]).exits(0);

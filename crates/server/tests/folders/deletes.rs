@@ -129,7 +129,7 @@ fn it_needs_write_on_the_whole_range() -> Result<()> {
 
 #[test]
 fn a_held_upgrade_refuses_it_and_reverse_listings() -> Result<()> {
-    let server = ServerOptions::new().set("cluster.hold_upgrade", "true").start()?;
+    let server = ServerOptions::new().held_at_level_4().start()?;
     let router = Router::start(&[server.port()], |options| options)?;
     for mut client in [server.client(), router.client()] {
         let deleted = send(&mut client, "POST", "/v1/delete", &json!({"all": true}))?;

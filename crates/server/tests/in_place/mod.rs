@@ -164,7 +164,7 @@ fn a_write_that_tells_something_about_the_value_needs_read_too() -> Result<()> {
 
 #[test]
 fn a_held_upgrade_refuses_new_operations_until_it_is_finished() -> Result<()> {
-    let server = ServerOptions::new().set("cluster.hold_upgrade", "true").start()?;
+    let server = ServerOptions::new().held_at_level_4().start()?;
     let mut client = server.client();
     let refused = client.call("POST", "/v1/increment/a")?;
     ensure!(

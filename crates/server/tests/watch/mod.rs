@@ -287,7 +287,7 @@ fn wrong_requests_and_a_held_upgrade_are_refused() -> Result<()> {
         "streams/a?limit=0",
         "streams/%00marks",
     ];
-    let held = ServerOptions::new().set("cluster.hold_upgrade", "true").start()?;
+    let held = ServerOptions::new().held_at_level_4().start()?;
     for (server, targets, status) in
         [(&server, &wrong[..], 400), (&held, &["watch", "channels/a", "streams/a"], 409)]
     {

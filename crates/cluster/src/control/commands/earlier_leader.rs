@@ -11,9 +11,15 @@ pub(in super::super) fn refuse_for_earlier_leader(
     situation: &Situation<'_>,
     command: &Command,
 ) -> Option<CommandRefusal> {
-    if matches!(command, Command::SetNode(_) | Command::FinishUpgrade | Command::Backups { .. }) {
+    let needed = match command {
+        Command::SetNode(_) | Command::Backups { .. } => Some(FeatureLevel::OPERATIONS),
+        // An earlier leader would report that the upgrade to its own newest level is finished.
+        Command::FinishUpgrade => Some(FeatureLevel::NEWEST),
+        _ => None,
+    };
+    if let Some(needed) = needed {
         let holders = situation.map.catalog().replicas().iter().map(|replica| replica.id.node());
-        return situation.check_versions(holders);
+        return situation.check_versions(needed, holders);
     }
     // An earlier leader would skip the setting, and report success.
     if let Command::Set(SettingsChange { repair_after_ms: Some(after_ms), .. }) = command

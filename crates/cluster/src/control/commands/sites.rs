@@ -23,8 +23,12 @@ impl Situation<'_> {
             return None;
         }
         let refusal = self.check_hold(FeatureLevel::OPERATIONS);
-        let refusal =
-            refusal.or_else(|| self.check_versions(self.map.members().map(|member| member.number)));
+        let refusal = refusal.or_else(|| {
+            self.check_versions(
+                FeatureLevel::OPERATIONS,
+                self.map.members().map(|member| member.number),
+            )
+        });
         let unknown = "not every node is known to support this setting: start those that are down";
         Some(refusal.map_or_else(|| Decision::Wait(conflict(unknown)), Decision::from))
     }

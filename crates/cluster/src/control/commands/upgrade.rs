@@ -22,7 +22,9 @@ impl Situation<'_> {
                 "the upgrade is finished: the feature level is {active}"
             ));
         }
-        if let Some(refusal) = self.check_versions(self.map.members().map(|member| member.number)) {
+        if let Some(refusal) =
+            self.check_versions(newest, self.map.members().map(|member| member.number))
+        {
             return refusal.into();
         }
         // A node that does not run may come back with the version that it had before.
@@ -56,12 +58,13 @@ impl Situation<'_> {
                 .all(|level| level >= Some(FeatureLevel::NEWEST))
     }
 
-    /// The refusal if one of these nodes runs an earlier version.
+    /// The refusal if one of these nodes runs a version that lacks the `needed` level.
     pub(super) fn check_versions(
         &self,
+        needed: FeatureLevel,
         mut nodes: impl Iterator<Item = NodeNumber>,
     ) -> Option<CommandRefusal> {
-        let earlier = nodes.find(|node| (self.nodes)(*node).runs_earlier_version())?;
+        let earlier = nodes.find(|node| (self.nodes)(*node).runs_version_below(needed))?;
         let (id, version) = (self.map.name_of(earlier)?, (self.nodes)(earlier).version);
         Some(conflict(format!("node {id} runs version {version}: upgrade it first")))
     }

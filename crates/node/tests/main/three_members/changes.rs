@@ -12,8 +12,8 @@ use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber}
 use super::{BEHIND, Members, all_led, one_behind};
 use crate::control::{SHARDS, formation};
 
-/// The highest level that version 0.1.0 supports.
-const PREVIOUS: FeatureLevel = FeatureLevel(4);
+/// The highest level that version 0.2.0 supports.
+const PREVIOUS: FeatureLevel = FeatureLevel(5);
 
 fn id(node: u16) -> NodeId {
     NodeId::parse(&format!("n{node}")).unwrap()
@@ -68,7 +68,7 @@ fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished(
     members.command(Command::Set(moves_max), false).unwrap();
     members.command(set_zone(), false).unwrap();
     let plan = members.command(Command::FinishUpgrade, true).unwrap();
-    assert!(plan.detail.contains("rises from 4 to 5"), "{}", plan.detail);
+    assert!(plan.detail.contains("rises from 5 to 6"), "{}", plan.detail);
     assert_eq!(members.write_everywhere(), SHARDS as usize);
     members.pass_seconds(5);
     assert!(!members.has_closed_shards());
@@ -128,11 +128,11 @@ fn the_removal_of_the_last_holder_says_that_the_way_back_closes() {
     }
 }
 
-#[test]
-fn new_commands_are_refused_at_once_while_the_previous_release_may_lead_the_catalog() {
+/// The refusal that a node gives at once while n1 holds the upgrade, and n2 runs an earlier version.
+fn refusal_beside((version, level): (&str, FeatureLevel), command: Command) -> Option<String> {
     let now = Monotonic(1);
     let mut control = ControlPlane::new(NodeNumber(0), formation(3), None).unwrap();
-    for (node, version, withheld) in [(1, "0.2.0", Some(FeatureLevel::NEWEST)), (2, "0.1.0", None)]
+    for (node, version, withheld) in [(1, "0.3.0", Some(FeatureLevel::NEWEST)), (2, version, None)]
     {
         let gossip = Gossip {
             epoch: Epoch(1),
@@ -140,7 +140,7 @@ fn new_commands_are_refused_at_once_while_the_previous_release_may_lead_the_cata
             addresses: None,
             version: version.into(),
             warnings: Vec::new(),
-            level: PREVIOUS,
+            level,
             withheld,
             sync: Duration::ZERO,
             tasks: None,
@@ -149,21 +149,23 @@ fn new_commands_are_refused_at_once_while_the_previous_release_may_lead_the_cata
     }
     let state = control.upgrade(now);
     assert_eq!((state.held_by, state.waits_for), (vec![id(1)], vec![id(2)]));
-    for command in [Command::FinishUpgrade, set_zone()] {
-        control.submit(
-            now,
-            CommandRequest { command, dry_run: false },
-            now + Duration::from_secs(5),
-        );
-        let refusal =
-            std::iter::from_fn(|| control.poll_effect()).find_map(|effect| match effect {
-                ControlEffect::CommandEnded { result, .. } => result.err(),
-                _ => None,
-            });
-        let refusal = refusal.expect("a refusal");
-        assert_eq!(refusal.kind, CommandRefusalKind::Conflict);
-        assert_eq!(refusal.reason, "node n2 runs version 0.1.0: upgrade it first");
-    }
+    control.submit(now, CommandRequest { command, dry_run: false }, now + Duration::from_secs(5));
+    let refusal = std::iter::from_fn(|| control.poll_effect()).find_map(|effect| match effect {
+        ControlEffect::CommandEnded { result, .. } => result.err(),
+        _ => None,
+    })?;
+    assert_eq!(refusal.kind, CommandRefusalKind::Conflict);
+    Some(refusal.reason)
+}
+
+#[test]
+fn a_command_is_refused_at_once_only_while_a_release_that_lacks_it_may_lead_the_catalog() {
+    let (first, second) = (("0.1.0", FeatureLevel(4)), ("0.2.0", PREVIOUS));
+    let refused = |version| Some(format!("node n2 runs version {version}: upgrade it first"));
+    assert_eq!(refusal_beside(first, Command::FinishUpgrade), refused("0.1.0"));
+    assert_eq!(refusal_beside(first, set_zone()), refused("0.1.0"));
+    assert_eq!(refusal_beside(second, Command::FinishUpgrade), refused("0.2.0"));
+    assert_eq!(refusal_beside(second, set_zone()), None);
 }
 
 #[test]

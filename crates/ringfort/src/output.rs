@@ -8,6 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use clap::builder::styling::AnsiColor;
 use comfy_table::Color;
 
+/// What a server says at its start if it was built with the development profile.
+pub(crate) const SLOW_BUILD: Option<&str> = match cfg!(debug_assertions) {
+    true => Some(
+        "this is a development build, which is not built for speed: use `cargo build --release` for benchmarks and production",
+    ),
+    false => None,
+};
+
 mod table;
 
 pub(crate) use ringfort_api::text::{date, grouped, human_size, span};

@@ -279,6 +279,9 @@ async fn supervise_nodes(
         }
     }
     start_router.await;
+    if let Some(notice) = crate::output::SLOW_BUILD {
+        say(notice);
+    }
     if let Some(link) = dashboard(nodes).await {
         say(&format!("dashboard: {link}"));
     }

@@ -116,6 +116,9 @@ fn serve(
                 certificates.reload("SIGHUP");
             }
             Event::Started(Ok(started)) => {
+                if let Some(notice) = crate::output::SLOW_BUILD {
+                    tracing::info!("{notice}");
+                }
                 tracing::info!(version = env!("CARGO_PKG_VERSION"), "started");
                 service_manager::notify("READY=1\nSTATUS=serving");
                 node = Some(started);

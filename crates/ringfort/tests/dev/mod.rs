@@ -84,6 +84,8 @@ fn it_serves_until_it_is_told_to_stop_and_leaves_nothing() {
     dev.kv(&["put", "k", "v"]).exits(0);
     assert_eq!(dev.kv(&["get", "k"]).exits(0).text(), "v");
     assert_eq!(dev.leftovers().len(), 1);
+    let notices = dev.process.log_text().matches("not built for speed").count();
+    assert_eq!(notices, usize::from(cfg!(debug_assertions)));
     dev.process.signal(Signal::TERM).unwrap();
     let status = dev.process.wait(PATIENCE).unwrap();
     assert_eq!(status.code(), Some(0), "{}", dev.process.log_text());

@@ -14,7 +14,7 @@ use http::HeaderValue;
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
 use ringfort_request::{
-    Batch, BatchResults, Code, Consistency, Context, DeleteRange, Get, Got, List, Operation,
+    Batch, BatchResults, Cause, Code, Consistency, Context, DeleteRange, Get, Got, List, Operation,
     OperationResult, Page, Principal, RangeDeleted, Refusal, Trace, Write,
 };
 use ringfort_types::{Key, Monotonic, Outcome};
@@ -444,7 +444,7 @@ impl<'a> Access<'a> {
 pub(crate) fn retryable(refusal: Refusal) -> Refusal {
     match refusal.code {
         // Unlike nodes that wait for an upgrade.
-        Code::Conflict if !refusal.detail.contains("upgrade") => {
+        Code::Conflict if !refusal.has_cause(&Cause::NeedsUpgrade) => {
             Refusal { code: Code::Unavailable, ..refusal }
         }
         _ => refusal,

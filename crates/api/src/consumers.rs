@@ -119,7 +119,7 @@ impl<B: Keys> Consumer<'_, B> {
         self.access
             .write(self.backend, &context, Write { operation, identity: Identity::None })
             .await?
-            .decode()
+            .into_consumed()
     }
 
     fn timeout(&self) -> Duration {

@@ -183,10 +183,8 @@ impl Fake {
             // Real nodes test what these do.
             Operation::Publish { .. } => Done::Put(self.next_version()),
             Operation::Append { .. } => Done::Appended(self.next_version().0),
-            Operation::Consume { .. } | Operation::Restore { .. } | Operation::Mirror { .. } => {
-                Done::Encoded(Bytes::new())
-            }
-            Operation::Check { .. } | Operation::DeleteListed { .. } => {
+            Operation::Consume { .. } => Done::Consumed(Box::default()),
+            Operation::Check { .. } | Operation::OnShard { .. } => {
                 unreachable!("only nodes make it")
             }
             Operation::PutKeepingTtl { .. } | Operation::Expire { .. } => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_request::{BackupCall, BackupStep, Description, Intent, Origin};
+use ringfort_request::{BackupCall, BackupRequest, Description, Intent, Origin};
 use ringfort_types::limits::SHARDS_MAX;
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ impl<'a> Calls<'a> {
         patience: Duration,
     ) -> Result<(Self, Description), Error> {
         let mut calls = Self { cluster, origin: None, patience };
-        let description: Description = calls.call(0, BackupStep::Describe(intent)).await?;
+        let description: Description = calls.call(0, intent).await?;
         if !(1..=SHARDS_MAX).contains(&description.shards) {
             return Err(malformed());
         }
@@ -82,18 +82,19 @@ impl<'a> Calls<'a> {
         Ok((calls, description))
     }
 
-    pub(crate) async fn call<M: Message + Default>(
+    pub(crate) async fn call<R: BackupRequest>(
         &self,
         shard: u32,
-        step: BackupStep,
-    ) -> Result<M, Error> {
-        let call = BackupCall { origin: self.origin.clone(), shard, step: Some(step) };
+        request: R,
+    ) -> Result<R::Answer, Error> {
+        let call =
+            BackupCall { origin: self.origin.clone(), shard, step: Some(request.into_step()) };
         let (body, began, mut pause) =
             (Bytes::from(call.encode_to_vec()), Instant::now(), PAUSE_MIN);
         drop(call);
         loop {
             let CallError { status, message } = match self.cluster.call(body.clone()).await {
-                Ok(answer) => return M::decode(answer).map_err(|_| malformed()),
+                Ok(answer) => return R::Answer::decode(answer).map_err(|_| malformed()),
                 Err(error) => error,
             };
             let patience = match status {

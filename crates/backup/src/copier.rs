@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ringfort_request::{BackupPage, BackupRead, BackupStep, Change, Cut};
+use ringfort_request::{BackupPage, BackupRead, Change, ControlsRead, Cut, TakeCut};
 use tokio::time::Instant;
 
 use crate::calls::{Calls, malformed};
@@ -201,9 +201,7 @@ impl<'a> Copier<'a> {
             ..BackupRead::default()
         };
         let (calls, number) = (self.calls.clone(), u32::try_from(shard).unwrap_or(u32::MAX));
-        self.reads.push(Box::pin(async move {
-            (shard, calls.call(number, BackupStep::Read(read)).await)
-        }));
+        self.reads.push(Box::pin(async move { (shard, calls.call(number, read).await) }));
     }
 
     async fn store(
@@ -264,13 +262,13 @@ impl<'a> Copier<'a> {
 
 /// A cut with its label, and then users, roles and settings.
 async fn take_cut(calls: Calls<'_>) -> Result<Manifest, Error> {
-    let cut: Cut = calls.call(0, BackupStep::Cut(())).await?;
+    let cut: Cut = calls.call(0, TakeCut {}).await?;
     // The label is rounded up, so the state is never later than it.
     let unix_ms = now_ms() + 1;
     Ok(Manifest {
         unix_ms,
         cut,
         copies: Vec::new(),
-        controls: calls.call(0, BackupStep::GetControls(())).await?,
+        controls: calls.call(0, ControlsRead {}).await?,
     })
 }

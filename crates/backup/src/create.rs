@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{BackupReport, BackupStep, Intent};
+use ringfort_request::{BackupReport, Intent};
 
 use crate::calls::Calls;
 use crate::copier::Copier;
@@ -156,7 +156,7 @@ impl Complete<'_> {
 pub(crate) async fn report(calls: &Calls<'_>, observer: Observer<'_>, report: BackupReport) {
     let mut calls = calls.clone();
     calls.patience = REPORT_PATIENCE;
-    if let Err(error) = calls.call::<()>(0, BackupStep::Report(report)).await {
+    if let Err(error) = calls.call(0, report).await {
         observer(Event::Warning(format!(
             "the cluster's status does not show this backup: {error}"
         )));

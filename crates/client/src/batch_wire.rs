@@ -145,10 +145,7 @@ impl OperationRequest {
             Operation::Publish { .. } => Self { op: "publish", ..base },
             Operation::Append { .. } => Self { op: "append", ..base },
             Operation::Check { .. } => base,
-            Operation::DeleteListed { .. }
-            | Operation::Restore { .. }
-            | Operation::Mirror { .. }
-            | Operation::Consume { .. } => {
+            Operation::OnShard { .. } | Operation::Consume { .. } => {
                 return Err("a batch cannot have this operation".into());
             }
         })
@@ -183,6 +180,8 @@ struct ResultAnswer {
     #[serde(default)]
     replayed: bool,
     code: Option<String>,
+    cause: Option<String>,
+    primary: Option<String>,
     detail: Option<String>,
     outcome: Option<String>,
     current_version: Option<u64>,
@@ -197,6 +196,8 @@ impl ResultAnswer {
             ttl_ms,
             replayed,
             code,
+            cause,
+            primary,
             detail,
             outcome,
             current_version,
@@ -211,6 +212,8 @@ impl ResultAnswer {
             ttl_ms,
             replayed,
             code,
+            cause,
+            primary,
             detail,
             outcome,
             current_version,
@@ -239,8 +242,7 @@ impl generated::OperationResult {
             | Operation::PutKeepingTtl { .. }
             | Operation::Expire { .. }
             | Operation::Publish { .. }
-            | Operation::Restore { .. }
-            | Operation::Mirror { .. }
+            | Operation::OnShard { .. }
             | Operation::Consume { .. }
             | Operation::Check { .. } => Done::Put(needed()?),
             Operation::Append { .. } => Done::Appended(needed()?.0),
@@ -248,9 +250,7 @@ impl generated::OperationResult {
                 Done::Incremented { value: counter(self.value.as_deref())?, version: needed()? }
             }
             Operation::Delete { .. } if self.deleted == Some(false) => Done::Deleted(None),
-            Operation::Delete { .. } | Operation::DeleteListed { .. } => {
-                Done::Deleted(Some(needed()?))
-            }
+            Operation::Delete { .. } => Done::Deleted(Some(needed()?)),
             Operation::Get { .. } => Done::Got(Some(Found {
                 version: needed()?,
                 value: self.value.ok_or("a result has no value")?,
@@ -270,10 +270,11 @@ impl generated::OperationResult {
             .and_then(crate::wire::parse_code)
             .unwrap_or_else(|| code_of_status(status));
         let outcome = outcome(self.outcome.as_deref(), status);
+        let detail = self.detail.unwrap_or_else(|| format!("status {}", self.status));
         let refusal = Refusal {
             current_version: self.current_version.map(Version),
             replayed: self.replayed,
-            ..Refusal::new(code, self.detail.unwrap_or_else(|| format!("status {}", self.status)))
+            ..crate::wire::refusal(code, (self.cause.as_deref(), self.primary.as_deref()), detail)
         };
         let is_open =
             may_be_repeated && !ringfort_request::Refusal::from(refusal.clone()).is_remembered();

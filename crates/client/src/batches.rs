@@ -120,7 +120,7 @@ pub(crate) fn effect_of(done: Done) -> Effect {
         Done::Got(found) => Effect::Got(found),
         Done::Put(version) => Effect::Written(version),
         Done::Appended(id) => Effect::Appended(id),
-        Done::Encoded(_) => unreachable!("no answer is read as this"),
+        Done::Consumed(_) => unreachable!("no answer is read as this"),
         Done::Deleted(version) => Effect::Deleted(version),
         Done::Incremented { value, version } => Effect::Incremented(value, version),
     }

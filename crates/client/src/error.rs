@@ -155,7 +155,14 @@ impl Error {
     /// Whether the cluster is a mirror, or has been fenced. [`Error::code`] has that as a conflict.
     #[must_use]
     pub fn is_not_primary(&self) -> bool {
-        self.refusal().is_some_and(|refusal| ringfort_request::is_not_primary(&refusal.detail))
+        self.refusal().is_some_and(is_not_primary)
+    }
+
+    /// The cause of the refusal, with the server's own type. It may change.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refusal_cause(&self) -> Option<ringfort_request::Cause> {
+        cause_of(self.refusal()?)
     }
 
     /// The code as the SDKs of all languages name it: that of the refusal, or else `invalid_argument`, `unavailable`, `timeout`, `tls` or
@@ -193,6 +200,15 @@ impl Error {
     pub fn connect_error(&self) -> Option<&ConnectError> {
         self.failure.connect_error()
     }
+}
+
+/// The cause that the text of a refusal carries.
+pub(crate) fn cause_of(refusal: &Refusal) -> Option<ringfort_request::Cause> {
+    ringfort_request::sentences::cause_of(refusal.code.into(), &refusal.detail)
+}
+
+pub(crate) fn is_not_primary(refusal: &Refusal) -> bool {
+    matches!(cause_of(refusal), Some(ringfort_request::Cause::NotPrimary { .. }))
 }
 
 /// The refusal that a gateway passes on, with the outcome of all attempts.

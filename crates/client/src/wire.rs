@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use ringfort_request::{Cause, sentences};
 use ringfort_types::request::Item;
 use ringfort_types::{Code, Key, Outcome, Refusal, Version};
 use serde::Deserialize;
@@ -71,6 +72,8 @@ pub(crate) fn json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Str
 #[derive(Debug, Default, Deserialize)]
 struct Problem {
     code: Option<String>,
+    cause: Option<String>,
+    primary: Option<String>,
     title: Option<String>,
     detail: Option<String>,
     outcome: Option<String>,
@@ -94,7 +97,7 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
         current_version: problem.current_version.map(Version),
         failed_op: problem.failed_check.or(problem.failed_op.map(|at| at.saturating_add(checks))),
         replayed: is_replayed(answer),
-        ..Refusal::new(code, detail)
+        ..refusal(code, (problem.cause.as_deref(), problem.primary.as_deref()), detail)
     };
     Failure::Refused(Box::new(Rejection {
         status: status.as_u16(),
@@ -106,6 +109,16 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
             retry_after(value, date.unwrap_or_else(SystemTime::now))
         }),
     }))
+}
+
+/// A refusal from the members that a server has sent. The released type has no field for the cause, so its text carries the cause.
+pub(crate) fn refusal(
+    code: Code,
+    (cause, primary): (Option<&str>, Option<&str>),
+    detail: String,
+) -> Refusal {
+    let cause = Cause::received(cause, primary, code.into(), &detail);
+    Refusal::new(code, sentences::carry(cause.as_ref(), detail.into()))
 }
 
 /// Parses `Retry-After` (RFC 9110, section 10.2.3): whole seconds or a date. A date in the past means no pause.

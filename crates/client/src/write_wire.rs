@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderValue, Method};
-use ringfort_request::{Condition, Done, Operation, Step};
+use ringfort_request::{Condition, Done, Operation, Step, sentences};
 use ringfort_types::request::Identity;
 use ringfort_types::{Code, Version, format_duration};
 use serde::Deserialize;
@@ -36,9 +36,7 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
         ),
         Operation::Get { .. }
         | Operation::Check { .. }
-        | Operation::DeleteListed { .. }
-        | Operation::Restore { .. }
-        | Operation::Mirror { .. }
+        | Operation::OnShard { .. }
         | Operation::Consume { .. } => {
             return Err(Error::invalid("it is not a write of one key", true));
         }
@@ -72,27 +70,18 @@ pub(crate) fn done(operation: &Operation, answer: &Answer) -> Result<Done, Strin
 
 /// Says which server to upgrade, if the refusal is that of a release which does not know an operation.
 pub(crate) fn name_old_server(mut error: Error, is_new: bool) -> Error {
-    /// What earlier releases say about `ttl=keep`, `delimiter` and `reverse`, and about the new members and operations of a batch.
-    const UNKNOWN: [&str; 5] = [
-        "\"delimiter\"",
-        "\"reverse\"",
-        "\"keep\"",
-        "unknown field",
-        r#"one of ["get", "put", "delete"]"#,
-    ];
     let (Failure::Refused(rejection), Some(server)) = (&mut error.failure, &error.endpoint) else {
         return error;
     };
     let refusal = &mut rejection.refusal;
     let is_unknown = match refusal.code {
         Code::RouteNotFound => true,
-        Code::InvalidArgument => UNKNOWN.iter().any(|words| refusal.detail.contains(words)),
+        Code::InvalidArgument => sentences::is_unknown_to_release(&refusal.detail),
         _ => false,
     };
     if is_unknown && is_new {
         refusal.detail =
-            format!("{server} does not know this operation: upgrade it ({})", refusal.detail)
-                .into();
+            format!("{server} {} ({})", sentences::SERVER_NEEDS_UPGRADE, refusal.detail).into();
         // To a caller, a 404 would look like an absent key.
         (refusal.code, rejection.status) = (Code::Conflict, Code::Conflict.status());
     }

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use ringfort_request::{Operation, OperationResult};
+use ringfort_request::{Cause, Operation, OperationResult};
 use ringfort_types::request::Identity;
 use ringfort_types::{Code, Key, Outcome, Refusal};
 use tokio::time::Instant;
@@ -213,8 +213,7 @@ fn handle_refusal(ticket: &Ticket, refusal: &mut Refusal) {
 /// because it would then follow that write.
 fn positions_for_primary(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
     let is_refused = |refusal: &Refusal| {
-        ringfort_request::is_not_primary(&refusal.detail)
-            && refusal.outcome != Some(Outcome::Unknown)
+        crate::error::is_not_primary(refusal) && refusal.outcome != Some(Outcome::Unknown)
     };
     let is_refused = |index: &usize| results[*index].as_ref().is_err_and(is_refused);
     let keeps_order = |index: &usize| {
@@ -241,7 +240,7 @@ fn refused_positions(operations: &[Operation], results: &BatchResults) -> Vec<us
     let is_passing = |refusal: &Refusal| {
         matches!(refusal.code, Code::SessionExpired | Code::Unavailable)
             && refusal.outcome == Some(Outcome::NotApplied)
-            && refusal.detail != ringfort_request::RESTORING
+            && crate::error::cause_of(refusal) != Some(Cause::Restoring)
     };
     if !results.iter().any(|result| result.as_ref().is_err_and(is_passing)) {
         return Vec::new();
@@ -312,7 +311,10 @@ mod tests {
             Operation::Delete { key, condition: Condition::Always },
         );
         let (operations, refused) = ([get.clone(), delete, get], || {
-            Err(Refusal::new(Code::Conflict, ringfort_request::not_primary("").detail))
+            Err(Refusal::new(
+                Code::Conflict,
+                ringfort_request::sentences::of(&Cause::not_primary("")),
+            ))
         });
         let replayed = Ok(OperationResult { done: Done::Deleted(None), replayed: true });
         assert_eq!(positions_for_primary(&operations, &vec![refused(), replayed, refused()]), [2]);

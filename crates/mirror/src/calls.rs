@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
-    BackupCall, BackupStep, Code, Description, Intent, MirrorAction, MirrorAnswer, MirrorRead,
-    MirrorStep, Origin, Refusal,
+    BackupCall, BackupRequest, Cause, Code, Description, Intent, MirrorAction, MirrorAnswer,
+    MirrorRead, MirrorStep, Origin, Refusal,
 };
+use ringfort_types::Outcome;
 
 use crate::record::{Peer, Record};
 
@@ -33,8 +34,12 @@ pub trait Host: Clusters {
     /// The wall clock, in milliseconds of Unix time.
     fn unix_ms(&self) -> u64;
 
-    /// Passes a step through the log of a shard. The answer is a [`MirrorAnswer`].
-    fn step(&self, shard: u32, step: MirrorStep) -> impl Future<Output = Result<Bytes, Refusal>>;
+    /// Passes a step through the log of a shard.
+    fn step(
+        &self,
+        shard: u32,
+        step: MirrorStep,
+    ) -> impl Future<Output = Result<MirrorAnswer, Refusal>>;
 
     /// Replaces users and roles by those of the source.
     fn put_accounts(&self, accounts: Bytes) -> impl Future<Output = Result<(), Refusal>>;
@@ -53,49 +58,45 @@ pub(crate) fn malformed() -> Refusal {
 
 /// A step or a change of the record has met that of another runner or command.
 pub(crate) fn overtaken() -> Refusal {
-    Refusal::not_applied(Code::Unavailable, OVERTAKEN)
+    Refusal::of(Cause::Overtaken).with_outcome(Outcome::NotApplied)
 }
 
-pub(crate) const OVERTAKEN: &str = "another change of the mirror came first";
-
-pub(crate) async fn own<M: Message + Default>(
+pub(crate) async fn own<R: BackupRequest>(
     clusters: &impl Clusters,
     shard: u32,
-    step: BackupStep,
-) -> Result<M, Refusal> {
-    decode(clusters.own(BackupCall { origin: None, shard, step: Some(step) }).await?)
+    request: R,
+) -> Result<R::Answer, Refusal> {
+    decode(clusters.own(BackupCall { origin: None, shard, step: Some(request.into_step()) }).await?)
 }
 
 /// With an origin, a cluster that has another one answers `history_gone`.
-async fn other<M: Message + Default>(
+async fn other<R: BackupRequest>(
     clusters: &impl Clusters,
     (urls, origin): (&[String], Option<&Origin>),
     shard: u32,
-    step: BackupStep,
-) -> Result<M, Refusal> {
-    let call = BackupCall { origin: origin.cloned(), shard, step: Some(step) };
+    request: R,
+) -> Result<R::Answer, Refusal> {
+    let call = BackupCall { origin: origin.cloned(), shard, step: Some(request.into_step()) };
     let of_other = |refusal: Refusal| {
         let detail = refusal
             .detail
             .chars()
             .map(|char| if char.is_control() { ' ' } else { char })
             .take(TEXT_CHARS_MAX);
-        Refusal::not_applied(
-            refusal.code,
-            format!("the other cluster: {}", String::from_iter(detail)),
-        )
+        let detail = format!("the other cluster: {}", String::from_iter(detail));
+        Refusal { cause: refusal.cause, ..Refusal::not_applied(refusal.code, detail) }
     };
     decode(clusters.other(urls, call).await.map_err(of_other)?)
 }
 
 impl Peer {
-    pub(crate) async fn call<M: Message + Default>(
+    pub(crate) async fn call<R: BackupRequest>(
         &self,
         clusters: &impl Clusters,
         shard: u32,
-        step: BackupStep,
-    ) -> Result<M, Refusal> {
-        other(clusters, (&self.urls, Some(&self.origin)), shard, step).await
+        request: R,
+    ) -> Result<R::Answer, Refusal> {
+        other(clusters, (&self.urls, Some(&self.origin)), shard, request).await
     }
 
     pub(crate) async fn shard(
@@ -103,7 +104,7 @@ impl Peer {
         clusters: &impl Clusters,
         shard: u32,
     ) -> Result<MirrorAnswer, Refusal> {
-        self.call(clusters, shard, BackupStep::Mirror(MirrorRead::default())).await
+        self.call(clusters, shard, MirrorRead::default()).await
     }
 
     pub(crate) async fn record(&self, clusters: &impl Clusters) -> Result<Record, Refusal> {
@@ -121,7 +122,7 @@ pub(crate) struct Met {
 }
 
 pub(crate) async fn meet(clusters: &impl Clusters, urls: &[String]) -> Result<Met, Refusal> {
-    let describe = BackupStep::Describe(Intent::default());
+    let describe = Intent::default();
     let description: Description = other(clusters, (urls, None), 0, describe).await?;
     let id = &description.origin.cluster_id;
     if id.len() > 64 || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -133,14 +134,14 @@ pub(crate) async fn meet(clusters: &impl Clusters, urls: &[String]) -> Result<Me
 }
 
 pub(crate) async fn describe(clusters: &impl Clusters) -> Result<Description, Refusal> {
-    own(clusters, 0, BackupStep::Describe(Intent::default())).await
+    own(clusters, 0, Intent::default()).await
 }
 
 pub(crate) async fn read_shard(
     clusters: &impl Clusters,
     shard: u32,
 ) -> Result<MirrorAnswer, Refusal> {
-    own(clusters, shard, BackupStep::Mirror(MirrorRead::default())).await
+    own(clusters, shard, MirrorRead::default()).await
 }
 
 /// The own record, with its epoch.
@@ -164,6 +165,6 @@ pub(crate) async fn step(
     shard: u32,
     step: MirrorStep,
 ) -> Result<MirrorAnswer, Refusal> {
-    let answer: MirrorAnswer = decode(host.step(shard, step).await?)?;
+    let answer = host.step(shard, step).await?;
     if answer.is_applied { Ok(answer) } else { Err(overtaken()) }
 }

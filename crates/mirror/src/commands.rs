@@ -1,9 +1,9 @@
 //! The commands of operators. Each checks both clusters, and changes only the own record.
 
-use ringfort_request::{Code, Description, Refusal};
+use ringfort_request::{Cause, Code, Description, Refusal};
 use serde::{Deserialize, Serialize};
 
-use crate::calls::{self, Host, Met, OVERTAKEN, describe, meet};
+use crate::calls::{self, Host, Met, describe, meet};
 use crate::follow::SET_BACK;
 use crate::record::{Halt, Record, State};
 use crate::runner::{NOT_EMPTY, all_are_empty};
@@ -93,7 +93,7 @@ pub async fn command(
         let next = Record { commands: record.commands + 1, failure: String::new(), ..next };
         match calls::write_record(host, (epoch, epoch + 1), &next).await {
             Ok(()) => return Ok(Status { effect: Some(effect), ..Status::of(&next, now, 0) }),
-            Err(refusal) if refusal.detail == OVERTAKEN => {}
+            Err(refusal) if refusal.has_cause(&Cause::Overtaken) => {}
             Err(refusal) => return Err(refusal),
         }
     }

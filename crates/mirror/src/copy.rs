@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_request::{
-    BackupPage, BackupRead, BackupStep, Change, MirrorAction, MirrorPage, Refusal, ShardCut,
+    BackupPage, BackupRead, Change, MirrorAction, MirrorPage, Refusal, ShardCut,
 };
 
 use crate::calls::{self, Clusters, Host};
@@ -28,7 +28,7 @@ async fn list(
         has_answers,
         ..BackupRead::default()
     };
-    calls::own(clusters, shard, BackupStep::Read(read)).await
+    calls::own(clusters, shard, read).await
 }
 
 /// Whether a shard of the own cluster has no key and no stream.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ringfort_request::{
-    BackupPage, BackupRead, BackupStep, Change, Code, LOAD_CHANGES_MAX, MirrorAction, MirrorPage,
-    Refusal, ShardCut,
+    BackupPage, BackupRead, Change, Code, LOAD_CHANGES_MAX, MirrorAction, MirrorPage, Refusal,
+    ShardCut,
 };
 use ringfort_types::limits::TTL_MS_MAX;
 
@@ -39,7 +39,7 @@ pub(crate) async fn read_page<'s, H: Host>(
         // A page ends with the change that fills it, whose size only the source knows.
         let room = shards.page_bytes.get().max(PAGE_BYTES).saturating_add(PAGE_BYTES / 4);
         let reservation = shards.budget.reserve(room).await;
-        let read = BackupStep::Read(BackupRead { room_bytes: Some(room), ..read.clone() });
+        let read = BackupRead { room_bytes: Some(room), ..read.clone() };
         let asked_ms = shards.host.unix_ms();
         let page = source.call(shards.host, shard, read).await;
         if shards.host.unix_ms().saturating_sub(asked_ms) > SLOW_READ_MS {

@@ -36,4 +36,4 @@ pub use commands::{Action, Command, command};
 pub use lost::{Lost, lost_writes};
 
 pub use runner::{Runner, commands_given};
-pub use status::{SOURCE_REPLACED, Status, status};
+pub use status::{Status, status};

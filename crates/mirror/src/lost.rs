@@ -1,7 +1,7 @@
 //! Finds the writes of an old primary that its promoted mirror lacks.
 
 use bytes::Bytes;
-use ringfort_request::{BackupPage, BackupRead, BackupStep, Change, Code, Refusal, ShardCut};
+use ringfort_request::{BackupPage, BackupRead, Change, Code, Refusal, ShardCut};
 
 use crate::calls::{self, Clusters, describe, malformed, meet};
 use crate::follow::PAGE_BYTES;
@@ -58,7 +58,7 @@ async fn read(
     cursor: Option<Bytes>,
 ) -> Result<BackupPage, Refusal> {
     let read = BackupRead { after, cursor, bytes_max: PAGE_BYTES, ..BackupRead::default() };
-    calls::own(clusters, shard, BackupStep::Read(read)).await
+    calls::own(clusters, shard, read).await
 }
 
 /// Returns false if the history is gone.

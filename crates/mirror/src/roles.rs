@@ -1,8 +1,6 @@
 //! Gives a shard the role that the record has. That takes a step even if the shard has that role, to shut out earlier epochs.
 
-use ringfort_request::{
-    BackupStep, MirrorAction, MirrorAnswer, MirrorRead, NewRole, Refusal, ShardRole,
-};
+use ringfort_request::{MirrorAction, MirrorRead, NewRole, Refusal, ShardRole};
 
 use crate::calls::{self, Host};
 use crate::record::Record;
@@ -50,8 +48,8 @@ impl<H: Host> Shards<'_, H> {
     pub(crate) async fn fence(&self, record: &Record) -> Result<(), Refusal> {
         self.each(|shard| self.set_role(shard, record, ShardRole::Fenced, None)).await?;
         let settle = async |shard| {
-            let read = BackupStep::Mirror(MirrorRead { settled: true });
-            calls::own::<MirrorAnswer>(self.host, shard, read).await.map(drop)
+            let read = MirrorRead { settled: true };
+            calls::own(self.host, shard, read).await.map(drop)
         };
         self.each(&settle).await
     }

@@ -4,9 +4,11 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{BackupStep, Code, CompleteCut, Controls, Cut, Refusal, ShardRole};
+use ringfort_request::{
+    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Refusal, ShardRole, TakeCut, sentences,
+};
 
-use crate::calls::{self, Clusters, Host, OVERTAKEN, malformed, meet};
+use crate::calls::{self, Clusters, Host, malformed, meet};
 use crate::record::{Halt, Peer, Record, State};
 use crate::shards::Shards;
 use crate::{copy, follow};
@@ -66,12 +68,12 @@ impl<'a, H: Host> Runner<'a, H> {
         }
         let (pause, refusal) = match self.advance().await {
             Ok(pause) => (pause, None),
-            Err(refusal) if refusal.detail == OVERTAKEN => return (4 * QUICK, None),
+            Err(refusal) if refusal.has_cause(&Cause::Overtaken) => return (4 * QUICK, None),
             Err(refusal) if self.is_urgent() => (4 * QUICK, Some(refusal)),
             Err(refusal) => (SLOW, Some(refusal)),
         };
         let noted = self.note(refusal.as_ref()).await;
-        (pause, refusal.or(noted.err().filter(|refusal| refusal.detail != OVERTAKEN)))
+        (pause, refusal.or(noted.err().filter(|refusal| !refusal.has_cause(&Cause::Overtaken))))
     }
 
     fn is_urgent(&self) -> bool {
@@ -82,7 +84,8 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn note(&mut self, refusal: Option<&Refusal>) -> Result<(), Refusal> {
         let mut record = self.record.clone();
         if record.halt() == Halt::None {
-            record.problem = refusal.map(|refusal| refusal.detail.to_string()).unwrap_or_default();
+            let text = |of: &Refusal| sentences::carry(of.cause.as_deref(), of.detail.clone());
+            record.problem = refusal.map(text).unwrap_or_default().into_owned();
             let follows =
                 matches!(record.state(), State::Copying | State::Following | State::HandedOver);
             match refusal.filter(|_| follows).map(|refusal| refusal.code) {
@@ -187,7 +190,7 @@ impl<'a, H: Host> Runner<'a, H> {
         let met = meet(self.shards.host, &known.urls).await?;
         let problem = match met.record.state() {
             _ if !self.record.knows(&met.peer.origin.cluster_id) => {
-                "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again"
+                return Err(Refusal::of(Cause::MirrorReplaced));
             }
             _ if met.record.generation > self.record.generation => {
                 self.write(self.record.fenced(State::Superseded, met.record.opened_unix_ms))
@@ -320,7 +323,7 @@ impl<'a, H: Host> Runner<'a, H> {
     /// Stages a cut in all shards, declares it complete, and applies it.
     async fn take_cut(&mut self, source: &Peer, final_of: u64) -> Result<(), Refusal> {
         let (host, as_of_unix_ms) = (self.shards.host, self.shards.host.unix_ms());
-        let cut: Cut = source.call(host, 0, BackupStep::Cut(())).await?;
+        let cut: Cut = source.call(host, 0, TakeCut {}).await?;
         if cut.shards.len() != host.shards() as usize {
             return Err(malformed());
         }
@@ -349,7 +352,7 @@ impl<'a, H: Host> Runner<'a, H> {
 
     async fn copy_accounts(&mut self, source: &Peer) -> Result<(), Refusal> {
         let host = self.shards.host;
-        let Controls { accounts, .. } = source.call(host, 0, BackupStep::GetControls(())).await?;
+        let Controls { accounts, .. } = source.call(host, 0, ControlsRead {}).await?;
         if self.accounts.as_ref() != Some(&accounts) {
             host.put_accounts(accounts.clone()).await?;
             self.accounts = Some(accounts);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::Refusal;
+use ringfort_request::{Cause, Refusal, sentences};
 use ringfort_types::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +11,6 @@ use crate::record::{Halt, Record, State};
 
 /// A longer lag is a warning, and forbids a switchover.
 pub(crate) const LAG_MS_MAX: u64 = 10_000;
-
-/// What a cluster answers to a call that is meant for another one.
-pub const SOURCE_REPLACED: &str = "the cluster was replaced by another one";
 
 /// A cluster's part in a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +110,7 @@ impl Status {
 fn problem(record: &Record, lag_ms: u64) -> Option<String> {
     let (why, lag) = (&record.problem, seconds(lag_ms));
     Some(match (record.halt(), record.state()) {
-        (Halt::Broken, _) if record.is_promotable() && why.contains(SOURCE_REPLACED) => format!(
+        (Halt::Broken, _) if record.is_promotable() && sentences::names(why, &Cause::SourceReplaced) => format!(
             "this mirror stays at its last cut, {lag} ago, because its source was replaced by another cluster; run `ringfort mirror promote --accept-loss` to keep what it has. If that cluster has taken over by a switchover or a promotion, run `ringfort mirror resync` instead"
         ),
         (Halt::Broken, _) if record.is_promotable() => format!(
@@ -137,7 +134,7 @@ fn problem(record: &Record, lag_ms: u64) -> Option<String> {
             )
         }
         (_, State::Following) if record.is_restoring && why.is_empty() => "a restore has closed a range of the source, and stale reads here see a part of it: let it end there".into(),
-        (_, State::Serving) if !why.is_empty() && !why.contains("mirror stop") => {
+        (_, State::Serving) if !why.is_empty() && !sentences::names(why, &Cause::MirrorReplaced) => {
             format!(
                 "{why}. If the other cluster is gone for good, run `ringfort mirror stop` here"
             )

@@ -191,7 +191,7 @@ pub use outbox::Untaken;
 pub use readiness::Routes;
 pub use ringfort_proto::StreamId;
 pub use ringfort_request::Stages;
-pub use ringfort_retry::NO_LEADER;
+
 pub use room::room_of;
 pub use space::{Holdings, Space, log_takes, log_target};
 pub use view::WorkerView;

@@ -6,9 +6,10 @@ use hashbrown::HashTable;
 use ringfort_raft::ProposeError;
 use ringfort_replica::{Answer, Reply, Ticket, Unsuitable};
 use ringfort_request::{
-    Code, Done, OperationResult, RangeDeleted, Refusal, RequestResult, Response, Stage, Stages,
+    Cause, Code, Done, OperationResult, RangeDeleted, Refusal, RequestResult, Response, Stage,
+    Stages,
 };
-use ringfort_types::Monotonic;
+use ringfort_types::{Monotonic, Outcome};
 
 /// The places that an idle worker keeps.
 const KEPT_MAX: usize = 1024;
@@ -168,37 +169,31 @@ fn timeout(kind: Kind) -> Refusal {
 }
 
 fn refusal_of(why: Unsuitable) -> Refusal {
-    let (code, detail) = match why {
-        Unsuitable::Absent => (Code::KeyNotFound, "the key is absent"),
-        Unsuitable::NotANumber => (
-            Code::Conflict,
-            "the value is not a 64-bit decimal number without spaces, line end, plus or leading zeros",
-        ),
+    let refusal = match why {
+        Unsuitable::Absent => Refusal::new(Code::KeyNotFound, "the key is absent"),
+        Unsuitable::NotANumber => Refusal::of(Cause::NotANumber),
         Unsuitable::TooManyGroups => {
-            (Code::Conflict, "the stream has 64 groups, as many as it may: delete one")
+            Refusal::new(Code::Conflict, "the stream has 64 groups, as many as it may: delete one")
         }
-        Unsuitable::Overflow => (Code::Conflict, "the result would not fit into 64 bits"),
-        Unsuitable::OutOfBounds => {
-            (Code::PreconditionFailed, "the result would be below min or above max")
-        }
+        Unsuitable::Overflow => Refusal::of(Cause::Overflow),
+        Unsuitable::OutOfBounds => Refusal::of(Cause::OutOfBounds),
     };
-    Refusal::not_applied(code, detail)
+    refusal.with_outcome(Outcome::NotApplied)
 }
 
 const LOCKED: &str = "a transaction has kept the key locked until the request's time passed";
 
 /// The reply that a shard has turned into this refusal, if the state of a key was the reason.
 pub(crate) fn failure_of(refusal: &Refusal) -> Option<Reply> {
-    use Unsuitable::{Absent, NotANumber, OutOfBounds, Overflow};
     let (current, operation) = (refusal.current_version?, refusal.failed_op);
-    let why = [Absent, NotANumber, Overflow, OutOfBounds]
-        .into_iter()
-        .find(|why| refusal_of(*why).detail == refusal.detail);
-    Some(why.map_or(Reply::PreconditionFailed { current, operation }, |why| Reply::Unsuitable {
-        why,
-        current,
-        operation,
-    }))
+    let why = match (refusal.code, refusal.cause.as_deref()) {
+        (Code::KeyNotFound, _) => Unsuitable::Absent,
+        (_, Some(Cause::NotANumber)) => Unsuitable::NotANumber,
+        (_, Some(Cause::Overflow)) => Unsuitable::Overflow,
+        (_, Some(Cause::OutOfBounds)) => Unsuitable::OutOfBounds,
+        _ => return Some(Reply::PreconditionFailed { current, operation }),
+    };
+    Some(Reply::Unsuitable { why, current, operation })
 }
 
 /// The result of an applied command.
@@ -210,6 +205,7 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
         Reply::All(all) => {
             return Ok(Response::Batch(all.into_iter().map(|done| Ok(answered(done))).collect()));
         }
+        Reply::Shard(answer) => return Ok(Response::Shard(answer)),
         Reply::RangeDeleted { keys, next_after } => {
             return Ok(Response::RangeDeleted(RangeDeleted { keys, next_after, replayed }));
         }
@@ -227,11 +223,10 @@ pub(crate) fn result_of(answer: Answer) -> RequestResult {
         Reply::Locked { operation } => {
             Refusal { failed_op: operation, ..Refusal::not_applied(Code::Conflict, LOCKED) }
         }
-        Reply::Restoring => Refusal::not_applied(Code::Unavailable, ringfort_request::RESTORING),
-        Reply::NotPrimary(primary) => Refusal {
-            outcome: Some(ringfort_types::Outcome::NotApplied),
-            ..ringfort_request::not_primary(&primary)
-        },
+        Reply::Restoring => Refusal::of(Cause::Restoring).with_outcome(Outcome::NotApplied),
+        Reply::NotPrimary(primary) => {
+            Refusal::of(Cause::not_primary(&primary)).with_outcome(Outcome::NotApplied)
+        }
         Reply::TooManyLocks => Refusal::not_applied(
             Code::Overloaded,
             "the shard has too many locks, or too many requests that wait for one",

@@ -2,7 +2,7 @@
 //! between its messages and the types of the other crates.
 //!
 //! ```text
-//!   raft::Message, ForwardedRequest, ForwardedResponse ── From ──▶ peer::Frame ── put_frame ──▶ bytes
+//!   raft::Message, ForwardedRequest, ForwardedResponse ── into ──▶ peer::Frame ── put_frame ──▶ bytes
 //!                                                    ◀─ TryFrom ─             ◀─ decode_frame, take_frame ─
 //! ```
 //!
@@ -36,6 +36,8 @@ mod refusal;
 mod request;
 mod request_id;
 mod response;
+mod shard_answer;
+mod shard_keys;
 mod stages;
 mod stream;
 mod txn;
@@ -51,4 +53,5 @@ pub use id::{id_of_wire, id_to_wire, number_of_wire};
 pub use request::ForwardedRequest;
 pub use request_id::RequestId;
 pub use response::{ForwardResult, ForwardedResponse};
+pub use shard_keys::ShardKeys;
 pub use stream::{OpenStream, ProducerId, StreamId, StreamMessage};

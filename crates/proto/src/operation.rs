@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
     Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, MirrorStep, Operation, RestoreStep,
-    Step,
+    ShardStep, Step,
 };
 use ringfort_types::limits::{BATCH_OPERATIONS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{Key, SessionId, Version};
@@ -36,14 +36,20 @@ impl From<Operation> for peer::Operation {
             }
             Operation::Append { value, .. } => What::Append(peer::Put { value, ttl_ms, condition }),
             Operation::Consume { consume, .. } => What::Consume(consume.encode_to_vec().into()),
-            Operation::Restore { step, .. } => What::Restore(step.encode_to_vec().into()),
-            Operation::Mirror { step, .. } => What::Mirror(step.encode_to_vec().into()),
+            Operation::OnShard { step: ShardStep::Restore(step), .. } => {
+                What::Restore(step.encode_to_vec().into())
+            }
+            Operation::OnShard { step: ShardStep::Mirror(step), .. } => {
+                What::Mirror(step.encode_to_vec().into())
+            }
             Operation::Check { .. } => What::Check(peer::Check { condition }),
-            Operation::DeleteListed { listed, .. } => What::DeleteListed(peer::DeleteListed {
-                range: listed.range,
-                keys: listed.keys.iter().map(Key::to_bytes).collect(),
-                more: listed.more,
-            }),
+            Operation::OnShard { step: ShardStep::DeleteListed(listed), .. } => {
+                What::DeleteListed(peer::DeleteListed {
+                    range: listed.range,
+                    keys: listed.keys.iter().map(Key::to_bytes).collect(),
+                    more: listed.more,
+                })
+            }
         };
         Self { key, what: Some(what) }
     }
@@ -91,17 +97,19 @@ impl TryFrom<peer::Operation> for Operation {
             What::Restore(wire) => {
                 let step = RestoreStep::decode_bounded(wire);
                 let step = step.ok_or(DecodeError::invalid("operation.restore", "is malformed"))?;
-                Self::Restore { key, step: step.into() }
+                Self::OnShard { key, step: ShardStep::Restore(step.into()) }
             }
             What::Mirror(wire) => {
                 let step = MirrorStep::decode_bounded(wire);
                 let step = step.ok_or(DecodeError::invalid("operation.mirror", "is malformed"))?;
-                Self::Mirror { key, step: step.into() }
+                Self::OnShard { key, step: ShardStep::Mirror(step.into()) }
             }
             What::Check(check) => {
                 Self::Check { key, condition: condition_of_wire(check.condition)? }
             }
-            What::DeleteListed(wire) => Self::DeleteListed { key, listed: listed(wire)?.into() },
+            What::DeleteListed(wire) => {
+                Self::OnShard { key, step: ShardStep::DeleteListed(listed(wire)?.into()) }
+            }
             What::Expire(peer::Expire { ttl_ms, condition }) => Self::Expire {
                 key,
                 ttl: ttl_ms.map(lifetime).transpose()?,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Outcome, Version};
 
 use crate::error::DecodeError;
@@ -17,6 +17,8 @@ impl From<Refusal> for peer::Refusal {
         };
         Self {
             code: refusal.code.as_str().to_owned(),
+            cause: refusal.cause_name().map(str::to_owned),
+            primary: refusal.primary().map(str::to_owned),
             detail: refusal.detail.into_owned(),
             outcome: outcome.into(),
             current_version: refusal.current_version.map(|version| version.0),
@@ -39,8 +41,12 @@ impl TryFrom<peer::Refusal> for Refusal {
             // An unknown outcome must not be treated as that of a read.
             Err(_) => return Err(DecodeError::missing("refusal.outcome")),
         };
+        let code = Code::parse(&wire.code).ok_or(DecodeError::missing("refusal.code"))?;
+        let cause =
+            Cause::received(wire.cause.as_deref(), wire.primary.as_deref(), code, &wire.detail);
         Ok(Self {
-            code: Code::parse(&wire.code).ok_or(DecodeError::missing("refusal.code"))?,
+            code,
+            cause: cause.map(Box::new),
             detail: Cow::Owned(wire.detail),
             outcome,
             current_version: wire.current_version.map(Version),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use ringfort_request::{Batch, Consistency, Get, Operation, Principal, Request, Trace, Write};
+use ringfort_request::{
+    Batch, Consistency, Follow, Followed, Get, Operation, Principal, Request, Trace, Write,
+};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{Epoch, ReplicaId, ShardId};
 
@@ -13,6 +15,7 @@ use crate::listing::{list_of_wire, list_to_wire, shards_of_wire};
 use crate::operation::{embedded, identity_of_wire, identity_to_wire};
 use crate::peer::{self, request::What};
 use crate::request_id::RequestId;
+use crate::shard_keys::ShardKeys;
 
 /// A request that is forwarded to another node, with the part of its [`ringfort_request::Context`] that the other node needs.
 #[derive(Clone, Debug)]
@@ -36,17 +39,19 @@ pub struct ForwardedRequest {
     pub request: Request,
 }
 
-impl From<ForwardedRequest> for peer::Request {
-    fn from(forward: ForwardedRequest) -> Self {
-        Self {
-            id: forward.id.0,
-            shard: forward.shard.0,
-            replica: forward.replica.unwrap_or_default().0,
-            epoch: forward.epoch.0,
-            timeout_ms: u32::try_from(forward.timeout.as_millis()).unwrap_or(u32::MAX),
-            principal: forward.principal.as_str().to_owned(),
-            trace: forward.trace.parent,
-            what: Some(forward.request.into()),
+impl ForwardedRequest {
+    /// The message for a cluster whose shards have these keys.
+    #[must_use]
+    pub fn into_wire(self, shard_keys: &ShardKeys) -> peer::Request {
+        peer::Request {
+            id: self.id.0,
+            shard: self.shard.0,
+            replica: self.replica.unwrap_or_default().0,
+            epoch: self.epoch.0,
+            timeout_ms: u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX),
+            principal: self.principal.as_str().to_owned(),
+            trace: self.trace.parent,
+            what: Some(request_to_wire(self.request, shard_keys)),
         }
     }
 }
@@ -64,64 +69,85 @@ impl TryFrom<peer::Request> for ForwardedRequest {
             timeout: Duration::from_millis(wire.timeout_ms.into()),
             principal: Principal(principal),
             trace: wire.trace.into(),
-            request: wire.what.ok_or(DecodeError::missing("request.what"))?.try_into()?,
+            request: request_of_wire(
+                ShardId(wire.shard),
+                wire.what.ok_or(DecodeError::missing("request.what"))?,
+            )?,
         })
     }
 }
 
-impl From<Request> for What {
-    fn from(request: Request) -> Self {
-        match request {
-            Request::Get(get) => Self::Get(peer::Get {
-                key: get.key.to_bytes(),
-                stale: get.consistency == Consistency::Stale,
-            }),
-            Request::Write(write) => Self::Write(peer::Write {
-                operation: Some(write.operation.into()),
-                identity: identity_to_wire(write.identity),
-            }),
-            Request::Atomic(batch) => Self::Atomic(peer::Operations {
-                operations: batch.operations.into_iter().map(Into::into).collect(),
-                identity: identity_to_wire(batch.identity),
-                positions: Vec::new(),
-            }),
-            Request::Operations { identity, operations } => Self::Part(peer::Operations {
-                positions: operations.iter().map(|(position, _)| (*position).into()).collect(),
-                operations: operations.into_iter().map(|(_, operation)| operation.into()).collect(),
-                identity: identity_to_wire(identity),
-            }),
-            Request::Txn(txn) => Self::Txn(crate::txn::to_wire(*txn).into()),
-            Request::Follow(follow) => Self::Follow(follow.encode_to_vec().into()),
-            Request::List { list, shards } => Self::List(Box::new(list_to_wire(list, &shards))),
+/// A [`Follow`] as a message has it.
+#[derive(Message)]
+struct WireFollow {
+    #[prost(uint32, tag = 1)]
+    shard: u32,
+    #[prost(uint64, tag = 2)]
+    wait_ms: u64,
+    #[prost(oneof = "Followed", tags = "3, 4, 5, 6, 7, 8")]
+    what: Option<Followed>,
+}
+
+fn request_to_wire(request: Request, shard_keys: &ShardKeys) -> What {
+    match request {
+        Request::Get(get) => What::Get(peer::Get {
+            key: get.key.to_bytes(),
+            stale: get.consistency == Consistency::Stale,
+        }),
+        Request::Write(write) => What::Write(peer::Write {
+            operation: Some(write.operation.into()),
+            identity: identity_to_wire(write.identity),
+        }),
+        Request::Atomic(batch) => What::Atomic(peer::Operations {
+            operations: batch.operations.into_iter().map(Into::into).collect(),
+            identity: identity_to_wire(batch.identity),
+            positions: Vec::new(),
+        }),
+        Request::Operations { identity, operations } => What::Part(peer::Operations {
+            positions: operations.iter().map(|(position, _)| (*position).into()).collect(),
+            operations: operations.into_iter().map(|(_, operation)| operation.into()).collect(),
+            identity: identity_to_wire(identity),
+        }),
+        Request::Txn(txn) => What::Txn(crate::txn::to_wire(*txn).into()),
+        Request::Follow(follow) => {
+            let wait_ms = u64::try_from(follow.wait.as_millis()).unwrap_or(u64::MAX);
+            let wire = WireFollow { shard: follow.shard.0, wait_ms, what: Some(follow.what) };
+            What::Follow(wire.encode_to_vec().into())
         }
+        Request::ShardWrite(write) => What::Write(peer::Write {
+            operation: Some(shard_keys.operation(&write).into()),
+            identity: identity_to_wire(write.identity),
+        }),
+        Request::List { list, shards } => What::List(Box::new(list_to_wire(list, &shards))),
     }
 }
 
-impl TryFrom<What> for Request {
-    type Error = DecodeError;
-
-    fn try_from(wire: What) -> Result<Self, DecodeError> {
-        Ok(match wire {
-            What::Get(wire) => Self::Get(Get {
-                key: key("get.key", wire.key)?,
-                consistency: consistency(wire.stale),
-                max_staleness: None,
-            }),
-            What::Write(wire) => Self::Write(write(wire)?),
-            What::Atomic(wire) => Self::Atomic(Batch {
-                operations: operations(wire.operations)?,
-                atomic: true,
-                identity: identity_of_wire(wire.identity)?,
-            }),
-            What::Txn(wire) => Self::Txn(Box::new(crate::txn::of_wire(*wire)?)),
-            What::Follow(wire) => Self::Follow(embedded("request.follow", wire)?),
-            What::Part(wire) => part(wire)?,
-            What::List(mut wire) => {
-                let shards = shards_of_wire("list.shards", std::mem::take(&mut wire.shards))?;
-                Self::List { list: list_of_wire(*wire)?, shards }
-            }
-        })
-    }
+fn request_of_wire(shard: ShardId, wire: What) -> Result<Request, DecodeError> {
+    Ok(match wire {
+        What::Get(wire) => Request::Get(Get {
+            key: key("get.key", wire.key)?,
+            consistency: consistency(wire.stale),
+            max_staleness: None,
+        }),
+        What::Write(wire) => Request::of_write(shard, write(wire)?),
+        What::Atomic(wire) => Request::Atomic(Batch {
+            operations: operations(wire.operations)?,
+            atomic: true,
+            identity: identity_of_wire(wire.identity)?,
+        }),
+        What::Txn(wire) => Request::Txn(Box::new(crate::txn::of_wire(*wire)?)),
+        What::Follow(wire) => {
+            let WireFollow { shard, wait_ms, what } = embedded("request.follow", wire)?;
+            let what = what.ok_or(DecodeError::missing("request.follow.what"))?;
+            let (shard, wait) = (ShardId(shard), Duration::from_millis(wait_ms));
+            Request::Follow(Box::new(Follow { shard, wait, what }))
+        }
+        What::Part(wire) => part(wire)?,
+        What::List(mut wire) => {
+            let shards = shards_of_wire("list.shards", std::mem::take(&mut wire.shards))?;
+            Request::List { list: list_of_wire(*wire)?, shards }
+        }
+    })
 }
 
 pub(crate) fn consistency(stale: bool) -> Consistency {
@@ -145,10 +171,7 @@ pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, D
         ));
     }
     let of_batch = |wire: peer::Operation| match wire.try_into()? {
-        Operation::DeleteListed { .. }
-        | Operation::Restore { .. }
-        | Operation::Mirror { .. }
-        | Operation::Consume { .. } => Err(DecodeError::invalid(
+        Operation::OnShard { .. } | Operation::Consume { .. } => Err(DecodeError::invalid(
             "operations.operations",
             "contains the delete of a range, or a step of a consumer, a restore or a mirror",
         )),

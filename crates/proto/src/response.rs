@@ -1,7 +1,9 @@
 //! Responses to forwarded requests.
 
+use bytes::Bytes;
+use prost::Message;
 use ringfort_request::{
-    BatchResults, Done, Found, Got, OperationResult, RangeDeleted, Refusal, Response,
+    BatchResults, Done, Found, Got, OperationResult, RangeDeleted, Refusal, Request, Response,
 };
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{Epoch, ReplicaId, ShardId, Term, Version};
@@ -10,6 +12,7 @@ use crate::error::{DecodeError, key};
 use crate::listing::{page_of_wire, page_to_wire};
 use crate::peer::{self, response::What};
 use crate::request_id::RequestId;
+use crate::shard_answer::{self, Encoded};
 
 /// A node's response to a request that another node forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +32,12 @@ pub enum ForwardResult {
         /// For a listing, the shards that its page covers. If several workers own the requested shards, each of them responds.
         shards: Vec<ShardId>,
     },
+    /// The request was served, and only [`ForwardResult::for_request`] can decode the answer.
+    Encoded {
+        bytes: Bytes,
+        /// This is the remembered answer to an earlier request.
+        replayed: bool,
+    },
     /// The request was refused.
     Refused(Refusal),
     /// The intended replica does not lead, or is not on this node. The request had no effect.
@@ -44,6 +53,22 @@ pub enum ForwardResult {
     },
 }
 
+impl ForwardResult {
+    /// Completes the decoding of a received result with the request that it answers. `None`: the result does not fit the request.
+    #[must_use]
+    pub fn for_request(self, request: &Request) -> Option<Self> {
+        match (self, request) {
+            (Self::Encoded { bytes, replayed }, _) => {
+                shard_answer::of_message(request, bytes, replayed).map(Into::into)
+            }
+            (Self::Served { response: Response::Batch(results), .. }, Request::Txn(txn)) => {
+                shard_answer::of_results(txn, results).map(Into::into)
+            }
+            (result, _) => Some(result),
+        }
+    }
+}
+
 impl From<Response> for ForwardResult {
     fn from(response: Response) -> Self {
         Self::Served { response, shards: Vec::new() }
@@ -54,6 +79,7 @@ impl From<ForwardedResponse> for peer::Response {
     fn from(response: ForwardedResponse) -> Self {
         let what = match response.result {
             ForwardResult::Served { response, shards } => response_to_wire(response, &shards),
+            ForwardResult::Encoded { bytes, replayed } => encoded(bytes, replayed),
             ForwardResult::Refused(refusal) => What::Refusal(Box::new(refusal.into())),
             ForwardResult::NotLeader { shard, leader, term, epoch } => {
                 What::NotLeader(peer::NotLeader {
@@ -83,7 +109,19 @@ fn response_to_wire(response: Response, shards: &[ShardId]) -> What {
             let next_after = next_after.map(|key| key.to_bytes()).unwrap_or_default();
             What::RangeDeleted(peer::RangeDeleted { keys, next_after, replayed })
         }
+        Response::Shard(answer) => match shard_answer::encode(*answer) {
+            Encoded::Message(bytes) => encoded(bytes.into(), false),
+            Encoded::Results(results) => response_to_wire(Response::Batch(results), shards),
+        },
+        Response::Cut(_) | Response::LevelReached => {
+            unreachable!("a node answers these requests itself, and forwards none of them")
+        }
     }
+}
+
+fn encoded(bytes: Bytes, replayed: bool) -> What {
+    let done = Some(peer::operation_result::Done::Encoded(bytes));
+    What::Operation(peer::OperationResult { done, replayed })
 }
 
 impl TryFrom<peer::Response> for ForwardedResponse {
@@ -95,6 +133,10 @@ impl TryFrom<peer::Response> for ForwardedResponse {
                 let (found, staleness_ms) = (wire.found.map(Into::into), wire.staleness_ms);
                 Response::Read(Got { found, staleness_ms }).into()
             }
+            What::Operation(peer::OperationResult {
+                done: Some(peer::operation_result::Done::Encoded(bytes)),
+                replayed,
+            }) => ForwardResult::Encoded { bytes, replayed },
             What::Operation(wire) => Response::Operation(wire.try_into()?).into(),
             What::Batch(wire) => Response::Batch(batch_results_of_wire(wire)?).into(),
             What::Page(wire) => {
@@ -155,7 +197,7 @@ impl From<OperationResult> for peer::OperationResult {
                 Wire::Incremented(peer::Incremented { value, version: version.0 })
             }
             Done::Appended(id) => Wire::Appended(id),
-            Done::Encoded(bytes) => Wire::Encoded(bytes),
+            Done::Consumed(messages) => Wire::Encoded(messages.encode_to_vec().into()),
             Done::Deleted(None) => Wire::DeletedNothing(peer::Missing {}),
         };
         Self { done: Some(done), replayed: result.replayed }
@@ -171,7 +213,12 @@ impl TryFrom<peer::OperationResult> for OperationResult {
             Wire::Found(found) => Done::Got(Some(found.into())),
             Wire::Missing(peer::Missing {}) => Done::Got(None),
             Wire::Appended(id) => Done::Appended(id),
-            Wire::Encoded(bytes) => Done::Encoded(bytes),
+            Wire::Encoded(_) => {
+                return Err(DecodeError::invalid(
+                    "operation_result.done",
+                    "is no result of a batch",
+                ));
+            }
             Wire::Put(version) => Done::Put(Version(version)),
             Wire::Deleted(revision) => Done::Deleted(Some(Version(revision))),
             Wire::DeletedNothing(peer::Missing {}) => Done::Deleted(None),

@@ -43,7 +43,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use ringfort_request::{
-    Condition, Consume, Identity, MirrorStep, Operation, RestoreStep, Step, TxnStep,
+    Condition, Consume, Identity, MirrorStep, Operation, RestoreStep, ShardStep, Step, TxnStep,
 };
 use ringfort_types::idempotency::written_otherwise;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Version};
@@ -420,13 +420,13 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::PutKeepingTtl { .. } => (4, false),
         Operation::Increment { .. } => (5, true),
         Operation::Expire { .. } => (6, true),
-        Operation::DeleteListed { .. } => (7, false),
+        Operation::OnShard { step: ShardStep::DeleteListed(_), .. } => (7, false),
         Operation::Check { .. } => (8, false),
         Operation::Publish { .. } => (9, false),
         Operation::Append { .. } => (10, true),
         Operation::Consume { .. } => (11, false),
-        Operation::Restore { .. } => (12, false),
-        Operation::Mirror { .. } => (13, false),
+        Operation::OnShard { step: ShardStep::Restore(_), .. } => (12, false),
+        Operation::OnShard { step: ShardStep::Mirror(_), .. } => (13, false),
     };
     let namespace = if kind < 9 { namespace } else { operation.namespace() };
     out.put_u8(kind);
@@ -436,7 +436,7 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         put_data_key(out, namespace, key.as_bytes());
     };
     put_key(out, operation.key());
-    if let Operation::DeleteListed { listed, .. } = operation {
+    if let Operation::OnShard { step: ShardStep::DeleteListed(listed), .. } = operation {
         out.put_u64_le(listed.range);
         out.put_u8(listed.more.into());
         put_varint(out, listed.keys.len() as u64);
@@ -445,10 +445,10 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
     if let Operation::Consume { consume, .. } = operation {
         put_bytes(out, &consume.encode_to_vec());
     }
-    if let Operation::Restore { step, .. } = operation {
+    if let Operation::OnShard { step: ShardStep::Restore(step), .. } = operation {
         step.encode_length_delimited(out).expect("the buffer grows");
     }
-    if let Operation::Mirror { step, .. } = operation {
+    if let Operation::OnShard { step: ShardStep::Mirror(step), .. } = operation {
         step.encode_length_delimited(out).expect("the buffer grows");
     }
     if has_ttl {

@@ -10,10 +10,11 @@
 //!              09 incremented: version(8) value(8)
 //!              0a unsuitable: why(1) current(8) operation(2)
 //!              0b range deleted: keys(8) last key, up to the end; empty if no more follow
-//!              0c appended: id(8)              0d encoded: length(4) bytes
+//!              0c appended: id(8)              0d consumed: length(4) `Messages` in protobuf
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message;
 use ringfort_request::{Done, Found};
 use ringfort_types::{Key, Version};
 
@@ -64,7 +65,8 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) -> Option<()> {
             out.put_u64_le(*keys);
             out.put_slice(next_after.as_ref().map_or(&[], Key::as_bytes));
         }
-        Reply::TooLarge
+        Reply::Shard(_)
+        | Reply::TooLarge
         | Reply::Locked { .. }
         | Reply::TooManyLocks
         | Reply::Restoring
@@ -120,10 +122,11 @@ fn put_done(out: &mut BytesMut, done: &Done) {
             out.put_u8(12);
             out.put_u64_le(*id);
         }
-        Done::Encoded(bytes) => {
+        Done::Consumed(messages) => {
+            let bytes = messages.encode_to_vec();
             out.put_u8(13);
             out.put_u32_le(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
-            out.put_slice(bytes);
+            out.put_slice(&bytes);
         }
         Done::Got(None) => out.put_u8(7),
         Done::Got(Some(found)) => {
@@ -200,7 +203,8 @@ fn get_done(rest: &mut Bytes) -> Option<Done> {
         12 => Done::Appended(rest.try_get_u64_le().ok()?),
         13 => {
             let len = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;
-            Done::Encoded((len <= rest.len()).then(|| rest.split_to(len))?)
+            let bytes = (len <= rest.len()).then(|| rest.split_to(len))?;
+            Done::Consumed(Box::new(Message::decode(bytes).ok()?))
         }
         9 => {
             let version = Version(rest.try_get_u64_le().ok()?);

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::{BackupRead, MirrorRead};
+use crate::{
+    BackupPage, BackupRead, Cut, MirrorAnswer, MirrorRead, RestoreRead, RestoreState, RestoreStep,
+};
 
 /// The media type of calls and answers.
 pub const BACKUP_MEDIA_TYPE: &str = "application/vnd.ringfort.backup.v1+protobuf";
@@ -31,16 +33,16 @@ pub enum BackupStep {
     Read(BackupRead),
     /// The answer is a [`Cut`](crate::Cut).
     #[prost(message, tag = 5)]
-    Cut(()),
+    Cut(TakeCut),
     /// The answer is [`Controls`].
     #[prost(message, tag = 6)]
-    GetControls(()),
+    GetControls(ControlsRead),
     /// The answer is empty.
     #[prost(message, tag = 7)]
     Report(BackupReport),
     /// The answer is a [`RestoreState`](crate::RestoreState).
     #[prost(message, tag = 8)]
-    Inspect(()),
+    Inspect(RestoreRead),
     /// An encoded [`RestoreStep`](crate::RestoreStep). The answer is a [`RestoreState`](crate::RestoreState).
     #[prost(bytes = "bytes", tag = 9)]
     Restore(Bytes),
@@ -136,4 +138,43 @@ pub struct BackupReport {
     /// Why older backups could not be deleted. Empty: they were. `None`: that was not tried.
     #[prost(string, optional, tag = 3)]
     pub retention_problem: Option<String>,
+}
+
+/// Asks for a [`Cut`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct TakeCut {}
+
+/// Asks for the [`Controls`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ControlsRead {}
+
+/// The content of a [`BackupStep`], paired with the type of its answer.
+pub trait BackupRequest {
+    type Answer: Message + Default;
+
+    fn into_step(self) -> BackupStep;
+}
+
+macro_rules! pairs {
+    ($($request:ty => $answer:ty, as $step:expr;)*) => {$(
+        impl BackupRequest for $request {
+            type Answer = $answer;
+
+            fn into_step(self) -> BackupStep {
+                $step(self)
+            }
+        }
+    )*};
+}
+
+pairs! {
+    Intent => Description, as BackupStep::Describe;
+    BackupRead => BackupPage, as BackupStep::Read;
+    TakeCut => Cut, as BackupStep::Cut;
+    ControlsRead => Controls, as BackupStep::GetControls;
+    BackupReport => (), as BackupStep::Report;
+    RestoreRead => RestoreState, as BackupStep::Inspect;
+    RestoreStep => RestoreState, as |step: Self| BackupStep::Restore(step.encode_to_vec().into());
+    Controls => Remarks, as BackupStep::PutControls;
+    MirrorRead => MirrorAnswer, as BackupStep::Mirror;
 }

@@ -11,6 +11,7 @@
 
 mod backup;
 mod backup_call;
+mod cause;
 mod code;
 mod cut;
 mod follow;
@@ -18,6 +19,8 @@ mod history;
 mod jump;
 mod messages;
 mod mirror;
+#[cfg(feature = "mutants")]
+mod mutant;
 mod operation;
 pub mod pipe;
 mod range;
@@ -26,6 +29,8 @@ mod released;
 mod request;
 mod response;
 mod restore;
+pub mod sentences;
+mod shard;
 mod stages;
 mod stream;
 mod trace;
@@ -34,9 +39,10 @@ mod watch;
 
 pub use backup::{BackupPage, BackupRead, GroupState};
 pub use backup_call::{
-    BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupStep, Controls, Description, Intent,
-    NodeCapacity, Origin, Remarks,
+    BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupRequest, BackupStep, Controls, ControlsRead,
+    Description, Intent, NodeCapacity, Origin, Remarks, TakeCut,
 };
+pub use cause::Cause;
 pub use code::Code;
 pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardFigures, ShardState};
 pub use follow::{Follow, Followed};
@@ -48,8 +54,7 @@ pub use messages::{
 };
 pub use mirror::{
     BETWEEN_CUTS, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction, MirrorAnswer, MirrorPage,
-    MirrorRead, MirrorShard, MirrorStep, NewRole, ShardRole, StoredRecord, is_not_primary,
-    not_primary,
+    MirrorRead, MirrorShard, MirrorStep, NewRole, ShardRole, StoredRecord,
 };
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
@@ -57,14 +62,18 @@ pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged, aged_within, too_stale};
 pub use restore::{
-    FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RESTORING, RestoreClaim, RestoreState, RestoreStep,
+    FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RestoreClaim, RestoreRead, RestoreState, RestoreStep,
 };
 pub use ringfort_types::request::{
     ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got, Identity, Item,
     Limits, Principal, ReadyCheck, SettingsUpdate,
 };
+pub use shard::{Answer, Expected, ShardAnswer, ShardRequest, ShardStep, ShardWrite};
 pub use stages::{Stage, Stages};
 pub use stream::{Credit, Scan, StreamEvent};
 pub use trace::{Trace, TraceParent};
-pub use txn::{Decision, TXN_KEYS_MAX, TxnId, TxnRequest, TxnStep};
+pub use txn::{
+    Decision, Prepare, Prepared, SnapshotRead, SnapshotResults, TXN_KEYS_MAX, TxnId, TxnRequest,
+    TxnStep,
+};
 pub use watch::{FROM_STATE, Note, Watch, WatchBatch, WatchFrom};

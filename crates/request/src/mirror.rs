@@ -4,15 +4,12 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_types::limits::{KEY_BYTES_MAX, VERSION_MAX};
 
-use crate::{Change, ChangeKind, Code, LOAD_CHANGES_MAX, MARKS_STREAM, Refusal, ShardCut};
+use crate::{Cause, Change, ChangeKind, LOAD_CHANGES_MAX, MARKS_STREAM, Refusal, ShardCut};
 
 /// The label of a shard whose state is that of no cut.
 pub const BETWEEN_CUTS: u64 = u64::MAX;
 /// No mirror takes a version this high, so a shard has at least 2^40 left.
 pub const MIRRORED_VERSION_LIMIT: u64 = VERSION_MAX + 1 - (1 << 40);
-
-const NOT_PRIMARY: &str = "this cluster is not the primary, and serves only stale reads";
-const PRIMARY_IS: &str = ": use ";
 
 /// What a shard serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -81,30 +78,7 @@ impl MirrorShard {
     /// The answer to a request that only a primary serves, without an outcome.
     #[must_use]
     pub fn refusal(&self) -> Refusal {
-        not_primary(&self.primary)
-    }
-}
-
-/// The refusal of a cluster that is not the primary, without an outcome. The address may be empty.
-#[must_use]
-pub fn not_primary(primary: &str) -> Refusal {
-    match primary {
-        "" => Refusal::new(Code::NotPrimary, NOT_PRIMARY),
-        _ => Refusal::new(Code::NotPrimary, format!("{NOT_PRIMARY}{PRIMARY_IS}{primary}")),
-    }
-}
-
-/// Whether a detail is that of [`not_primary`].
-#[must_use]
-pub fn is_not_primary(detail: &str) -> bool {
-    detail.starts_with(NOT_PRIMARY)
-}
-
-impl Refusal {
-    /// The address of the primary. It is a part of the detail, and so passes nodes and routers.
-    #[must_use]
-    pub fn primary(&self) -> Option<&str> {
-        self.detail.strip_prefix(NOT_PRIMARY)?.strip_prefix(PRIMARY_IS)
+        Refusal::of(Cause::not_primary(&self.primary))
     }
 }
 
@@ -276,16 +250,5 @@ impl Change {
                 Ok(kind) => kind.is_of_stream() && is_name && self.key != MARKS_STREAM,
                 Err(_) => false,
             }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_refusal_names_the_primary_if_it_is_known() {
-        assert_eq!(not_primary("https://a:7400").primary(), Some("https://a:7400"));
-        assert_eq!(not_primary("").primary(), None);
     }
 }

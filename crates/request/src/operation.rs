@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, Version};
 
-use crate::{Code, Consume, Found, ListedKeys, MirrorStep, Refusal, RestoreStep};
+use crate::{Consume, Found, Messages, Refusal, ShardStep};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,13 +43,6 @@ pub enum Operation {
     },
     /// A check of a transaction. Its result is a [`Done::Put`] with the key's version, which is 0 if the key is absent.
     Check { key: Key, condition: Condition },
-    /// Removes the keys that a shard has listed for the delete of a range. Only nodes make it, and never as a part of a batch.
-    DeleteListed {
-        /// A key that stands for the shard. It is neither read nor changed.
-        key: Key,
-        /// The keys to remove.
-        listed: Arc<ListedKeys>,
-    },
     /// Sends a message to those who listen. Its result is a [`Done::Put`].
     Publish {
         /// The name of the channel.
@@ -64,23 +57,18 @@ pub enum Operation {
         /// How long it is kept. `None`: until the stream is deleted.
         ttl: Option<Duration>,
     },
-    /// Claims, acknowledges or deletes. It is never a part of a batch, and its result is a [`Done::Encoded`].
+    /// Claims, acknowledges or deletes. It is never a part of a batch, and its result is a [`Done::Consumed`].
     Consume {
         /// The name of the stream.
         key: Key,
         consume: Arc<Consume>,
     },
-    /// A step of a restore. It is never a part of a batch, and its result is a [`Done::Encoded`].
-    Restore {
+    /// A [`ShardWrite`](crate::ShardWrite) as the log and the messages between nodes encode it. Only `ringfort_proto` makes it, and it is
+    /// never a part of a batch.
+    OnShard {
         /// A key that stands for the shard. It is neither read nor changed.
         key: Key,
-        step: Arc<RestoreStep>,
-    },
-    /// A step of a mirror. It is never a part of a batch, and its result is a [`Done::Encoded`].
-    Mirror {
-        /// A key that stands for the shard. It is neither read nor changed.
-        key: Key,
-        step: Arc<MirrorStep>,
+        step: ShardStep,
     },
 }
 
@@ -99,7 +87,9 @@ impl Operation {
         match self {
             Self::Publish { .. } => Self::CHANNELS,
             Self::Append { .. } | Self::Consume { .. } => Self::STREAMS,
-            Self::Restore { .. } | Self::Mirror { .. } => Self::RESTORES,
+            Self::OnShard { step: ShardStep::Restore(_) | ShardStep::Mirror(_), .. } => {
+                Self::RESTORES
+            }
             _ => NamespaceId::default(),
         }
     }
@@ -114,11 +104,9 @@ impl Operation {
             | Self::Increment { key, .. }
             | Self::Expire { key, .. }
             | Self::Check { key, .. }
-            | Self::DeleteListed { key, .. }
+            | Self::OnShard { key, .. }
             | Self::Publish { key, .. }
             | Self::Append { key, .. }
-            | Self::Restore { key, .. }
-            | Self::Mirror { key, .. }
             | Self::Consume { key, .. } => key,
         }
     }
@@ -127,8 +115,8 @@ impl Operation {
     #[must_use]
     pub fn keys(&self) -> &[Key] {
         match self {
-            Self::DeleteListed { listed, .. } => &listed.keys,
-            Self::Restore { .. } | Self::Mirror { .. } => &[],
+            Self::OnShard { step: ShardStep::DeleteListed(listed), .. } => &listed.keys,
+            Self::OnShard { .. } => &[],
             _ => std::slice::from_ref(self.key()),
         }
     }
@@ -138,11 +126,9 @@ impl Operation {
     pub fn condition(&self) -> &Condition {
         match self {
             Self::Get { .. }
-            | Self::DeleteListed { .. }
+            | Self::OnShard { .. }
             | Self::Publish { .. }
             | Self::Append { .. }
-            | Self::Restore { .. }
-            | Self::Mirror { .. }
             | Self::Consume { .. } => &Condition::Always,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
@@ -157,11 +143,9 @@ impl Operation {
     pub fn condition_mut(&mut self) -> Option<&mut Condition> {
         match self {
             Self::Get { .. }
-            | Self::DeleteListed { .. }
+            | Self::OnShard { .. }
             | Self::Publish { .. }
             | Self::Append { .. }
-            | Self::Restore { .. }
-            | Self::Mirror { .. }
             | Self::Consume { .. } => None,
             Self::Put { condition, .. }
             | Self::Delete { condition, .. }
@@ -181,14 +165,12 @@ impl Operation {
             | Self::Publish { value, .. }
             | Self::Append { value, .. } => Some(value),
             Self::Get { .. }
-            | Self::Restore { .. }
-            | Self::Mirror { .. }
             | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::Increment { .. }
             | Self::Expire { .. }
             | Self::Check { .. }
-            | Self::DeleteListed { .. } => None,
+            | Self::OnShard { .. } => None,
         }
     }
 
@@ -202,27 +184,19 @@ impl Operation {
             | Self::Append { ttl, .. } => *ttl,
             Self::Get { .. }
             | Self::Publish { .. }
-            | Self::Restore { .. }
-            | Self::Mirror { .. }
             | Self::Consume { .. }
             | Self::Delete { .. }
             | Self::PutKeepingTtl { .. }
             | Self::Check { .. }
-            | Self::DeleteListed { .. } => None,
+            | Self::OnShard { .. } => None,
         }
     }
 
     /// The size of the values in it: the one to write, and the one to compare. Listed keys count as a value.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
-        if let Self::DeleteListed { listed, .. } = self {
-            return listed.keys.iter().map(|key| key.as_bytes().len()).sum();
-        }
-        if let Self::Restore { step, .. } = self {
-            return prost::Message::encoded_len(&**step);
-        }
-        if let Self::Mirror { step, .. } = self {
-            return prost::Message::encoded_len(&**step);
+        if let Self::OnShard { step, .. } = self {
+            return step.bytes();
         }
         self.value().map_or(0, Bytes::len) + self.condition().value().map_or(0, <[u8]>::len)
     }
@@ -341,8 +315,24 @@ pub enum Done {
     },
     /// An append, with the id of its message.
     Appended(u64),
-    /// The protobuf message that answers an [`Operation::Consume`], a step of a restore or a mirror, or a [`Follow`](crate::Follow).
-    Encoded(Bytes),
+    /// The answer to an [`Operation::Consume`].
+    Consumed(Box<Messages>),
+}
+
+impl Done {
+    /// The size of the values that the operation read, in bytes.
+    #[must_use]
+    pub fn read_bytes(&self) -> usize {
+        match self {
+            Self::Got(Some(found)) => found.value.len(),
+            Self::Consumed(messages) => prost::Message::encoded_len(&**messages),
+            Self::Got(None)
+            | Self::Put(_)
+            | Self::Appended(_)
+            | Self::Deleted(_)
+            | Self::Incremented { .. } => 0,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -354,29 +344,18 @@ pub struct OperationResult {
 }
 
 impl OperationResult {
-    /// The message in a [`Done::Encoded`].
+    /// The answer to an [`Operation::Consume`].
     ///
     /// # Errors
-    /// It is another result.
-    pub fn decode<M: prost::Message + Default>(self) -> Result<M, Refusal> {
-        let decoded =
-            if let Done::Encoded(bytes) = self.done { M::decode(bytes).ok() } else { None };
-        decoded.ok_or_else(|| {
-            Refusal::new(Code::Internal, "a shard has sent an answer of another kind")
-        })
+    /// The result belongs to another operation.
+    pub fn into_consumed(self) -> Result<Messages, Refusal> {
+        let Done::Consumed(messages) = self.done else { return Err(crate::response::mismatch()) };
+        Ok(*messages)
     }
 
-    /// The size of the value that the operation read, in bytes.
+    /// The size of the values that the operation read, in bytes.
     #[must_use]
     pub fn read_bytes(&self) -> usize {
-        match &self.done {
-            Done::Got(Some(found)) => found.value.len(),
-            Done::Encoded(bytes) => bytes.len(),
-            Done::Got(None)
-            | Done::Put(_)
-            | Done::Appended(_)
-            | Done::Deleted(_)
-            | Done::Incremented { .. } => 0,
-        }
+        self.done.read_bytes()
     }
 }

@@ -5,13 +5,15 @@ use std::fmt;
 
 use ringfort_types::{Key, Outcome, Version};
 
-use crate::Code;
+use crate::{Cause, Code, sentences};
 
 /// A request that was not served. This is the error type between protocol modules and nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub code: Code,
-    /// The explanation for people. It names the part at fault and the limit.
+    /// Tells the refusal apart from others with its code. It is boxed to keep results small.
+    pub cause: Option<Box<Cause>>,
+    /// The explanation for people. It names the part at fault and the limit. No decision may depend on it.
     pub detail: Cow<'static, str>,
     /// The outcome of the write. `None` for reads.
     pub outcome: Option<Outcome>,
@@ -37,8 +39,11 @@ impl Refusal {
     #[must_use]
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
         let detail = detail.into();
+        #[cfg(feature = "mutants")]
+        let detail = crate::mutant::garble(detail);
         Self {
             code,
+            cause: None,
             detail,
             outcome: None,
             current_version: None,
@@ -46,6 +51,46 @@ impl Refusal {
             replayed: false,
             at_fault: None,
         }
+    }
+
+    /// Creates a refusal without an outcome, with the code and the sentence of its cause.
+    #[must_use]
+    pub fn of(cause: Cause) -> Self {
+        Self::new(cause.code(), sentences::of(&cause)).with_cause(cause)
+    }
+
+    #[must_use]
+    pub fn with_cause(self, cause: Cause) -> Self {
+        Self { cause: Some(Box::new(cause)), ..self }
+    }
+
+    /// The same refusal with another explanation.
+    #[must_use]
+    pub fn with_detail(self, detail: impl Into<Cow<'static, str>>) -> Self {
+        Self { detail: Self::new(self.code, detail).detail, ..self }
+    }
+
+    #[must_use]
+    pub fn with_outcome(self, outcome: Outcome) -> Self {
+        Self { outcome: Some(outcome), ..self }
+    }
+
+    #[must_use]
+    pub fn has_cause(&self, cause: &Cause) -> bool {
+        self.cause.as_deref() == Some(cause)
+    }
+
+    /// The name of the cause in messages and problem documents.
+    #[must_use]
+    pub fn cause_name(&self) -> Option<&'static str> {
+        self.cause.as_deref().map(Cause::name)
+    }
+
+    /// The address of the primary, if the cluster is not the primary and knows that address.
+    #[must_use]
+    pub fn primary(&self) -> Option<&str> {
+        let Cause::NotPrimary { address } = self.cause.as_deref()? else { return None };
+        address.as_deref()
     }
 
     /// Refuses a write that did not happen and never will.

@@ -5,7 +5,9 @@
 
 use ringfort_types::{Code as ReleasedCode, Refusal as ReleasedRefusal, request as released};
 
-use crate::{Code, Condition, Done, Get, List, Operation, OperationResult, Page, Refusal};
+use crate::{
+    Cause, Code, Condition, Done, Get, List, Operation, OperationResult, Page, Refusal, sentences,
+};
 
 /// The caller passes on `max_staleness` by itself.
 impl From<Get> for released::Get {
@@ -87,7 +89,7 @@ impl From<OperationResult> for released::OperationResult {
             Done::Got(found) => released::Done::Got(found),
             Done::Put(version) | Done::Incremented { version, .. } => released::Done::Put(version),
             Done::Deleted(version) => released::Done::Deleted(version),
-            Done::Appended(_) | Done::Encoded(_) => {
+            Done::Appended(_) | Done::Consumed(_) => {
                 unreachable!("no released operation has this result")
             }
         };
@@ -111,10 +113,12 @@ impl From<ReleasedRefusal> for Refusal {
     fn from(refusal: ReleasedRefusal) -> Self {
         let ReleasedRefusal { code, detail, outcome, current_version, failed_op, replayed } =
             refusal;
+        let cause = sentences::cause_of(code.into(), &detail);
         // The released codes lack this one, so the client has it as a conflict.
-        let is_not_primary = code == ReleasedCode::Conflict && crate::is_not_primary(&detail);
+        let is_not_primary = matches!(cause, Some(Cause::NotPrimary { .. }));
         Self {
             code: if is_not_primary { Code::NotPrimary } else { code.into() },
+            cause: cause.map(Box::new),
             detail,
             outcome,
             current_version,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{Key, Monotonic, ShardId};
 
-use crate::{Consistency, Follow, Identity, Operation, Principal, Trace, TxnRequest};
+use crate::{Consistency, Follow, Identity, Operation, Principal, ShardWrite, Trace, TxnRequest};
 
 /// The context of a request: its sender, its deadline and its trace.
 #[derive(Clone, Debug)]
@@ -96,11 +96,35 @@ pub enum Request {
     Txn(Box<TxnRequest>),
     /// A read that may wait.
     Follow(Box<Follow>),
+    /// A step of a restore, a mirror or the delete of a range.
+    ShardWrite(ShardWrite),
     /// One page of the keys of some shards.
     List { list: List, shards: Vec<ShardId> },
 }
 
 impl Request {
+    /// The request that has this write in the log or in a message to a shard.
+    #[must_use]
+    pub fn of_write(shard: ShardId, write: Write) -> Self {
+        match write {
+            Write { operation: Operation::OnShard { step, .. }, identity } => {
+                Self::ShardWrite(ShardWrite { shard, step, identity })
+            }
+            write => Self::Write(write),
+        }
+    }
+
+    /// The shard that the request names. `None`: its keys determine the shard, or it concerns several shards.
+    #[must_use]
+    pub fn named_shard(&self) -> Option<ShardId> {
+        match self {
+            Self::Txn(txn) => Some(txn.shard),
+            Self::Follow(follow) => Some(follow.shard),
+            Self::ShardWrite(write) => Some(write.shard),
+            _ => None,
+        }
+    }
+
     /// The greatest age that the answer to a stale read may have.
     #[must_use]
     pub fn max_staleness(&self) -> Option<Duration> {

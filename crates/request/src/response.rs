@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Code, Done, Got, Item, OperationResult, RangeDeleted, Refusal};
+use crate::{Code, Cut, Done, Got, Item, OperationResult, RangeDeleted, Refusal, ShardAnswer};
 
 /// The response to a request that was served. Otherwise the result is a [`Refusal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +16,12 @@ pub enum Response {
     Page(Page),
     /// The result of the delete of a range.
     RangeDeleted(RangeDeleted),
+    /// The answer to a [`ShardRequest`](crate::ShardRequest). [`Expected`](crate::Expected) takes it out.
+    Shard(Box<ShardAnswer>),
+    /// A cut of all shards.
+    Cut(Box<Cut>),
+    /// The cluster has the feature level for which the request waited.
+    LevelReached,
 }
 
 pub type RequestResult = Result<Response, Refusal>;
@@ -84,9 +90,7 @@ impl Response {
             Self::Operation(OperationResult { done: Done::Got(found), .. }) => {
                 Ok(Got { found, staleness_ms: None })
             }
-            Self::Operation(_) | Self::Batch(_) | Self::Page(_) | Self::RangeDeleted(_) => {
-                Err(Refusal { outcome: None, ..mismatch() })
-            }
+            _ => Err(Refusal { outcome: None, ..mismatch() }),
         }
     }
 
@@ -98,7 +102,7 @@ impl Response {
         match self {
             Self::Operation(result) => Ok(result),
             Self::Read(got) => Ok(OperationResult { done: Done::Got(got.found), replayed: false }),
-            Self::Batch(_) | Self::Page(_) | Self::RangeDeleted(_) => Err(mismatch()),
+            _ => Err(mismatch()),
         }
     }
 
@@ -109,9 +113,7 @@ impl Response {
     pub fn into_batch(self) -> Result<BatchResults, Refusal> {
         match self {
             Self::Batch(results) => Ok(results),
-            Self::Read(_) | Self::Operation(_) | Self::Page(_) | Self::RangeDeleted(_) => {
-                Err(mismatch())
-            }
+            _ => Err(mismatch()),
         }
     }
 
@@ -122,9 +124,7 @@ impl Response {
     pub fn into_page(self) -> Result<Page, Refusal> {
         match self {
             Self::Page(page) => Ok(page),
-            Self::Read(_) | Self::Operation(_) | Self::Batch(_) | Self::RangeDeleted(_) => {
-                Err(Refusal { outcome: None, ..mismatch() })
-            }
+            _ => Err(Refusal { outcome: None, ..mismatch() }),
         }
     }
 
@@ -137,6 +137,15 @@ impl Response {
         Ok(deleted)
     }
 
+    /// Returns a cut.
+    ///
+    /// # Errors
+    /// The response belongs to another kind of request.
+    pub fn into_cut(self) -> Result<Cut, Refusal> {
+        let Self::Cut(cut) = self else { return Err(Refusal { outcome: None, ..mismatch() }) };
+        Ok(*cut)
+    }
+
     /// The size of the keys and values that were read, in bytes.
     #[must_use]
     pub fn read_bytes(&self) -> usize {
@@ -144,7 +153,9 @@ impl Response {
             Self::Read(got) => got.found.as_ref().map_or(0, |found| found.value.len()),
             Self::Operation(result) => result.read_bytes(),
             Self::Batch(results) => results.iter().flatten().map(OperationResult::read_bytes).sum(),
-            Self::RangeDeleted(_) => 0,
+            Self::Shard(answer) => answer.read_bytes(),
+            Self::Cut(cut) => prost::Message::encoded_len(&**cut),
+            Self::RangeDeleted(_) | Self::LevelReached => 0,
             Self::Page(page) => {
                 let bytes = |item: &Item| item.key.as_bytes().len() + item.value.len();
                 page.items.iter().map(bytes).sum()
@@ -177,7 +188,7 @@ impl Response {
     }
 }
 
-fn mismatch() -> Refusal {
+pub(crate) fn mismatch() -> Refusal {
     Refusal::unknown(Code::Internal, "the response belongs to another kind of request")
 }
 

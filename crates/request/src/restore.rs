@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_types::limits::VERSION_MAX;
 
-use crate::{Change, Code, MARKS_STREAM, Refusal};
+use crate::{Change, MARKS_STREAM};
 
 /// No restore raises a revision this high, so a shard has at least 2^44 versions left.
 pub const FLOOR_LIMIT: u64 = VERSION_MAX + 1 - (1 << 44);
@@ -28,17 +28,11 @@ impl RestoreClaim {
     pub fn closes(&self, is_stream: bool, name: &[u8]) -> bool {
         name.starts_with(&self.prefix) && !(is_stream && name == MARKS_STREAM)
     }
-
-    /// The answer to a request for a closed range, without an outcome.
-    #[must_use]
-    pub fn refusal() -> Refusal {
-        Refusal::new(Code::Unavailable, RESTORING)
-    }
 }
 
-/// The detail of [`RestoreClaim::refusal`]. Another attempt on another node is of no use.
-pub const RESTORING: &str =
-    "the range is closed while a backup is restored into it: see `ringfort cluster status`";
+/// Asks a shard for its [`RestoreState`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RestoreRead {}
 
 /// What a shard knows of restores. It answers a read, and each [`RestoreStep`].
 #[derive(Clone, PartialEq, Eq, Message)]

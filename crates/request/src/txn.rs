@@ -5,9 +5,9 @@
 use std::fmt;
 
 use bytes::Bytes;
-use ringfort_types::{ShardId, Term};
+use ringfort_types::{ShardId, Term, Version};
 
-use crate::{Identity, Operation};
+use crate::{Done, Identity, Operation};
 
 /// The most different keys of a transaction.
 pub const TXN_KEYS_MAX: usize = 100;
@@ -42,14 +42,70 @@ pub struct TxnRequest {
     pub share_bytes: Option<u32>,
 }
 
-/// A step. Its answer is that of an atomic batch, and may have further numbers at its end, each as a [`Done::Put`](crate::Done::Put).
+/// Asks a shard for [`TxnStep::Read`].
+#[derive(Clone, Debug)]
+pub struct SnapshotRead {
+    /// Only gets and checks.
+    pub operations: Vec<Operation>,
+    /// As in [`TxnRequest`].
+    pub share_bytes: Option<u32>,
+}
+
+impl SnapshotRead {
+    pub(crate) fn addressed(self, shard: ShardId) -> TxnRequest {
+        let Self { operations, share_bytes } = self;
+        TxnRequest { shard, step: TxnStep::Read, identity: Identity::None, operations, share_bytes }
+    }
+}
+
+/// What a shard has read at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotResults {
+    /// One for each operation.
+    pub results: Vec<Done>,
+    /// The shard's revision at that moment.
+    pub revision: Version,
+    /// The shard has removed no key at a higher revision.
+    pub last_removal: Version,
+}
+
+/// Asks a shard for [`TxnStep::Prepare`].
+#[derive(Clone, Debug)]
+pub struct Prepare {
+    /// The attempt.
+    pub id: TxnId,
+    /// The step waits for other locks. Otherwise they refuse it.
+    pub waits: bool,
+    pub operations: Vec<Operation>,
+    /// As in [`TxnRequest`].
+    pub share_bytes: Option<u32>,
+}
+
+impl Prepare {
+    pub(crate) fn addressed(self, shard: ShardId) -> TxnRequest {
+        let Self { id, waits, operations, share_bytes } = self;
+        let step = TxnStep::Prepare { id, waits };
+        TxnRequest { shard, step, identity: Identity::None, operations, share_bytes }
+    }
+}
+
+/// A shard has locked the keys of an attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prepared {
+    /// One for each operation. They take effect if the attempt commits.
+    pub results: Vec<Done>,
+    /// The number of the lock, which the commit names.
+    pub lock: u64,
+}
+
+/// A step. Unless it names another answer, it is answered like an atomic batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnStep {
     /// Has the home coordinate a transaction.
     Run,
-    /// Executes gets and checks at one moment, without the log. Adds the shard's revision, and that of its latest removal.
+    /// Executes gets and checks at one moment, without the log. The answer is [`SnapshotResults`].
     Read,
-    /// Executes operations without showing their effects, and locks their keys. Adds the number of the lock.
+    /// Executes operations without showing their effects, and locks their keys. The answer is [`Prepared`].
     Prepare {
         /// The attempt.
         id: TxnId,

@@ -55,5 +55,5 @@ pub use backoff::{BACKOFF_MAX, BACKOFF_MIN};
 pub use budget::{BudgetConfig, RetryBudget};
 pub use circuit_breaker::{CircuitBreaker, OPEN_MAX, OPEN_MIN, TIMEOUTS_MAX};
 pub use policy::{RetryDecision, RetryPolicy};
-pub use retry_state::{Failure, NO_LEADER, RETRY_MARGIN, RetrySafety, RetryState};
+pub use retry_state::{Failure, RETRY_MARGIN, RetrySafety, RetryState};
 pub use routes::{Eligible, Routes, Target};

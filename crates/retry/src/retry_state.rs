@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Code, Identity, Refusal};
+use ringfort_request::{Cause, Code, Identity, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
 use crate::backoff::Backoff;
@@ -10,10 +10,6 @@ use crate::backoff::Backoff;
 /// No pause begins when less than this is left until the deadline, so that the client receives the reason of the failure in
 /// time.
 pub const RETRY_MARGIN: Duration = Duration::from_millis(50);
-
-/// The detail of a refusal if a shard has no leader, or none that can be reached. Nodes replace it with a text that names the
-/// missing nodes.
-pub const NO_LEADER: &str = "no leader of the shard is known or can be reached";
 
 /// Whether a request can be executed twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +129,7 @@ impl RetryState {
             Failure::Malformed | Failure::Invalid => false,
             Failure::Refused(refusal) => {
                 matches!(refusal.code, Code::Overloaded | Code::Unavailable | Code::Internal)
-                    && refusal.detail != ringfort_request::RESTORING
+                    && !refusal.has_cause(&Cause::Restoring)
             }
         };
         is_safe && is_useful
@@ -153,7 +149,9 @@ impl RetryState {
             Failure::Refused(refusal) => {
                 return Refusal { outcome: self.outcome(), ..(*refusal).clone() };
             }
-            Failure::NotSent | Failure::NotLeader { .. } => (Code::Unavailable, NO_LEADER),
+            Failure::NotSent | Failure::NotLeader { .. } => {
+                return Refusal { outcome: self.outcome(), ..Refusal::of(Cause::NoLeader) };
+            }
             Failure::Lost => (
                 Code::Unavailable,
                 "the connection to the shard's leader failed before it answered",

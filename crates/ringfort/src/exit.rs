@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use ringfort_client::{Endpoint, Error, Failure as ClientFailure};
+use ringfort_request::Cause;
 use ringfort_types::{Code, Outcome};
 use serde_json::json;
 
@@ -43,11 +44,13 @@ pub(crate) struct Failure {
     message: String,
     /// What a program reads instead of the message.
     document: Option<Box<serde_json::Value>>,
+    /// The cause for which a server refused the call.
+    pub(crate) cause: Option<Cause>,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, message: impl Display) -> Self {
-        Self { exit, message: message.to_string(), document: None }
+        Self { exit, message: message.to_string(), document: None, cause: None }
     }
 
     /// Wrong usage or configuration.
@@ -83,7 +86,7 @@ impl Failure {
         if let Some(hint) = error.code().and_then(hint) {
             message += &format!("\n{hint}");
         }
-        Self { exit, message, document }
+        Self { exit, message, document, cause: error.refusal_cause() }
     }
 
     pub(crate) fn into_message(self) -> String {

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use bytes::{Bytes, BytesMut};
 use ringfort_cluster::control::{self, CatalogCopy, CatalogDelta, FormationMessage};
 use ringfort_proto::{
-    FRAME_BYTES_MAX, ForwardedRequest, ForwardedResponse, ProducerId, StreamMessage, cluster,
-    decode_frame, decode_message, peer, take_frame,
+    FRAME_BYTES_MAX, ForwardedRequest, ForwardedResponse, ProducerId, ShardKeys, StreamMessage,
+    cluster, decode_frame, decode_message, peer, take_frame,
 };
 use ringfort_raft::{Configuration, Message};
 use ringfort_replica::command::PayloadReader;
@@ -47,25 +47,36 @@ fn hello(sent: &peer::Hello) -> bool {
 fn frame(bytes: Bytes) -> bool {
     let Ok(frame) = decode_frame(bytes) else { return false };
     frame.clone().divide(3, |_, _| ());
-    convert::<_, (GroupId, Message)>(frame.consensus)
-        & convert::<_, ForwardedRequest>(frame.requests)
-        & convert::<_, ForwardedResponse>(frame.responses)
-        & convert::<_, (ProducerId, StreamMessage)>(frame.streams)
+    for (request, response) in frame.requests.iter().zip(&frame.responses) {
+        if let (Ok(request), Ok(response)) = (
+            ForwardedRequest::try_from(request.clone()),
+            ForwardedResponse::try_from(response.clone()),
+        ) {
+            drop(response.result.for_request(&request.request));
+        }
+    }
+    // A node passes on only requests for the shards of its cluster.
+    let keys = ShardKeys::new(1);
+    let requests = frame.requests.into_iter().map(|request| peer::Request { shard: 0, ..request });
+    convert::<_, (GroupId, Message)>(frame.consensus, Into::into)
+        & convert::<_, ForwardedRequest>(requests.collect(), |request| request.into_wire(&keys))
+        & convert::<_, ForwardedResponse>(frame.responses, Into::into)
+        & convert::<_, (ProducerId, StreamMessage)>(frame.streams, Into::into)
         & frame.delta.is_none_or(|delta| CatalogDelta::try_from(delta).is_ok())
         & frame.commands.into_iter().all(|command| control::get_command(command).is_ok())
         & frame.command_answers.into_iter().all(|answer| control::get_answer(answer).is_ok())
 }
 
 /// What a node has accepted, it can pass on: the next one reads the same.
-fn convert<Wire, Value>(messages: Vec<Wire>) -> bool
+fn convert<Wire, Value>(messages: Vec<Wire>, encode: impl Fn(Value) -> Wire) -> bool
 where
-    Wire: Clone + Debug + PartialEq + From<Value>,
+    Wire: Clone + Debug + PartialEq,
     Value: TryFrom<Wire, Error: Debug>,
 {
     let mut are_valid = true;
     for message in messages {
-        match Value::try_from(message).map(Wire::from) {
-            Ok(sent) => assert_eq!(Wire::from(Value::try_from(sent.clone()).expect("valid")), sent),
+        match Value::try_from(message).map(&encode) {
+            Ok(sent) => assert_eq!(encode(Value::try_from(sent.clone()).expect("valid")), sent),
             Err(_) => are_valid = false,
         }
     }

@@ -15,6 +15,7 @@ const DETAIL_BYTES_MAX: usize = 1024;
 pub(super) fn of(refusal: &Refusal) -> Status {
     let metadata = [
         ("code", Some(refusal.code.as_str().to_owned())),
+        ("cause", refusal.cause_name().map(str::to_owned)),
         ("outcome", refusal.outcome.map(|outcome| outcome.as_str().to_owned())),
         ("current_version", refusal.current_version.map(|version| version.to_string())),
         (refusal.position_name(), refusal.failed_op.map(|position| position.to_string())),

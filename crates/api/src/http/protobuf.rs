@@ -114,7 +114,7 @@ fn result_of(result: Result<OperationResult, Refusal>) -> gateway::OperationResu
         }
         // The id of a message takes the place of a version.
         Done::Put(Version(number)) | Done::Appended(number) => result.version = Some(number),
-        Done::Encoded(_) => return refused(mixed_up()),
+        Done::Consumed(_) => return refused(mixed_up()),
         Done::Incremented { value, version } => {
             (result.version, result.value) = (Some(version.0), Some(value.to_string().into()));
         }
@@ -130,6 +130,8 @@ fn refused(refusal: Refusal) -> gateway::OperationResult {
     gateway::OperationResult {
         status: refusal.code.status().into(),
         code: Some(refusal.code.as_str().to_owned()),
+        cause: refusal.cause_name().map(str::to_owned),
+        primary: refusal.primary().map(str::to_owned),
         detail: Some(refusal.detail.into_owned()),
         outcome: refusal.outcome.map(|outcome| outcome.as_str().to_owned()),
         current_version: refusal.current_version.map(|version| version.0),

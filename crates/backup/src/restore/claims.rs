@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use ringfort_request::{
-    BackupStep, Description, FLOOR_LIMIT, Load, RestoreState, RestoreStep, VERSION_JUMP,
+    Description, FLOOR_LIMIT, Load, RestoreRead, RestoreState, RestoreStep, VERSION_JUMP,
     version_at, version_floor,
 };
 
@@ -75,7 +75,7 @@ pub(super) struct Claims<'a> {
 
 impl<'a> Claims<'a> {
     pub(super) async fn inspect(calls: Calls<'a>, cluster: &Description) -> Result<Self, Error> {
-        let inspect = |shard| calls.call(shard, BackupStep::Inspect(()));
+        let inspect = |shard| calls.call(shard, RestoreRead {});
         let states =
             stream::iter(0..cluster.shards).map(inspect).buffered(CALLS_MAX).try_collect().await?;
         let batch_bytes = BATCH_BYTES.min(cluster.request_bytes_max.saturating_sub(CALL_BYTES) / 2);
@@ -254,9 +254,7 @@ impl<'a> Claims<'a> {
         let opened = claim.as_ref().filter(|_| step.plan.is_none() && step.load.is_none());
         let prefix = opened.map_or(&self.range, |claim| &claim.prefix).clone();
         let step = RestoreStep { serial: *serial, prefix, ..step };
-        let call = BackupStep::Restore(step.encode_to_vec().into());
-        drop(step);
-        self.calls.call(shard, call).await
+        self.calls.call(shard, step).await
     }
 }
 

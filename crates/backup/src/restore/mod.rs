@@ -14,7 +14,7 @@ mod survey;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{BackupStep, Description, Intent, Remarks};
+use ringfort_request::{Description, Intent};
 
 use crate::calls::Calls;
 use crate::replay::Replay;
@@ -191,7 +191,7 @@ impl Prepared<'_> {
             if self.plan.with_users {
                 let controls = self.verified.manifest.controls.clone();
                 // A refusal must not keep the keys closed.
-                match calls.call::<Remarks>(0, BackupStep::PutControls(controls)).await {
+                match calls.call(0, controls).await {
                     Ok(remarks) => restored.remarks = remarks.lines,
                     Err(error) => restored.users_error = Some(error),
                 }

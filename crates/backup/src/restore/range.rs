@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ringfort_request::{
-    BackupPage, BackupRead, BackupStep, Change, ChangeKind, Load, RestoreState,
-};
+use ringfort_request::{BackupPage, BackupRead, Change, ChangeKind, Load, RestoreState};
 
 use super::claims::{CALLS_MAX, Claims};
 use super::mapping::Mapping;
@@ -96,7 +94,7 @@ async fn list(
         listed: Some(mapping.range.clone()),
         ..BackupRead::default()
     };
-    let mut page: BackupPage = calls.call(shard, BackupStep::Read(read)).await?;
+    let mut page: BackupPage = calls.call(shard, read).await?;
     page.changes.retain(|item| mapping.covers(&item.key));
     Ok(page)
 }

@@ -75,6 +75,10 @@ pub struct OperationResult {
     pub outcome: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "10")]
     pub current_version: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "11")]
+    pub cause: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "12")]
+    pub primary: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The answer to GET /v1/kv.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -221,7 +221,7 @@ fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
         outcome: is_write.then_some(outcome),
         current_version: field("current_version").and_then(|text| text.parse().ok()).map(Version),
         replayed: field("replayed") == Some("true"),
-        ..Refusal::new(code, status.message)
+        ..crate::wire::refusal(code, (field("cause"), field("primary")), status.message)
     };
     let retry_after =
         matches!(code, Code::Overloaded | Code::Unavailable).then_some(Duration::from_secs(1));

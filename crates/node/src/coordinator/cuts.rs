@@ -12,10 +12,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use prost::Message;
 use ringfort_request::{
-    BETWEEN_CUTS, Code, Context, Cut, CutRead, Done, Follow, Followed, HOLD_MAX, Refusal, Request,
-    RequestResult, Response, ShardCut, ShardState,
+    BETWEEN_CUTS, Code, Context, Cut, CutRead, Expected, Follow, HOLD_MAX, Refusal, RequestResult,
+    Response, ShardCut, ShardRequest, ShardState,
 };
 use ringfort_types::{Monotonic, ShardId};
 
@@ -106,7 +105,10 @@ impl<W> Cuts<W> {
     }
 
     /// The next request to a shard. Its result goes to [`Self::handle_result`].
-    pub(super) fn poll_request(&mut self, now: Monotonic) -> Option<(ShardId, Context, Request)> {
+    pub(super) fn poll_request(
+        &mut self,
+        now: Monotonic,
+    ) -> Option<(Context, Follow, Expected<CutRead>)> {
         let open = self.open.as_mut()?;
         if matches!(open.round, Round::Pause(until) if until <= now) {
             open.begin_round(now, Round::Probe);
@@ -124,15 +126,8 @@ impl<W> Cuts<W> {
             deadline: open.context.deadline.min(now + ROUND_TIME),
             ..open.context.clone()
         };
-        Some((
-            shard,
-            context,
-            Request::Follow(Box::new(Follow {
-                shard: shard.0,
-                wait_ms: 0,
-                what: Some(Followed::Cut(read)),
-            })),
-        ))
+        let (follow, expected) = read.to_shard(shard);
+        Some((context, follow, expected))
     }
 
     /// Returns the answer to the client, if that is known now.
@@ -140,13 +135,10 @@ impl<W> Cuts<W> {
         &mut self,
         now: Monotonic,
         shard: ShardId,
-        result: RequestResult,
+        result: Result<ShardState, Refusal>,
     ) -> Option<(W, RequestResult)> {
         let open = self.open.as_mut()?;
-        match result
-            .and_then(Response::into_operation)
-            .and_then(ringfort_request::OperationResult::decode)
-        {
+        match result {
             Ok(state) => open.take(shard, state, self.guards),
             Err(refusal) => {
                 _ = open.failure.get_or_insert(format!("shard {shard}: {}", refusal.detail));
@@ -236,7 +228,6 @@ impl<W> Open<W> {
         if self.round != Round::Resolve {
             self.begin_round(now, next);
         }
-        (self.unanswered == 0)
-            .then(|| Ok(Response::done(Done::Encoded(self.cut.encode_to_vec().into()))))
+        (self.unanswered == 0).then(|| Ok(Response::Cut(Box::new(std::mem::take(&mut self.cut)))))
     }
 }

@@ -1,6 +1,8 @@
 //! Which worker of a node takes a request.
 
-use ringfort_request::{Batch, DeleteRange, Follow, Get, Identity, List, Operation, Write};
+use ringfort_request::{
+    Batch, DeleteRange, Follow, Get, Identity, List, Operation, ShardWrite, Write,
+};
 use ringfort_types::{FeatureLevel, Key, NamespaceId, ShardId, shard_of_token};
 
 /// A client's request about keys.
@@ -20,8 +22,24 @@ pub enum KeyRequest {
     DeleteRange(DeleteRange),
     /// A read that may wait.
     Follow(Box<Follow>),
-    /// Takes a [cut](ringfort_request::Cut), which is the encoded answer.
+    /// A step of a restore or a mirror.
+    ShardWrite(ShardWrite),
+    /// Takes a [cut](ringfort_request::Cut).
     Cut,
+    /// Only waits until all nodes have the feature level of watches, backups and mirrors.
+    AwaitHistory,
+}
+
+impl From<Follow> for KeyRequest {
+    fn from(follow: Follow) -> Self {
+        Self::Follow(Box::new(follow))
+    }
+}
+
+impl From<ShardWrite> for KeyRequest {
+    fn from(write: ShardWrite) -> Self {
+        Self::ShardWrite(write)
+    }
 }
 
 impl KeyRequest {
@@ -29,8 +47,10 @@ impl KeyRequest {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut => false,
-            Self::Write(_) | Self::DeleteRange(_) => true,
+            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut | Self::AwaitHistory => {
+                false
+            }
+            Self::Write(_) | Self::ShardWrite(_) | Self::DeleteRange(_) => true,
             Self::Txn(txn) => txn.operations.iter().any(Operation::is_write),
             Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
         }
@@ -38,8 +58,9 @@ impl KeyRequest {
 
     pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
-            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut => None,
-            Self::Write(Write { identity, .. })
+            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut | Self::AwaitHistory => None,
+            Self::ShardWrite(ShardWrite { identity, .. })
+            | Self::Write(Write { identity, .. })
             | Self::Batch(Batch { identity, .. })
             | Self::Txn(Batch { identity, .. })
             | Self::DeleteRange(DeleteRange { identity, .. }) => Some(identity),
@@ -53,6 +74,8 @@ impl KeyRequest {
                 Self::Txn(_)
                 | Self::Follow(_)
                 | Self::Cut
+                | Self::AwaitHistory
+                | Self::ShardWrite(_)
                 | Self::DeleteRange(_)
                 | Self::List(List { reverse: true, .. } | List { of_streams: true, .. }),
                 _,
@@ -63,11 +86,24 @@ impl KeyRequest {
         self.operations().iter().map(Operation::level).fold(own, FeatureLevel::max)
     }
 
-    pub(super) fn operations(&self) -> &[Operation] {
+    /// The size of the keys and values that it brings.
+    pub(super) fn bytes(&self) -> usize {
+        let of = |each: &Operation| each.key().as_bytes().len() + each.value_bytes();
         match self {
-            Self::Get(_) | Self::List(_) | Self::DeleteRange(_) | Self::Follow(_) | Self::Cut => {
-                &[]
-            }
+            Self::ShardWrite(write) => write.step.bytes(),
+            _ => self.operations().iter().map(of).sum(),
+        }
+    }
+
+    fn operations(&self) -> &[Operation] {
+        match self {
+            Self::Get(_)
+            | Self::List(_)
+            | Self::DeleteRange(_)
+            | Self::Follow(_)
+            | Self::ShardWrite(_)
+            | Self::Cut
+            | Self::AwaitHistory => &[],
             Self::Write(write) => std::slice::from_ref(&write.operation),
             Self::Batch(batch) | Self::Txn(batch) => &batch.operations,
         }
@@ -113,14 +149,14 @@ impl Layout {
             KeyRequest::Txn(txn) => {
                 return self.home_of(&txn.operations).map(|home| self.worker_of(home));
             }
-            KeyRequest::Follow(follow) => {
-                return follow.what.is_some().then(|| self.worker_of(follow.shard_id()));
-            }
+            KeyRequest::Follow(follow) => return Some(self.worker_of(follow.shard)),
+            KeyRequest::ShardWrite(write) => return Some(self.worker_of(write.shard)),
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
             KeyRequest::Batch(_)
             | KeyRequest::List(_)
             | KeyRequest::DeleteRange(_)
-            | KeyRequest::Cut => return None,
+            | KeyRequest::Cut
+            | KeyRequest::AwaitHistory => return None,
         };
         Some(self.worker_of(self.shard_of(key)))
     }

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Code, Context, Operation, Refusal};
+use ringfort_request::sentences::NEEDS_UPGRADE;
+use ringfort_request::{Cause, Code, Context, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic, Outcome};
 
 use super::layout::KeyRequest;
@@ -47,20 +48,22 @@ impl LevelReport {
     }
 
     fn verdict(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        const NEEDS: &str = "this operation needs a finished upgrade of all nodes";
         let (code, detail) = match self.state(level) {
             LevelState::Reached => return Ok(()),
             // The node that opened the session has seen the level, so the client can go there.
             _ if level <= FeatureLevel::SESSIONS => (Code::Unavailable, NO_LEVEL.to_owned()),
-            LevelState::Expected => (Code::Unavailable, format!("{NEEDS}: that is not known yet")),
+            LevelState::Expected => {
+                (Code::Unavailable, format!("{NEEDS_UPGRADE}: that is not known yet"))
+            }
             LevelState::Prevented if self.lacking.is_empty() => {
-                (Code::Conflict, format!("{NEEDS}: run `ringfort cluster upgrade finish`"))
+                (Code::Conflict, format!("{NEEDS_UPGRADE}: run `ringfort cluster upgrade finish`"))
             }
             LevelState::Prevented => {
-                (Code::Conflict, format!("{NEEDS}: start or upgrade {}", self.lacking))
+                (Code::Conflict, format!("{NEEDS_UPGRADE}: start or upgrade {}", self.lacking))
             }
         };
-        Err(Refusal::not_applied(code, detail))
+        let cause = (code == Code::Conflict).then(|| Box::new(Cause::NeedsUpgrade));
+        Err(Refusal { cause, ..Refusal::not_applied(code, detail) })
     }
 }
 
@@ -116,7 +119,7 @@ impl<W> LevelGate<W> {
         request: KeyRequest,
         waiter: impl FnOnce() -> W,
     ) -> Result<(), Refusal> {
-        let bytes = request.operations().iter().map(bytes_of).sum();
+        let bytes = request.bytes();
         if self.held.is_empty() {
             self.ask_due = Some(now);
         } else if self.held.len() >= self.requests_max || self.bytes + bytes > self.bytes_max {
@@ -166,13 +169,9 @@ impl<W> LevelGate<W> {
     }
 }
 
-fn bytes_of(operation: &Operation) -> usize {
-    operation.key().as_bytes().len() + operation.value_bytes()
-}
-
 #[cfg(test)]
 mod tests {
-    use ringfort_request::{Condition, Identity, Principal, Trace, Write};
+    use ringfort_request::{Condition, Identity, Operation, Principal, Trace, Write};
     use ringfort_types::{Key, SessionId};
 
     use super::*;

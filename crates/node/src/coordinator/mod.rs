@@ -39,8 +39,8 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use ringfort_proto::StreamId;
 use ringfort_request::{
-    Batch, Code, Context, Done, Refusal, Request, RequestResult, Response, StreamEvent, TxnRequest,
-    TxnStep,
+    Batch, Code, Context, CutRead, Expected, Refusal, Request, RequestResult, Response,
+    StreamEvent, TxnRequest, TxnStep,
 };
 use ringfort_types::{ClusterId, Monotonic, ShardId};
 
@@ -116,7 +116,7 @@ enum Purpose {
     RangeDelete(Step),
     Txn(Sent),
     Watch(watches::Sent),
-    Cut(ShardId),
+    Cut(ShardId, Expected<CutRead>),
 }
 
 /// The coordinator of one worker.
@@ -205,8 +205,8 @@ impl<W: Waiter> Coordinator<W> {
             }
             Some(Purpose::Txn(sent)) => self.transactions.handle_result(sent, result),
             Some(Purpose::Watch(sent)) => self.hub.handle_result(now, sent, result),
-            Some(Purpose::Cut(shard)) => {
-                let answer = self.cuts.handle_result(now, shard, result);
+            Some(Purpose::Cut(shard, expected)) => {
+                let answer = self.cuts.handle_result(now, shard, expected.answer(result));
                 self.effects.extend(answer.map(|(waiter, cut)| Effect::Response(waiter, cut)));
             }
             Some(Purpose::RangeDelete(step)) => {
@@ -291,41 +291,31 @@ impl<W: Waiter> Coordinator<W> {
             self.handle_own(now, worker, member);
         }
         while let Some((step, context, request)) = self.range_deletes.poll_request() {
-            let split = Split::single(self.layout, step.shard(), request);
-            self.scatter(now, worker, &context, split, W::internal());
-            self.purposes.insert(self.split.last(), Purpose::RangeDelete(step));
+            self.ask(now, worker, &context, (step.shard(), request), Purpose::RangeDelete(step));
         }
         for (sent, context, request) in self.transactions.poll(now, &mut TxnAccess(worker)) {
-            let split = Split::single(self.layout, request.shard, Request::Txn(Box::new(request)));
-            self.scatter(now, worker, &context, split, W::internal());
-            self.purposes.insert(self.split.last(), Purpose::Txn(sent));
+            let request = (request.shard, Request::Txn(Box::new(request)));
+            self.ask(now, worker, &context, request, Purpose::Txn(sent));
         }
         for (sent, shard, context, request) in self.hub.poll(now) {
-            self.scatter(
-                now,
-                worker,
-                &context,
-                Split::single(self.layout, shard, request),
-                W::internal(),
-            );
-            self.purposes.insert(self.split.last(), Purpose::Watch(sent));
+            self.ask(now, worker, &context, (shard, request), Purpose::Watch(sent));
         }
-        while let Some((shard, context, request)) = self.cuts.poll_request(now) {
-            self.scatter(
+        while let Some((context, follow, expected)) = self.cuts.poll_request(now) {
+            let purpose = Purpose::Cut(follow.shard, expected);
+            self.ask(
                 now,
                 worker,
                 &context,
-                Split::single(self.layout, shard, request),
-                W::internal(),
+                (follow.shard, Request::Follow(Box::new(follow))),
+                purpose,
             );
-            self.purposes.insert(self.split.last(), Purpose::Cut(shard));
         }
         self.effects.extend(self.hub.take_woken().map(Effect::Watch));
     }
 
     /// Whether all nodes are known to keep a history.
     pub(crate) fn has_history(&self) -> bool {
-        self.levels.is_open_for(&KeyRequest::Follow(Box::default()))
+        self.levels.is_open_for(&KeyRequest::AwaitHistory)
     }
 
     pub(crate) fn txn_stats(&self) -> TxnStats {
@@ -354,9 +344,8 @@ impl<W: Waiter> Coordinator<W> {
         let request = match request {
             KeyRequest::Get(get) => Request::Get(get),
             KeyRequest::Write(write) => Request::Write(write),
-            KeyRequest::Follow(follow) if follow.what.is_none() => {
-                return Some(Ok(Response::done(Done::Encoded(Bytes::new()))));
-            }
+            KeyRequest::AwaitHistory => return Some(Ok(Response::LevelReached)),
+            KeyRequest::ShardWrite(write) => Request::ShardWrite(write),
             KeyRequest::Follow(follow) => Request::Follow(follow),
             KeyRequest::Batch(batch) | KeyRequest::Txn(batch) if batch.operations.is_empty() => {
                 let detail = "the batch has no operation";
@@ -387,6 +376,20 @@ impl<W: Waiter> Coordinator<W> {
             }
         };
         worker.request(now, context, request, waiter)
+    }
+
+    /// Sends a request of the coordinator itself to a shard.
+    fn ask(
+        &mut self,
+        now: Monotonic,
+        worker: &mut Worker<W>,
+        context: &Context,
+        (shard, request): (ShardId, Request),
+        purpose: Purpose,
+    ) {
+        let split = Split::single(self.layout, shard, request);
+        self.scatter(now, worker, context, split, W::internal());
+        self.purposes.insert(self.split.last(), purpose);
     }
 
     /// Passes each part of a request to its worker.

@@ -13,11 +13,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_request::{
-    Code, Consistency, Context, DeleteRange, Identity, List, ListedKeys, Operation, Page,
-    RangeDeleted, Refusal, Request, RequestResult, Response, Write,
+    Code, Consistency, Context, DeleteRange, Expected, Identity, List, ListedKeys, Page,
+    RangeDeleted, Refusal, Request, RequestResult, Response, ShardRequest, ShardWrite,
 };
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
-use ringfort_types::{Key, Monotonic, Outcome, ShardId};
+use ringfort_types::{Monotonic, Outcome, ShardId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::layout::Layout;
@@ -38,7 +38,8 @@ const BYTES_MAX: usize = 4 << 20;
 pub(super) struct Step {
     delete: u64,
     shard: ShardId,
-    is_write: bool,
+    /// Present if the request deletes the keys that the shard has listed.
+    write: Option<Expected<ListedKeys>>,
 }
 
 impl Step {
@@ -53,8 +54,6 @@ pub(super) struct RangeDeletes<W> {
     layout: Layout,
     last: u64,
     open: BTreeMap<u64, Open<W>>,
-    /// By shard, the key that stands for it. Empty until the first delete.
-    shard_keys: Vec<Key>,
     requests: VecDeque<(Step, Context, Request)>,
 }
 
@@ -74,8 +73,7 @@ struct Open<W> {
 
 impl<W> RangeDeletes<W> {
     pub(super) fn new(layout: Layout) -> Self {
-        let (open, shard_keys, requests) = (BTreeMap::new(), Vec::new(), VecDeque::new());
-        Self { layout, last: 0, open, shard_keys, requests }
+        Self { layout, last: 0, open: BTreeMap::new(), requests: VecDeque::new() }
     }
 
     /// # Errors
@@ -139,26 +137,16 @@ impl<W> RangeDeletes<W> {
         result: RequestResult,
     ) -> Option<(W, RequestResult)> {
         let open = self.open.get_mut(&step.delete)?;
-        let result = match result {
-            // With an identity, an empty shard has to remember that it was empty.
-            Ok(Response::Page(page))
-                if page.items.is_empty() && open.identity == Identity::None =>
-            {
-                Ok(RangeDeleted::default())
-            }
-            Ok(Response::Page(page)) => {
-                if self.shard_keys.is_empty() {
-                    self.shard_keys = shard_keys(self.layout);
+        let result = match step.write {
+            Some(expected) => expected.answer(result),
+            None => match result.and_then(Response::into_page) {
+                // With an identity, an empty shard has to remember that it was empty.
+                Ok(page) if !page.items.is_empty() || open.identity != Identity::None => {
+                    self.requests.push_back(open.write(step, page));
+                    return None;
                 }
-                let write = open.write(self.shard_keys[step.shard.0 as usize].clone(), page);
-                self.requests.push_back((
-                    Step { is_write: true, ..step },
-                    open.context.clone(),
-                    write,
-                ));
-                return None;
-            }
-            result => result.and_then(Response::into_range_deleted),
+                listed => listed.map(|_| RangeDeleted::default()),
+            },
         };
         for _ in 0..open.end_shard(now, step, result) {
             self.requests.extend(open.begin_shard(step.delete));
@@ -175,14 +163,15 @@ impl<W> Open<W> {
         let shard = self.waiting.pop()?;
         self.running += 1;
         let list = Request::List { list: self.list.clone(), shards: vec![shard] };
-        Some((Step { delete, shard, is_write: false }, self.context.clone(), list))
+        Some((Step { delete, shard, write: None }, self.context.clone(), list))
     }
 
-    fn write(&self, key: Key, page: Page) -> Request {
+    fn write(&self, step: Step, page: Page) -> (Step, Context, Request) {
         let keys = page.items.into_iter().map(|item| item.key).collect();
         let listed = ListedKeys { range: hash_of_range(&self.list), keys, more: page.more };
-        let operation = Operation::DeleteListed { key, listed: listed.into() };
-        Request::Write(Write { operation, identity: self.identity.clone() })
+        let (write, expected) = listed.to_shard(step.shard);
+        let request = Request::ShardWrite(ShardWrite { identity: self.identity.clone(), ..write });
+        (Step { write: Some(expected), ..step }, self.context.clone(), request)
     }
 
     /// Adds the result of a shard. Returns how many others begin.
@@ -196,7 +185,8 @@ impl<W> Open<W> {
         let RangeDeleted { keys, next_after, replayed } = match result {
             Ok(deleted) => deleted,
             Err(refusal) => {
-                self.is_in_doubt |= step.is_write && refusal.outcome != Some(Outcome::NotApplied);
+                self.is_in_doubt |=
+                    step.write.is_some() && refusal.outcome != Some(Outcome::NotApplied);
                 self.refusal.get_or_insert(refusal);
                 self.waiting.clear();
                 return 0;
@@ -215,33 +205,23 @@ impl<W> Open<W> {
         let Some(refusal) = self.refusal else {
             return (self.waiter, Ok(Response::RangeDeleted(self.sum)));
         };
-        let refusal = match refusal.code {
-            _ if self.sum.keys == 0 && !self.is_in_doubt => {
-                Refusal::not_applied(refusal.code, refusal.detail)
-            }
+        let (code, outcome) = match refusal.code {
+            code if self.sum.keys == 0 && !self.is_in_doubt => (code, Outcome::NotApplied),
             // These codes promise that nothing has happened.
             Code::Overloaded | Code::StorageFull | Code::SessionExpired => {
-                Refusal::unknown(Code::Unavailable, refusal.detail)
+                (Code::Unavailable, Outcome::Unknown)
             }
-            code => Refusal::unknown(code, refusal.detail),
+            code => (code, Outcome::Unknown),
+        };
+        let refusal = Refusal {
+            cause: refusal.cause,
+            ..Refusal::new(code, refusal.detail).with_outcome(outcome)
         };
         (self.waiter, Err(refusal))
     }
 }
 
-/// A key of each shard. Frozen: idempotency keys are remembered under them.
-fn shard_keys(layout: Layout) -> Vec<Key> {
-    let (mut keys, mut number) = (BTreeMap::new(), 0_u32);
-    while keys.len() < layout.shards as usize {
-        let key =
-            Key::new([b"\xffshard ", number.to_string().as_bytes()].concat()).expect("it is short");
-        keys.entry(layout.shard_of(&key)).or_insert(key);
-        number += 1;
-    }
-    keys.into_values().collect()
-}
-
-/// Frozen, like the keys of the shards.
+/// Frozen: a shard compares the hash to recognise a retry.
 fn hash_of_range(list: &List) -> u64 {
     let mut hasher = Xxh3::new();
     for bound in [&list.prefix, &list.start].into_iter().chain(&list.end) {

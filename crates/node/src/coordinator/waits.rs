@@ -6,7 +6,7 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
-use ringfort_request::{Code, Principal, Refusal};
+use ringfort_request::{Cause, Code, Principal, Refusal, sentences};
 use ringfort_types::{
     Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, SessionId, Version, join_names,
 };
@@ -205,9 +205,8 @@ impl Knowledge<'_> {
         }
         let others = self.others(|node| !self.supports(node, FeatureLevel::ACCOUNTS));
         let others = others.ok_or_else(no_leader)?;
-        let detail =
-            format!("all nodes must run a version with authentication: start or upgrade {others}");
-        Err(Refusal::not_applied(Code::Conflict, detail))
+        let detail = format!("{}: start or upgrade {others}", sentences::ACCOUNTS_NEED_UPGRADE);
+        Err(Refusal::not_applied(Code::Conflict, detail).with_cause(Cause::NeedsUpgrade))
     }
 
     fn all_nodes(&self, since: Monotonic) -> Result<(), Refusal> {

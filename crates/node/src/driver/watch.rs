@@ -1,7 +1,7 @@
 //! The watches of a driver's clients.
 
 use ringfort_cluster::control::RecoveryId;
-use ringfort_request::{Code, Refusal, Watch, WatchBatch};
+use ringfort_request::{Cause, Refusal, Watch, WatchBatch, sentences};
 use ringfort_types::Monotonic;
 
 use super::Driver;
@@ -20,10 +20,9 @@ impl<W: Waiter> Driver<W> {
         watch: &Watch,
     ) -> Result<WatchId, Refusal> {
         if !self.coordinator.has_history() {
-            return Err(Refusal::new(
-                Code::Conflict,
-                "a watch needs feature level 5: finish the upgrade",
-            ));
+            return Err(
+                Refusal::of(Cause::NeedsUpgrade).with_detail(sentences::WATCH_NEEDS_UPGRADE)
+            );
         }
         self.coordinator.hub.open(now, recovery, watch)
     }

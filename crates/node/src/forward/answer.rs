@@ -1,7 +1,9 @@
 //! Handles the answers of other nodes: delivers a result, or decides how the request continues.
 
 use ringfort_proto::ForwardResult;
-use ringfort_request::{BatchResults, Code, Page, Refusal, Request, RequestResult, Response};
+use ringfort_request::{
+    BatchResults, Cause, Code, Page, Refusal, Request, RequestResult, Response,
+};
 use ringfort_retry::{Eligible, Failure, RetryState};
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
@@ -19,14 +21,18 @@ impl<W> Forwarder<W> {
     ) {
         // Even a late answer shows that the node is reachable.
         self.routes.handle_reachable(from);
-        let replica = match self.table.get(id) {
-            Some(&Entry { state: State::Sent(to), .. }) if to.node() == from => to,
+        let (replica, result) = match self.table.get(id) {
+            Some(Entry { state: State::Sent(to), forwarded, .. }) if to.node() == from => {
+                (*to, result.for_request(&forwarded.request))
+            }
             _ => {
                 self.stats.late_answers += 1;
                 return;
             }
         };
+        let Some(result) = result else { return self.fail(now, id, &Failure::Malformed) };
         match result {
+            ForwardResult::Encoded { .. } => self.fail(now, id, &Failure::Malformed),
             ForwardResult::NotLeader { shard, leader, term, epoch } => {
                 self.stats.not_leader += 1;
                 if let Some(request) = self.table.get_mut(id)
@@ -98,7 +104,7 @@ impl<W> Forwarder<W> {
     /// reads, whose clients prefer a fast answer, unless they go on to the next replica.
     fn handle_refused(&mut self, now: Monotonic, id: u64, refusal: Refusal) {
         let Some(request) = self.table.get(id) else { return };
-        let goes_on = request.walk.is_some() && refusal.detail != ringfort_request::RESTORING;
+        let goes_on = request.walk.is_some() && !refusal.has_cause(&Cause::Restoring);
         if refusal.code == Code::Unavailable
             && (goes_on || request.forwarded.request.eligible() == Eligible::Leader)
         {
@@ -182,8 +188,9 @@ fn each(
 fn answers(request: &Request, response: &Response) -> bool {
     match (request, response) {
         (Request::Get(_), Response::Read(_))
-        | (Request::Follow(_), Response::Operation(_))
-        | (Request::Write(_), Response::Operation(_) | Response::RangeDeleted(_)) => true,
+        | (Request::Write(_), Response::Operation(_))
+// These were decoded for their request.
+| (Request::Follow(_) | Request::ShardWrite(_) | Request::Txn(_), Response::Shard(_)) | (Request::ShardWrite(_), Response::RangeDeleted(_)) => true,
         (Request::Txn(txn), Response::Batch(results)) => results.len() >= txn.operations.len(),
         // An atomic batch that is not executed is refused as a whole.
         (Request::Atomic(batch), Response::Batch(results)) => {

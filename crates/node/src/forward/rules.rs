@@ -45,6 +45,7 @@ impl Forwardable for Request {
         let (identity, writes) = match self {
             Self::Get(_) | Self::List { .. } | Self::Follow(_) => return RetrySafety::Read,
             Self::Write(write) => (&write.identity, true),
+            Self::ShardWrite(write) => (&write.identity, true),
             Self::Atomic(batch) => (&batch.identity, batch.operations.iter().any(writes)),
             Self::Txn(txn) => match txn.step {
                 TxnStep::Run => (&txn.identity, txn.operations.iter().any(writes)),
@@ -69,6 +70,7 @@ impl Forwardable for Request {
             Self::Get(get) => get.consistency,
             Self::List { list, .. } => list.consistency,
             Self::Write(_)
+            | Self::ShardWrite(_)
             | Self::Atomic(_)
             | Self::Operations { .. }
             | Self::Txn(_)
@@ -87,6 +89,7 @@ impl Forwardable for Request {
         match self {
             Self::Get(get) => get.key.as_bytes().len(),
             Self::Follow(_) => 0,
+            Self::ShardWrite(write) => size_of::<Operation>() + write.step.bytes(),
             Self::Write(write) => of(&write.operation),
             Self::Atomic(batch) => batch.operations.iter().map(of).sum(),
             Self::Txn(txn) => txn.operations.iter().map(of).sum(),

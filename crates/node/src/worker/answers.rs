@@ -207,7 +207,10 @@ impl<W> Worker<W> {
         match waiter {
             Waiter::Host(host) => {
                 // An atomic batch was executed as a whole, and is answered as a whole.
-                let is_atomic = matches!(result, Ok(Response::Batch(_)));
+                let is_atomic = match &result {
+                    Ok(Response::Shard(answer)) => answer.is_of_transaction(),
+                    result => matches!(result, Ok(Response::Batch(_))),
+                };
                 let result = if is_atomic { result } else { self.fit_for_host(result) };
                 let bytes = if is_atomic { 0 } else { read_bytes(&result) };
                 self.requests.push(host, result, stages, bytes);

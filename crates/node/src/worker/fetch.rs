@@ -97,6 +97,7 @@ impl<W> Worker<W> {
     fn missing(&mut self, now: Monotonic, context: &Context, request: &Request) -> Option<GroupId> {
         let principal = context.principal.as_str();
         let group_of = |key: &Key| self.group_to_read(key, Consistency::default());
+        let on_shard;
         let commands: Vec<(GroupId, CommandIdentity, &[Operation])> = match request {
             Request::Get(get) => {
                 let group = self.group_to_read(&get.key, get.consistency)?;
@@ -106,6 +107,11 @@ impl<W> Worker<W> {
             Request::Write(write) => {
                 let identity = CommandIdentity::of(&write.identity, principal, POSITION_SINGLE);
                 vec![(group_of(write.operation.key())?, identity, from_ref(&write.operation))]
+            }
+            Request::ShardWrite(write) => {
+                let identity = CommandIdentity::of(&write.identity, principal, POSITION_SINGLE);
+                on_shard = self.shard_keys.operation(write);
+                vec![(group_of(on_shard.key())?, identity, from_ref(&on_shard))]
             }
             Request::Atomic(batch) => {
                 let identity = CommandIdentity::of(&batch.identity, principal, 0);
@@ -165,19 +171,15 @@ impl<W> Worker<W> {
     }
 
     /// The shard of a request from another node, or its first one.
-    fn shard_of_request(&self, request: &Request) -> ShardId {
-        let key = match request {
-            Request::Get(get) => Some(&get.key),
-            Request::Write(write) => Some(write.operation.key()),
-            Request::Atomic(batch) => batch.operations.first().map(Operation::key),
+    fn first_shard_of(&self, request: &Request) -> ShardId {
+        let shard = match request {
             Request::Operations { operations, .. } => {
-                operations.first().map(|(_, operation)| operation.key())
+                operations.first().map(|(_, operation)| self.shard_of(operation.key()))
             }
-            Request::Txn(txn) => return txn.shard,
-            Request::Follow(follow) => return follow.shard_id(),
-            Request::List { shards, .. } => return shards.first().copied().unwrap_or_default(),
+            Request::List { shards, .. } => shards.first().copied(),
+            request => self.shard_of_request(request),
         };
-        key.map(|key| self.shard_of(key)).unwrap_or_default()
+        shard.unwrap_or_default()
     }
 
     /// Executes the requests whose data has been read since the last turn.
@@ -209,7 +211,7 @@ impl<W> Worker<W> {
     fn execute_fetched(&mut self, now: Monotonic, waiting: Waiting<W>) {
         let Waiting { context, request, waiter, .. } = waiting;
         if let Waiter::Peer { node, id, .. } = waiter {
-            let (id, shard) = (RequestId(id), self.shard_of_request(&request));
+            let (id, shard) = (RequestId(id), self.first_shard_of(&request));
             // The shard may have got another leader.
             return match self.elsewhere(shard, &request) {
                 Some(shard) => self.reply_not_leader(node, id, shard),

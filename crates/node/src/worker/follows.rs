@@ -9,10 +9,9 @@ use bytes::Bytes;
 use ringfort_proto::RequestId;
 use ringfort_replica::{Attempt, Attempted};
 use ringfort_request::{
-    Code, Context, Done, Follow, Followed, Refusal, RequestResult, Response, RestoreClaim,
-    StreamPart, StreamRead, not_primary,
+    Cause, Code, Context, Follow, Followed, Refusal, RequestResult, StreamPart, StreamRead,
 };
-use ringfort_retry::NO_LEADER;
+
 use ringfort_types::{GroupId, Monotonic};
 
 use super::{Waiter, Worker};
@@ -90,15 +89,13 @@ pub(super) fn serve<W>(
     follow: Follow,
     waiter: impl FnOnce() -> Waiter<W>,
 ) -> Option<RequestResult> {
-    let (group, left) = (GroupId::of_shard(follow.shard_id()), context.deadline.since(now));
-    let Some(what) = follow.what else {
-        return Some(Err(Refusal::new(Code::Internal, "the read names nothing")));
-    };
+    let (group, left) = (GroupId::of_shard(follow.shard), context.deadline.since(now));
     let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
     let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
     let attempt = Attempt { asked: now, may_wait: true, keep, fetching: None, needs_poll: false };
-    let waits_until = now + left.min(Duration::from_millis(follow.wait_ms));
-    let mut read = Read { what, attempt, waits_until, deadline: now + left, seen: None };
+    let waits_until = now + left.min(follow.wait);
+    let mut read =
+        Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };
     let result = try_read(worker, now, group, &mut read);
     let follows = &mut worker.requests.follows;
     if result.is_none() {
@@ -209,7 +206,7 @@ fn try_read<W>(
     });
     let (attempted, news) = match tried {
         Ok(Some(tried)) => tried,
-        Ok(None) => return Some(Err(Refusal::new(Code::Unavailable, NO_LEADER))),
+        Ok(None) => return Some(Err(Refusal::of(Cause::NoLeader))),
         Err(refusal) => return Some(Err(refusal)),
     };
     if std::mem::take(&mut read.attempt.needs_poll) {
@@ -217,9 +214,11 @@ fn try_read<W>(
     }
     match attempted {
         Err(error) => return Some(Err(worker.close(group, &error))),
-        Ok(Attempted::Answer(answer)) => return Some(Ok(Response::done(Done::Encoded(answer)))),
-        Ok(Attempted::Restoring) => return Some(Err(RestoreClaim::refusal())),
-        Ok(Attempted::NotPrimary(primary)) => return Some(Err(not_primary(&primary))),
+        Ok(Attempted::Answer(answer)) => return Some(Ok(answer)),
+        Ok(Attempted::Restoring) => return Some(Err(Refusal::of(Cause::Restoring))),
+        Ok(Attempted::NotPrimary(primary)) => {
+            return Some(Err(Refusal::of(Cause::not_primary(&primary))));
+        }
         Ok(Attempted::Unchanged) => read.seen = Some(news),
         Ok(Attempted::Later) if now >= read.deadline => {
             let detail = "the read has waited for a lock, for the disk or for a majority until its time passed";

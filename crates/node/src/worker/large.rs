@@ -305,7 +305,7 @@ impl<W> Worker<W> {
             // The node that sent the request retries it elsewhere.
             (Waiter::Peer { node, id, .. }, _) => self.reply_not_leader(node, RequestId(id), shard),
             (waiter, Ok([operation])) if may_go && !atomic && kind == Kind::Write => {
-                let request = Request::Write(Write { operation, identity });
+                let request = Request::of_write(shard, Write { operation, identity });
                 self.forward(now, &context, shard, request, waiter);
             }
             (waiter, Err(operations)) if may_go && atomic => {

@@ -11,8 +11,8 @@ use ringfort_replica::{
     first_keys,
 };
 use ringfort_request::{
-    Code, Consistency, Context, Found, Item, List, Operation, Page, Principal, Refusal, Request,
-    RequestResult, Response, Trace,
+    Cause, Code, Consistency, Context, Found, Item, List, Operation, Page, Principal, Refusal,
+    Request, RequestResult, Response, Trace,
 };
 use ringfort_types::{
     GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token, token_of_prefix,
@@ -360,7 +360,7 @@ impl<W> Worker<W> {
                 Err(refusal) => return Err(ListError::Refused(refusal)),
             };
             if replica.is_range_restoring(&range) {
-                return Err(ListError::Refused(ringfort_request::RestoreClaim::refusal()));
+                return Err(ListError::Refused(Refusal::of(Cause::Restoring)));
             }
             if stale {
                 self.stale.lag(now, replica).map_err(ListError::Refused)?;

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use ringfort_disk::DiskError;
 use ringfort_engine::{StorageEngine, StoreSize};
 use ringfort_log::SourceId;
+use ringfort_proto::ShardKeys;
 use ringfort_retry::BudgetConfig;
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
@@ -222,6 +223,7 @@ pub struct Worker<W> {
     snapshot_rate: SnapshotRateLimiter,
     /// Messages to other nodes.
     outbox: Outbox,
+    shard_keys: ShardKeys,
     messages: VecDeque<String>,
     stats: WorkerStats,
     /// The latest time that the host passed in.
@@ -245,6 +247,7 @@ impl<W> Worker<W> {
             requests: RequestTable::new(),
             large: LargeWrites::default(),
             fetches: Fetches::default(),
+            shard_keys: ShardKeys::new(config.shards),
             stale: StaleReads::default(),
             listings: Listings::default(),
             placement: Placement::default(),

@@ -60,7 +60,7 @@ impl<W> Worker<W> {
                 };
                 let (node, id, waits) =
                     (attempt.node, attempt.id, matches!(request, Request::Follow(_)));
-                self.outbox.request(node, request.bytes(), forward.into());
+                self.outbox.request(node, request.bytes(), forward.into_wire(&self.shard_keys));
                 if let Some(Some(forwarding)) = self.forwarder.waiter_at(node, id) {
                     forwarding.handle_sent(now, node, waits);
                 }
@@ -246,7 +246,7 @@ impl<W> Worker<W> {
                 };
                 fits && txn.shard == shard
             }
-            Request::Follow(follow) => follow.shard_id() == shard,
+            Request::Follow(_) | Request::ShardWrite(_) => request.named_shard() == Some(shard),
             // A listing names shards, not keys.
             Request::List { .. } => true,
         }
@@ -297,6 +297,18 @@ pub(super) fn fit_for_peer(
     }
 }
 
+/// Whether an answer may be dropped if there is no room for it. A read can be repeated, a step of a restore or a mirror has a serial
+/// number, and what a claim took comes back after its lease.
+fn may_be_dropped(response: &Response) -> bool {
+    match response {
+        Response::Read(_)
+        | Response::Page(_)
+        | Response::Operation(OperationResult { done: Done::Consumed(_), .. }) => true,
+        Response::Shard(answer) => !answer.is_of_transaction(),
+        _ => false,
+    }
+}
+
 fn queue_reply(
     outbox: &mut Outbox,
     stages: Stages,
@@ -306,17 +318,14 @@ fn queue_reply(
 ) {
     let mut bytes = match &result {
         ForwardResult::Served { response, .. } => response.read_bytes(),
+        ForwardResult::Encoded { bytes, .. } => bytes.len(),
         ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
     };
     let result = match result {
-        // A read can be repeated safely, and the node that forwarded it does so after a pause. What a claim took comes back after its lease.
-        ForwardResult::Served {
-            response:
-                Response::Read(_)
-                | Response::Page(_)
-                | Response::Operation(OperationResult { done: Done::Encoded(_), .. }),
-            ..
-        } if !outbox.fits(to, bytes) => {
+        // The node that forwarded the request repeats it after a pause.
+        ForwardResult::Served { response, .. }
+            if may_be_dropped(&response) && !outbox.fits(to, bytes) =>
+        {
             bytes = 0;
             ForwardResult::Refused(Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS))
         }

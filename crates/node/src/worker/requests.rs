@@ -6,11 +6,11 @@ use ringfort_log::Headroom;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{ReadResult, Replica, Submitted};
 use ringfort_request::{
-    Code, Consistency, Context, Got, MARKS_STREAM, MirrorShard, Operation, Refusal, Request,
-    RequestResult, Response, RestoreClaim, Step, TxnStep, Write,
+    Cause, Code, Consistency, Context, Got, MARKS_STREAM, MirrorShard, Operation, Refusal, Request,
+    RequestResult, Response, ShardStep, Step, TxnStep, Write,
 };
-use ringfort_retry::NO_LEADER;
-use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
+
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
 
 use super::admission::Full;
 use super::large::Command;
@@ -36,6 +36,17 @@ impl<W> Worker<W> {
     #[must_use]
     pub fn shard_of(&self, key: &Key) -> ShardId {
         shard_of_token(key.token(NamespaceId::default()), self.config.shards)
+    }
+
+    /// The shard of a request. `None`: the request may concern several shards, or has no operation.
+    pub(super) fn shard_of_request(&self, request: &Request) -> Option<ShardId> {
+        let key = match request {
+            Request::Get(get) => &get.key,
+            Request::Write(write) => write.operation.key(),
+            Request::Atomic(batch) => batch.operations.first()?.key(),
+            request => return request.named_shard(),
+        };
+        Some(self.shard_of(key))
     }
 
     /// Where a request for a shard is served.
@@ -73,20 +84,7 @@ impl<W> Worker<W> {
         request: Request,
         waiter: impl FnOnce() -> Waiter<W>,
     ) -> Option<RequestResult> {
-        let key = match &request {
-            Request::Get(get) => Some(&get.key),
-            Request::Write(write) => Some(write.operation.key()),
-            Request::Atomic(batch) => batch.operations.first().map(Operation::key),
-            Request::Operations { .. }
-            | Request::List { .. }
-            | Request::Txn(_)
-            | Request::Follow(_) => None,
-        };
-        let shard = match &request {
-            Request::Txn(txn) => Some(txn.shard),
-            Request::Follow(follow) => Some(follow.shard_id()),
-            _ => key.map(|key| self.shard_of(key)),
-        };
+        let shard = self.shard_of_request(&request);
         match (request, shard) {
             (Request::Get(get), Some(shard))
                 if get.consistency == Consistency::Stale
@@ -102,7 +100,7 @@ impl<W> Worker<W> {
             (Request::Txn(txn), _)
                 if matches!(txn.step, TxnStep::Decide(_) | TxnStep::Forget(_)) =>
             {
-                Some(Err(Refusal::not_applied(Code::Unavailable, NO_LEADER)))
+                Some(Err(unqueued(Kind::Write, Refusal::of(Cause::NoLeader))))
             }
             (request, Some(shard)) => {
                 self.forward(now, context, shard, request, waiter());
@@ -137,6 +135,13 @@ impl<W> Worker<W> {
             }
             Request::Get(get) => self.get_here(now, context, shard, &get.key, waiter),
             Request::Write(write) => {
+                self.write_here(now, context, shard, &write, waiter).err().map(Err)
+            }
+            Request::ShardWrite(write) => {
+                let write = Write {
+                    operation: self.shard_keys.operation(&write),
+                    identity: write.identity,
+                };
                 self.write_here(now, context, shard, &write, waiter).err().map(Err)
             }
             Request::Atomic(batch) => {
@@ -219,7 +224,7 @@ impl<W> Worker<W> {
                 self.replicas.mark_dirty(group);
                 None
             }
-            Ok(_) => Some(Err(Refusal::new(Code::Unavailable, NO_LEADER))),
+            Ok(_) => Some(Err(Refusal::of(Cause::NoLeader))),
             Err(refusal) => Some(Err(refusal)),
         }
     }
@@ -286,15 +291,12 @@ impl<W> Worker<W> {
         if self.disk.headroom() == Headroom::Exhausted {
             return Err(self.exhausted(kind));
         }
-        let open = self
-            .replicas
-            .get(group)
-            .map_err(|refusal| refused(kind, refusal.code, refusal.detail))?;
+        let open = self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?;
         let engine = self.replicas.engine.as_ref();
-        if let Some(Refusal { code, detail, .. }) = closed_to(&open.replica, now, operations)
+        if let Some(refusal) = closed_to(&open.replica, now, operations)
             && !open.replica.remembers(engine, identity, operations)
         {
-            return Err(refused(kind, code, detail));
+            return Err(unqueued(kind, refusal));
         }
         let growth = growth_of(&self.replicas, group, operations, step);
         let elsewhere =
@@ -334,7 +336,7 @@ impl<W> Worker<W> {
             return Err(refused(kind, Code::Overloaded, detail));
         }
         if !open.replica.leads() {
-            return Err(refused(kind, Code::Unavailable, NO_LEADER));
+            return Err(unqueued(kind, Refusal::of(Cause::NoLeader)));
         }
         self.disk.admit(growth);
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
@@ -374,14 +376,14 @@ impl<W> Worker<W> {
 /// Why the state of a shard refuses operations, if that is known before they enter its log.
 #[inline]
 fn closed_to(replica: &Replica, now: Monotonic, operations: &[Operation]) -> Option<Refusal> {
-    if matches!(operations, [] | [Operation::Mirror { .. }]) {
+    if matches!(operations, [] | [Operation::OnShard { step: ShardStep::Mirror(_), .. }]) {
         return None;
     }
     // A client takes this refusal as proof that no earlier attempt was executed. A former leader cannot know that.
     let not_primary = replica.not_primary().filter(|_| replica.can_read_now(now));
     not_primary
         .map(MirrorShard::refusal)
-        .or_else(|| replica.is_restoring(operations).then(RestoreClaim::refusal))
+        .or_else(|| replica.is_restoring(operations).then(|| Refusal::of(Cause::Restoring)))
 }
 
 /// Bytes that a command's writes add to a store.
@@ -405,11 +407,11 @@ pub(super) fn growth_of(
             | Operation::Publish { value, .. }
             | Operation::Append { value, .. } => value.len(),
             Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
-            Operation::Restore { step, .. } => {
+            Operation::OnShard { step: ShardStep::Restore(step), .. } => {
                 let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
                 return (1 + u64::from(is_recorded)) * stored;
             }
-            Operation::Mirror { step, .. } => {
+            Operation::OnShard { step: ShardStep::Mirror(step), .. } => {
                 let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
                 return (1 + u64::from(is_recorded)) * stored;
             }
@@ -422,7 +424,7 @@ pub(super) fn growth_of(
             | Operation::Check { .. }
             | Operation::Delete { .. }
             | Operation::Consume { .. }
-            | Operation::DeleteListed { .. } => {
+            | Operation::OnShard { step: ShardStep::DeleteListed(_), .. } => {
                 return 0;
             }
         };
@@ -434,8 +436,10 @@ pub(super) fn growth_of(
 
 /// A refusal of a command that was not enqueued.
 pub(super) fn refused(kind: Kind, code: Code, detail: impl Into<Cow<'static, str>>) -> Refusal {
-    match kind {
-        Kind::Read => Refusal::new(code, detail),
-        Kind::Write => Refusal::not_applied(code, detail),
-    }
+    unqueued(kind, Refusal::new(code, detail))
+}
+
+/// Gives a refusal the outcome of a command that was not enqueued.
+fn unqueued(kind: Kind, refusal: Refusal) -> Refusal {
+    Refusal { outcome: (kind == Kind::Write).then_some(Outcome::NotApplied), ..refusal }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_replica::{ProbeOutcome, Replica};
-use ringfort_request::{Code, Context, Got, Refusal, RequestResult, Response};
+use ringfort_request::{Cause, Code, Context, Got, Refusal, RequestResult, Response};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::{Waiter, Worker};
@@ -107,7 +107,7 @@ impl<W> Worker<W> {
     fn read_stale(&mut self, now: Monotonic, group: GroupId, key: &Key) -> Result<Got, Refusal> {
         let open = self.replicas.get(group)?;
         if open.replica.is_key_restoring(key) {
-            return Err(ringfort_request::RestoreClaim::refusal());
+            return Err(Refusal::of(Cause::Restoring));
         }
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
         let bound = bound.max(self.stale.lag(now, &open.replica)?);

@@ -7,7 +7,7 @@ use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::Lane;
 use ringfort_node::{Untaken, WorkerLimits};
 use ringfort_proto::peer::{CoalescedHeartbeat, CoalescedHeartbeatAck, Frame};
-use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId};
+use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, ShardKeys};
 use ringfort_request::{
     Code, Condition, Consistency, Done, Get, Got, Identity, Operation, Principal, Request,
     RequestResult, Response, Trace, Write,
@@ -30,7 +30,8 @@ fn ask(node: &mut SimNode, shard: ShardId, requests: impl IntoIterator<Item = Re
         trace: Trace::default(),
         request,
     };
-    let requests = (0..).zip(requests).map(|pair| forward(pair).into()).collect();
+    let requests =
+        (0..).zip(requests).map(|pair| forward(pair).into_wire(&ShardKeys::new(SHARDS))).collect();
     let now = node.now;
     node.worker().handle_frame(now, FROM, Frame { requests, ..Frame::default() });
     node.settle().unwrap();

@@ -898,6 +898,12 @@ pub struct Refusal {
     pub failed_op: ::core::option::Option<u32>,
     #[prost(bool, tag = "6")]
     pub replayed: bool,
+    /// The name of the cause, as clients receive it. Version 0.2.0 sends none, and compares `detail`.
+    #[prost(string, optional, tag = "7")]
+    pub cause: ::core::option::Option<::prost::alloc::string::String>,
+    /// With the cause `not_primary`: the address of the primary, if it is known.
+    #[prost(string, optional, tag = "8")]
+    pub primary: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The intended replica does not lead, or is not on this node. The request had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -16,7 +16,7 @@ use ringfort_proto::peer::{
 };
 use ringfort_proto::{
     ForwardResult, ForwardedRequest, ForwardedResponse, OpenStream, PROTOCOL, ProducerId,
-    RequestId, StreamMessage, decode_frame,
+    RequestId, ShardKeys, StreamMessage, decode_frame,
 };
 use ringfort_raft::{
     Body, Configuration, Message, Position, ReadId, ReportedLoss, Round, SnapshotId, SnapshotMeta,
@@ -143,6 +143,7 @@ fn results() -> Vec<ForwardResult> {
         failed_op: Some(1),
         replayed: true,
         at_fault: None,
+        cause: None,
     };
     let done = |done| Ok(OperationResult { done, replayed: true });
     let all = vec![
@@ -194,7 +195,10 @@ fn frame() -> Frame {
         Record { key: "settings".to_owned(), version: 3, value: Bytes::from_static(b"record") };
     Frame {
         consensus: consensus(),
-        requests: (1..).zip(requests()).map(|pair| forward(pair).into()).collect(),
+        requests: (1..)
+            .zip(requests())
+            .map(|pair| forward(pair).into_wire(&ShardKeys::new(4)))
+            .collect(),
         responses: (1..).zip(results()).map(|pair| reply(pair).into()).collect(),
         gossip: Some(Gossip { epoch: 1, boot_id: boot_id(), ..Gossip::default() }),
         delta: Some(CatalogDelta { since: 2, epoch: 3, records: vec![record] }),
@@ -575,7 +579,7 @@ fn the_encoding_of_the_steps_of_transactions_never_changes() {
             timeout,
             request: Request::Txn(Box::new(txn)),
         };
-        hex(&ringfort_proto::peer::Request::from(request).encode_to_vec()).replace('\n', "")
+        hex(&request.into_wire(&ShardKeys::new(4)).encode_to_vec()).replace('\n', "")
     });
     assert_eq!(
         encoded[0],
@@ -602,9 +606,9 @@ fn the_encoding_of_follows_and_messages_never_changes() {
     let write = |operation| Request::Write(Write { operation, identity: Identity::None });
     let requests = [
         Request::Follow(Box::new(Follow {
-            shard: 2,
-            wait_ms: 3,
-            what: Some(Followed::History(read)),
+            shard: ShardId(2),
+            wait: Duration::from_millis(3),
+            what: Followed::History(read),
         })),
         write(Operation::Publish { key: key("k"), value: "v".into() }),
         write(Operation::Append {
@@ -629,7 +633,7 @@ fn the_encoding_of_follows_and_messages_never_changes() {
             timeout,
             request,
         };
-        hex(&ringfort_proto::peer::Request::from(request).encode_to_vec()).replace('\n', "")
+        hex(&request.into_wire(&ShardKeys::new(4)).encode_to_vec()).replace('\n', "")
     });
     assert_eq!(
         encoded,

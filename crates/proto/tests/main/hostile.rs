@@ -10,7 +10,7 @@ use ringfort_proto::peer::{
 };
 use ringfort_proto::{
     DecodeError, FRAME_BYTES_MAX, ForwardedRequest, ForwardedResponse, FrameError,
-    MESSAGE_BYTES_MAX, Reason, decode_frame, decode_message, put_frame, take_frame,
+    MESSAGE_BYTES_MAX, Reason, ShardKeys, decode_frame, decode_message, put_frame, take_frame,
 };
 use ringfort_raft::Message;
 use ringfort_types::GroupId;
@@ -56,7 +56,7 @@ proptest! {
     ) {
         let frame = Frame {
             consensus: vec![message.into()],
-            requests: vec![request.into()],
+            requests: vec![request.into_wire(&ShardKeys::new(4))],
             responses: vec![answer.into()],
             ..Frame::default()
         };

@@ -6,4 +6,5 @@ mod divide;
 mod fixture;
 mod hostile;
 mod round_trip;
+mod shard_requests;
 mod strategies;

@@ -4,7 +4,8 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use ringfort_proto::peer::Frame;
 use ringfort_proto::{
-    FRAME_BYTES_MAX, ForwardedRequest, ForwardedResponse, decode_frame, put_frame, take_frame,
+    FRAME_BYTES_MAX, ForwardedRequest, ForwardedResponse, ShardKeys, decode_frame, put_frame,
+    take_frame,
 };
 use ringfort_raft::Message;
 use ringfort_types::GroupId;
@@ -32,7 +33,7 @@ proptest! {
     /// Requests have no equality, so their debug texts are compared.
     #[test]
     fn of_requests(sent in forward()) {
-        let frame = Frame { requests: vec![sent.clone().into()], ..Frame::default() };
+        let frame = Frame { requests: vec![sent.clone().into_wire(&ShardKeys::new(4))], ..Frame::default() };
         let got = ForwardedRequest::try_from(travel(&frame).requests.remove(0)).unwrap();
         prop_assert_eq!(format!("{got:?}"), format!("{sent:?}"));
     }
@@ -52,7 +53,7 @@ proptest! {
     ) {
         let frame = Frame {
             consensus: messages.into_iter().map(Into::into).collect(),
-            requests: requests.into_iter().map(Into::into).collect(),
+            requests: requests.into_iter().map(|request| request.into_wire(&ShardKeys::new(4))).collect(),
             responses: answers.into_iter().map(Into::into).collect(),
             ..Frame::default()
         };
@@ -80,7 +81,6 @@ fn values_are_slices_of_what_arrived() {
 /// Rounding up would allow responses after the deadline.
 #[test]
 fn the_timeout_of_a_request_is_rounded_down() {
-    use ringfort_proto::peer::Request;
     use std::time::Duration;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let any = forward().new_tree(&mut runner).unwrap().current();
@@ -89,7 +89,8 @@ fn the_timeout_of_a_request_is_rounded_down() {
         (Duration::from_micros(5_999), 5),
         (Duration::MAX, u32::MAX),
     ] {
-        let request = Request::from(ForwardedRequest { timeout: left, ..any.clone() });
+        let request =
+            ForwardedRequest { timeout: left, ..any.clone() }.into_wire(&ShardKeys::new(4));
         assert_eq!(request.timeout_ms, ms);
     }
 }

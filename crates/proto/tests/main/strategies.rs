@@ -14,9 +14,8 @@ use ringfort_raft::{
     SnapshotMeta,
 };
 use ringfort_request::{
-    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, ListedKeys,
-    Operation, OperationResult, Page, Principal, RangeDeleted, Refusal, Request, Response, Step,
-    Trace, Write,
+    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
+    OperationResult, Page, Principal, RangeDeleted, Refusal, Request, Response, Step, Trace, Write,
 };
 use ringfort_types::{
     Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
@@ -214,19 +213,13 @@ fn ask() -> BoxedStrategy<Request> {
     });
     let part = (vec((0_u16..1000, operation()), 1..4), identity())
         .prop_map(|(operations, identity)| Request::Operations { identity, operations });
-    let listed = (key(), any::<u64>(), vec(key(), 0..4), any::<bool>()).prop_map(
-        |(key, range, keys, more)| Operation::DeleteListed {
-            key,
-            listed: ListedKeys { range, keys, more }.into(),
-        },
-    );
     prop_oneof![
         (key(), consistency()).prop_map(|(key, consistency)| Request::Get(Get {
             key,
             consistency,
             max_staleness: None
         })),
-        (prop_oneof![write_operation(), listed], identity())
+        (write_operation(), identity())
             .prop_map(|(operation, identity)| Request::Write(Write { operation, identity })),
         atomic,
         part,
@@ -284,6 +277,7 @@ fn refusal() -> BoxedStrategy<Refusal> {
             failed_op,
             replayed,
             at_fault: None,
+            cause: None,
         })
         .boxed()
 }

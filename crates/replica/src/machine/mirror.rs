@@ -4,9 +4,9 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
-    BETWEEN_CUTS, Change, ChangeKind, CompleteCut, Done, MIRRORED_VERSION_LIMIT, MirrorAction,
-    MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreState, Selector, ShardCut,
-    ShardRole, StoredRecord, VERSION_JUMP, version_floor,
+    BETWEEN_CUTS, Change, ChangeKind, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction,
+    MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreState, Selector,
+    ShardAnswer, ShardCut, ShardRole, StoredRecord, VERSION_JUMP, version_floor,
 };
 use ringfort_types::{NamespaceId, ShardTime, Version};
 
@@ -97,7 +97,7 @@ impl Machine {
     fn mirror_reply(&self, is_applied: bool) -> Reply {
         let answer =
             MirrorAnswer { shard: self.intake.mirror.clone(), is_applied, ..Default::default() };
-        Reply::Done(Done::Encoded(answer.encode_to_vec().into()))
+        ShardAnswer::Mirror(answer).into()
     }
 
     fn set_role(&mut self, at: EntryContext, new: &NewRole) {

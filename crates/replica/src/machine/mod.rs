@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
-use ringfort_request::{Done, MirrorShard, RestoreState, StoredRecord, TxnId};
+use ringfort_request::{Done, MirrorShard, RestoreState, ShardAnswer, StoredRecord, TxnId};
 use ringfort_types::{
     Applied, Entry, FeatureLevel, GroupId, Key, Monotonic, ShardId, ShardTime, Term, Version,
 };
@@ -51,6 +51,8 @@ pub enum Reply {
     Done(Done),
     /// The results of all operations of an atomic batch.
     All(Vec<Done>),
+    /// The answer to a step of a restore, a mirror or a transaction. Such steps have no identity, so it is never remembered.
+    Shard(Box<ShardAnswer>),
     /// Listed keys were removed.
     RangeDeleted {
         /// How many of them existed.
@@ -97,6 +99,12 @@ pub enum Reply {
     SessionFull,
     /// A command of the leader itself was applied.
     Expired,
+}
+
+impl From<ShardAnswer> for Reply {
+    fn from(answer: ShardAnswer) -> Self {
+        Self::Shard(Box::new(answer))
+    }
 }
 
 /// Why a key does not suit an operation. The numbers are stored in remembered answers.

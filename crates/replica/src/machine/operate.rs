@@ -1,7 +1,7 @@
 //! Executes operations on the staged state: reads, writes and expiry.
 
 use bytes::Bytes;
-use prost::Message;
+
 use ringfort_engine::StorageEngine;
 use ringfort_request::{ChangeKind, Done, Found, Step};
 use ringfort_types::limits::VERSION_MAX;
@@ -169,7 +169,7 @@ impl Machine {
             MessageAction::Consume(consume) => {
                 let answer = self
                     .consume(engine, name, &consume)?
-                    .map(|answer| Done::Encoded(answer.encode_to_vec().into()));
+                    .map(|answer| Done::Consumed(Box::new(answer)));
                 answer.ok_or(Rejection::Unsuitable(Unsuitable::TooManyGroups, Version::ABSENT))
             }
         })

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
-    Change, ChangeKind, Done, FLOOR_LIMIT, GROUPS_MAX, GroupState, Operation, RestoreClaim,
-    RestoreState, RestoreStep,
+    Change, ChangeKind, FLOOR_LIMIT, GROUPS_MAX, GroupState, Operation, RestoreClaim, RestoreState,
+    RestoreStep, ShardAnswer,
 };
 use ringfort_types::NamespaceId;
 use ringfort_types::limits::VERSION_MAX;
@@ -92,7 +92,7 @@ impl Machine {
                 (self.intake.restore.keys + self.meta.keys).saturating_sub(keys);
             self.save(Bytes::from_static(layout::RESTORE), &self.intake.restore.clone());
         }
-        Ok(Reply::Done(Done::Encoded(self.restore_state().encode_to_vec().into())))
+        Ok(ShardAnswer::Restore(self.restore_state()).into())
     }
 
     fn set_claim(&mut self, step: &RestoreStep) {

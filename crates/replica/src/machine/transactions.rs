@@ -2,7 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::{ChangeKind, Decision, Done, Operation, TxnId, TxnStep};
+use ringfort_request::{
+    ChangeKind, Decision, Done, Operation, Prepared, ShardAnswer, TxnId, TxnStep,
+};
 use ringfort_types::Version;
 
 use super::operate::{OldValue, deadline};
@@ -103,7 +105,7 @@ impl Machine {
         }
         let (meta, removed) = (self.meta, self.removed);
         let names = Vec::from_iter(operations.iter().map(|operation| operation.data_key.clone()));
-        let mut results = match self.attempt(engine, at, operations)? {
+        let results = match self.attempt(engine, at, operations)? {
             Reply::All(results) => results,
             failure => return Ok(failure),
         };
@@ -134,8 +136,7 @@ impl Machine {
         self.meta.revision = revision;
         let number = self.next_version();
         self.add_lock(id, &Lock { number: number.0, stamp: at.stamp, keys });
-        results.push(Done::Put(number));
-        Ok(Reply::All(results))
+        Ok(ShardAnswer::Prepared(Prepared { results, lock: number.0 }).into())
     }
 
     fn add_lock(&mut self, id: TxnId, lock: &Lock) {

@@ -34,7 +34,7 @@ impl Replica {
         now: Monotonic,
         read: &BackupRead,
         attempt: &mut Attempt,
-    ) -> Result<Attempted, MachineError> {
+    ) -> Result<Attempted<BackupPage>, MachineError> {
         let clock_ms = self.clock.now(now).0;
         let mut page =
             BackupPage { cursor: read.cursor.clone(), clock_ms, ..BackupPage::default() };
@@ -68,7 +68,7 @@ impl Replica {
         if read.room_bytes.is_some_and(|room| bytes > room) {
             page = BackupPage { withheld_bytes: Some(bytes), ..BackupPage::default() };
         }
-        Ok(Attempted::answer(&page))
+        Ok(Attempted::Answer(page))
     }
 
     /// `None`: the shard does not record yet, or the first change has to be fetched.

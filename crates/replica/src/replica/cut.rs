@@ -15,7 +15,7 @@ impl Replica {
         now: Monotonic,
         read: &CutRead,
         attempt: &mut Attempt,
-    ) -> Attempted {
+    ) -> Attempted<ShardState> {
         // The end of a hold may commit more, so the index is taken before.
         let (index, position, time_ms) =
             (self.raft.commit(), self.machine.history().end, self.machine.time().0);
@@ -23,7 +23,7 @@ impl Replica {
         let locked = || self.machine.locks.all().keys().map(ToString::to_string);
         let Some(hold) = read.hold_us.map(Duration::from_micros) else {
             let waits = !read.resolved.is_empty() && locked().any(|id| read.resolved.contains(&id));
-            return if waits { Attempted::Later } else { Attempted::answer(&state) };
+            return if waits { Attempted::Later } else { Attempted::Answer(state) };
         };
         self.raft.hold_commit(now, attempt.asked + hold.min(HOLD_MAX));
         attempt.needs_poll |= self.raft.commit() != index;
@@ -44,6 +44,6 @@ impl Replica {
                 self.machine.commits.keys().map(ToString::to_string).collect(),
             );
         }
-        Attempted::answer(&state)
+        Attempted::Answer(state)
     }
 }

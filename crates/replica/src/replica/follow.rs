@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Followed, Selector};
+use ringfort_request::{Followed, Response, Selector, ShardRequest};
 use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
@@ -35,9 +35,8 @@ pub struct Attempt {
 
 /// The end of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Attempted {
-    /// The encoded answer.
-    Answer(Bytes),
+pub enum Attempted<A = Response> {
+    Answer(A),
     /// There is nothing new until [`Replica::news`] changes, or a lease ends.
     Unchanged,
     /// It waits for the disk, a lock, an entry, or the confirmation of the leadership.
@@ -48,9 +47,14 @@ pub enum Attempted {
     NotPrimary(Box<str>),
 }
 
-impl Attempted {
-    pub(super) fn answer(message: &impl prost::Message) -> Self {
-        Self::Answer(message.encode_to_vec().into())
+/// Turns the answer into a response. The read is passed only so that the compiler checks the type of its answer.
+fn respond<R: ShardRequest>(attempted: Attempted<R::Answer>, _read: &R) -> Attempted {
+    match attempted {
+        Attempted::Answer(answer) => Attempted::Answer(answer.into()),
+        Attempted::Unchanged => Attempted::Unchanged,
+        Attempted::Later => Attempted::Later,
+        Attempted::Restoring => Attempted::Restoring,
+        Attempted::NotPrimary(primary) => Attempted::NotPrimary(primary),
     }
 }
 
@@ -81,12 +85,18 @@ impl Replica {
             Followed::History(_) | Followed::Stream(_) if !self.machine.is_primary() => {
                 Attempted::NotPrimary(self.machine.intake.mirror.primary.as_str().into())
             }
-            Followed::Mirror(read) => self.read_for_mirror(now, *read),
-            Followed::History(read) => self.read_history(engine, now, read, attempt)?,
-            Followed::Backup(read) => self.read_for_backup(engine, now, read, attempt)?,
-            Followed::Restore(()) => Attempted::answer(&self.machine.restore_state()),
-            Followed::Cut(read) => self.read_for_cut(now, read, attempt),
-            Followed::Stream(read) => self.read_stream(engine, now, read, attempt)?,
+            Followed::Mirror(read) => respond(self.read_for_mirror(now, *read), read),
+            Followed::History(read) => {
+                respond(self.read_history(engine, now, read, attempt)?, read)
+            }
+            Followed::Backup(read) => {
+                respond(self.read_for_backup(engine, now, read, attempt)?, read)
+            }
+            Followed::Restore(read) => {
+                respond(Attempted::Answer(self.machine.restore_state()), read)
+            }
+            Followed::Cut(read) => respond(self.read_for_cut(now, read, attempt), read),
+            Followed::Stream(read) => respond(self.read_stream(engine, now, read, attempt)?, read),
         };
         attempt.fetching = attempt.fetching.filter(|_| attempted == Attempted::Later);
         Ok(attempted)

@@ -41,7 +41,7 @@ impl Replica {
         now: Monotonic,
         read: &mut HistoryRead,
         attempt: &mut Attempt,
-    ) -> Result<Attempted, MachineError> {
+    ) -> Result<Attempted<HistoryPage>, MachineError> {
         if let Some(keep) = attempt.keep.take() {
             attempt.needs_poll |= self.keep_recording(now, read, keep);
         }
@@ -76,7 +76,7 @@ impl Replica {
                     (since.max(extent.trimmed.through)..=extent.end).contains(&after)
                 })
             {
-                return Ok(Attempted::answer(&HistoryPage {
+                return Ok(Attempted::Answer(HistoryPage {
                     is_gone: true,
                     age_ms: u64::MAX,
                     ..page
@@ -87,7 +87,7 @@ impl Replica {
                 return Ok(Attempted::Later);
             }
             if page.is_gone {
-                return Ok(Attempted::answer(&HistoryPage { age_ms: u64::MAX, ..page }));
+                return Ok(Attempted::Answer(HistoryPage { age_ms: u64::MAX, ..page }));
             }
         }
         if let Some(own) =
@@ -107,7 +107,7 @@ impl Replica {
         let age_of =
             |selector| self.staleness_of_range(now, &names_of(selector)).map_or(u64::MAX, millis);
         page.age_ms = read.selectors.iter().map(age_of).max().unwrap_or(0);
-        Ok(Attempted::answer(&page))
+        Ok(Attempted::Answer(page))
     }
 
     /// Adds the changes behind the position of a page. Returns false if the next one has to be fetched.

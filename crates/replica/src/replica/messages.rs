@@ -19,7 +19,7 @@ impl Replica {
         now: Monotonic,
         read: &StreamRead,
         attempt: &mut Attempt,
-    ) -> Result<Attempted, MachineError> {
+    ) -> Result<Attempted<ringfort_request::Messages>, MachineError> {
         let (name, key, time) = (&read.name, layout::stream_key(&read.name), self.clock.now(now));
         if self.machine.is_closed(Operation::STREAMS, name) {
             return Ok(Attempted::Restoring);
@@ -38,7 +38,7 @@ impl Replica {
             return Ok(if attempt.may_wait {
                 Attempted::Unchanged
             } else {
-                Attempted::answer(&ringfort_request::Messages::default())
+                Attempted::Answer(ringfort_request::Messages::default())
             });
         };
         let mut answer = stream.answer(&self.machine.intake.mirror);
@@ -66,7 +66,7 @@ impl Replica {
             return Ok(if attempt.may_wait && !answer.more {
                 Attempted::Unchanged
             } else {
-                Attempted::answer(&answer)
+                Attempted::Answer(answer)
             });
         };
         let mut bytes = 0;
@@ -98,7 +98,7 @@ impl Replica {
         Ok(if attempt.may_wait && answer.through == after {
             Attempted::Unchanged
         } else {
-            Attempted::answer(&answer)
+            Attempted::Answer(answer)
         })
     }
 }

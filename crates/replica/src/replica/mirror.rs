@@ -36,13 +36,17 @@ impl Replica {
         self.clock.now(now).millis_since(ShardTime(self.machine.intake.mirror.stamp_ms))
     }
 
-    pub(super) fn read_for_mirror(&self, now: Monotonic, read: MirrorRead) -> Attempted {
+    pub(super) fn read_for_mirror(
+        &self,
+        now: Monotonic,
+        read: MirrorRead,
+    ) -> Attempted<MirrorAnswer> {
         let machine = &self.machine;
         let expires = |due| due <= machine.expiry_time(self.clock.now(now));
         if read.settled && (!machine.locks.is_empty() || machine.next_due().is_some_and(expires)) {
             return Attempted::Later;
         }
-        Attempted::answer(&MirrorAnswer {
+        Attempted::Answer(MirrorAnswer {
             shard: machine.intake.mirror.clone(),
             record: machine.intake.record.clone(),
             is_applied: false,

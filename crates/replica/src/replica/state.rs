@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Done, Found, Operation};
+use ringfort_request::{Done, Found, Operation, ShardAnswer, SnapshotResults};
 use ringfort_types::{Applied, Key, Monotonic, NamespaceId, Version};
 
 use super::Replica;
@@ -91,8 +91,8 @@ impl Replica {
             }
             results.push(if is_get { Done::Got(found) } else { Done::Put(current) });
         }
-        results.extend([self.machine.revision(), removal].map(Done::Put));
-        Ok(Reply::All(results))
+        let (revision, last_removal) = (self.machine.revision(), removal);
+        Ok(ShardAnswer::Snapshot(SnapshotResults { results, revision, last_removal }).into())
     }
 
     /// Size of a key's value in the applied state or in a large pending write; 0 if the key does

@@ -107,7 +107,7 @@ proptest! {
                     Operation::Increment { step, .. } => Action::Increment { ttl_ms, step },
                     Operation::Expire { .. } => Action::SetTtl(ttl_ms),
                     Operation::Check { .. } => Action::Check,
-                    Operation::DeleteListed { .. } | Operation::Publish { .. } | Operation::Append { .. } | Operation::Consume { .. } | Operation::Restore { .. } | Operation::Mirror { .. } => unreachable!("it has a fixture"),
+                    Operation::OnShard { .. } | Operation::Publish { .. } | Operation::Append { .. } | Operation::Consume { .. }  => unreachable!("it has a fixture"),
                 });
             }
         }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{ApplyOutput, Attempt, Attempted};
 use ringfort_request::{
-    Claim, Consume, ConsumeStep, Followed, HistoryPage, HistoryRead, Operation, Selector,
+    Claim, Consume, ConsumeStep, Followed, HistoryPage, HistoryRead, Operation, Response, Selector,
+    ShardRequest,
 };
-use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term};
+use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, ShardId, Term};
 
 use crate::replica::{Host, fresh};
 use crate::sessions::{hex, records};
@@ -56,6 +57,10 @@ fn the_bytes_of_history_and_streams_never_change() {
     assert_eq!(history(&bench), 7, "only the two lapses are added");
 }
 
+fn page_of(response: Response) -> HistoryPage {
+    HistoryRead::default().to_shard(ShardId(0)).1.answer(Ok(response)).unwrap()
+}
+
 #[test]
 fn a_watch_does_not_begin_with_a_selector_that_the_next_entry_ends() {
     let mut host = fresh();
@@ -76,7 +81,7 @@ fn a_watch_does_not_begin_with_a_selector_that_the_next_entry_ends() {
             host.settle();
             if let Attempted::Answer(answer) = attempted { Some(answer) } else { None }
         });
-        <HistoryPage as prost::Message>::decode(answer.unwrap()).unwrap()
+        page_of(answer.unwrap())
     };
     let first = page(&mut host, None).through;
     host.pass(Duration::from_secs(60));
@@ -102,5 +107,5 @@ fn a_lock_from_before_a_restart_has_no_known_age() {
     else {
         panic!()
     };
-    assert_eq!(<HistoryPage as prost::Message>::decode(page).unwrap().age_ms, u64::MAX);
+    assert_eq!(page_of(page).age_ms, u64::MAX);
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{NewHistory, Reply, Unsuitable};
-use ringfort_request::{Condition, Done, ListedKeys, Operation, Step};
+use ringfort_request::{Condition, Done, ListedKeys, Operation, ShardStep, Step};
 use ringfort_types::{Applied, Entry, FeatureLevel, Index, NamespaceId, ReplicaId, Term, Version};
 
 use crate::sessions::{hex, records};
@@ -168,7 +168,7 @@ fn entries_and_records_keep_their_bytes() {
 
 fn delete_listed(range: u64, names: &[&str], more: bool) -> Operation {
     let listed = ListedKeys { range, keys: names.iter().map(|name| key(name)).collect(), more };
-    Operation::DeleteListed { key: key("shard"), listed: listed.into() }
+    Operation::OnShard { key: key("shard"), step: ShardStep::DeleteListed(listed.into()) }
 }
 
 #[test]

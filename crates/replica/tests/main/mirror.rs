@@ -1,13 +1,13 @@
 //! The steps of a mirror in one shard.
 
 use bytes::Bytes;
-use prost::Message;
+
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{ApplyOutput, Reply};
 use ringfort_request::{
-    Change, ChangeKind, CompleteCut, Done, MirrorAction, MirrorAnswer, MirrorPage, MirrorStep,
-    NewRole, Operation, ShardCut, ShardRole,
+    Change, ChangeKind, CompleteCut, MirrorAction, MirrorPage, MirrorStep, NewRole, Operation,
+    ShardAnswer, ShardCut, ShardRole, ShardStep,
 };
 use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term, Version};
 
@@ -15,10 +15,8 @@ use crate::sessions::{hex, records};
 use crate::support::{Bench, GROUP, done_put, idempotent, key, put};
 
 fn step(serial: u64, epoch: u64, action: MirrorAction) -> Operation {
-    Operation::Mirror {
-        key: key("0"),
-        step: MirrorStep { serial, epoch, action: Some(action) }.into(),
-    }
+    let step = ShardStep::Mirror(MirrorStep { serial, epoch, action: Some(action) }.into());
+    Operation::OnShard { key: key("0"), step }
 }
 
 fn role(role: ShardRole) -> MirrorAction {
@@ -47,8 +45,9 @@ fn item(name: &'static str, version: u64) -> Change {
 }
 
 fn takes(bench: &mut Bench, step: Operation) -> bool {
-    let Reply::Done(Done::Encoded(answer)) = bench.run(step) else { panic!("no answer") };
-    MirrorAnswer::decode(answer).unwrap().is_applied
+    let Reply::Shard(answer) = bench.run(step) else { panic!("no answer") };
+    let ShardAnswer::Mirror(answer) = *answer else { panic!("{answer:?}") };
+    answer.is_applied
 }
 
 #[test]

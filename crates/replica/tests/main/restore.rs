@@ -6,7 +6,8 @@ use prost::Message;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{ApplyOutput, Reply};
 use ringfort_request::{
-    Change, ChangeKind, Done, FLOOR_LIMIT, GroupState, Load, Operation, RestoreState, RestoreStep,
+    Change, ChangeKind, FLOOR_LIMIT, GroupState, Load, Operation, RestoreStep, ShardAnswer,
+    ShardStep,
 };
 use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term};
 
@@ -16,7 +17,8 @@ use crate::support::{Bench, key, put};
 use crate::transactions::{lock_of, prepare, resolve};
 
 fn operation(step: RestoreStep) -> Operation {
-    Operation::Restore { key: key("0"), step: RestoreStep { prefix: "r/".into(), ..step }.into() }
+    let step = ShardStep::Restore(RestoreStep { prefix: "r/".into(), ..step }.into());
+    Operation::OnShard { key: key("0"), step }
 }
 
 fn set(serial: u64, plan: Option<&'static str>) -> Operation {
@@ -37,10 +39,8 @@ fn item(name: &'static str, value: &'static str) -> Vec<Change> {
 }
 
 fn ask(host: &mut Host, operation: Operation) -> (u64, bool, u64) {
-    let Some(Reply::Done(Done::Encoded(state))) = host.ask(1, None, &[operation]) else {
-        panic!("no state")
-    };
-    let state = RestoreState::decode(state).unwrap();
+    let Some(Reply::Shard(answer)) = host.ask(1, None, &[operation]) else { panic!("no state") };
+    let ShardAnswer::Restore(state) = *answer else { panic!("{answer:?}") };
     (state.serial, state.claim.is_some(), state.loaded)
 }
 
@@ -59,9 +59,9 @@ fn late_and_repeated_steps_have_no_effect() {
     assert_eq!(host.ask(2, None, &[put("r/a", "client")]), Some(Reply::Restoring));
     assert_eq!(ask(&mut host, set(1, Some("second"))), (2, true, 9));
     assert_eq!(ask(&mut host, load(1, (9, 10), item("r/a", "taken over"))), (2, true, 9));
-    let other_range = Operation::Restore {
+    let other_range = Operation::OnShard {
         key: key("0"),
-        step: RestoreStep { serial: 2, ..RestoreStep::default() }.into(),
+        step: ShardStep::Restore(RestoreStep { serial: 2, ..RestoreStep::default() }.into()),
     };
     assert_eq!(ask(&mut host, other_range), (2, true, 9));
     assert_eq!(

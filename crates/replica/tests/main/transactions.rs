@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{NewHistory, ReadResult, Reply, Submitted, Ticket, encode_reply};
-use ringfort_request::{Condition, Decision, Done, Operation, TxnId, TxnStep};
+use ringfort_request::{Condition, Decision, Done, Operation, ShardAnswer, TxnId, TxnStep};
 use ringfort_types::{
     Applied, FeatureLevel, Index, NamespaceId, ReplicaId, ShardId, Term, Version,
 };
@@ -55,9 +55,9 @@ fn decide(id: TxnId) -> TxnStep {
 
 /// The number of the lock in the answer to a prepare.
 pub(crate) fn lock_of(reply: Option<Reply>) -> Option<u64> {
-    let Some(Reply::All(results)) = reply else { panic!("{reply:?}") };
-    let Some(Done::Put(number)) = results.last() else { panic!("{results:?}") };
-    Some(number.0)
+    let Some(Reply::Shard(answer)) = reply else { panic!("{reply:?}") };
+    let ShardAnswer::Prepared(prepared) = *answer else { panic!("{answer:?}") };
+    Some(prepared.lock)
 }
 
 impl Bench {

@@ -6,11 +6,10 @@ use ringfort_api::GoodBackup;
 use ringfort_backup::now_ms;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    BackupCall, BackupReport, BackupStep, Code, Context, Controls, Description, Done, Follow,
-    Followed, Identity, NodeCapacity, Operation, OperationResult, Origin, Refusal, RestoreStep,
-    Write,
+    BackupCall, BackupReport, BackupStep, Cause, Code, Context, Controls, Description,
+    NodeCapacity, Origin, Refusal, RequestResult, Response, RestoreStep, ShardRequest,
 };
-use ringfort_types::{Key, ShardId};
+use ringfort_types::{Outcome, ShardId};
 
 use super::record;
 use crate::cluster::{account_changes, view};
@@ -26,11 +25,13 @@ pub(crate) async fn answer(
     let BackupCall { origin: expected, shard, step } = call;
     let origin = origin(host);
     if let Some(expected) = expected.filter(|expected| *expected != origin) {
-        let why = match expected.cluster_id == origin.cluster_id {
-            true => "the cluster was recovered from a lost majority",
-            false => ringfort_mirror::SOURCE_REPLACED,
+        let refusal = match expected.cluster_id == origin.cluster_id {
+            true => {
+                Refusal::new(Code::HistoryGone, "the cluster was recovered from a lost majority")
+            }
+            false => Refusal::of(Cause::SourceReplaced),
         };
-        return Err(Refusal::not_applied(Code::HistoryGone, why));
+        return Err(refusal.with_outcome(Outcome::NotApplied));
     }
     let Some(step) = step.filter(|_| shard < host.shared.shards) else {
         return Err(Refusal::not_applied(
@@ -38,59 +39,57 @@ pub(crate) async fn answer(
             "the call has no known step, or names no shard",
         ));
     };
-    let follow = |what| KeyRequest::Follow(Box::new(Follow { shard, wait_ms: 0, what }));
-    let is_of_shard = !matches!(step, BackupStep::Cut(()));
-    let request = match step {
+    let shard = ShardId(shard);
+    let answer = match step {
         BackupStep::Describe(intent) => {
             if let Some(status) = intent.restores.and_then(|_| host.shared.mirror.status()) {
                 crate::mirror::state::refusal_of(&status).map_or(Ok(()), Err)?;
             }
-            // An empty read waits for the feature level.
-            execute(host, context, follow(None)).await?;
-            return Ok(describe(host, origin).await?.encode_to_vec().into());
+            execute(host, context, KeyRequest::AwaitHistory).await?;
+            describe(host, origin).await?.encode_to_vec()
         }
-        BackupStep::GetControls(()) => {
-            return Ok(controls(host, context).await?.encode_to_vec().into());
+        BackupStep::GetControls(_) => controls(host, context).await?.encode_to_vec(),
+        BackupStep::PutControls(_) => Vec::new(),
+        BackupStep::Report(report) => note(host, context, &report).await?.encode_to_vec(),
+        BackupStep::Cut(_) => {
+            let cut = execute(host, context, KeyRequest::Cut).await.and_then(Response::into_cut);
+            cut.map_err(|refusal| explained_listing(host, refusal))?.encode_to_vec()
         }
-        BackupStep::PutControls(_) => return Ok(Bytes::new()),
-        BackupStep::Report(report) => {
-            return note(host, context, &report).await.map(|()| Bytes::new());
-        }
-        BackupStep::Cut(()) => KeyRequest::Cut,
         BackupStep::Read(read) if read.encoded_len() > 16 << 10 => {
             return Err(Refusal::new(
                 Code::InvalidArgument,
                 "the cursor or the prefix is too long",
             ));
         }
-        BackupStep::Read(read) => follow(Some(Followed::Backup(read))),
-        BackupStep::Inspect(()) => follow(Some(Followed::Restore(()))),
-        BackupStep::Mirror(read) => follow(Some(Followed::Mirror(read))),
+        BackupStep::Read(read) => ask(host, context, shard, read).await?.encode_to_vec(),
+        BackupStep::Inspect(read) => ask(host, context, shard, read).await?.encode_to_vec(),
+        BackupStep::Mirror(read) => ask(host, context, shard, read).await?.encode_to_vec(),
         BackupStep::Restore(step) => {
             let malformed = || Refusal::not_applied(Code::InvalidArgument, "the step is malformed");
-            let step = RestoreStep::decode_bounded(step).ok_or_else(malformed)?.into();
-            let operation = Operation::Restore { key: key_in(host, ShardId(shard)), step };
-            KeyRequest::Write(Write { operation, identity: Identity::None })
+            let step = RestoreStep::decode_bounded(step).ok_or_else(malformed)?;
+            ask(host, context, shard, step).await?.encode_to_vec()
         }
     };
-    let answer = execute(host, context, request).await;
-    match answer.map(|result| result.done) {
-        Ok(Done::Encoded(answer)) => Ok(answer),
-        Ok(_) => Err(Refusal::new(Code::Internal, "a shard has sent an answer of another kind")),
-        Err(refusal) if is_of_shard => Err(explained(host, ShardId(shard), refusal)),
-        Err(refusal) => Err(explained_listing(host, refusal)),
-    }
+    Ok(answer.into())
 }
 
-pub(crate) async fn execute(
+/// Sends a request to the leader of a shard, and waits for its answer.
+pub(crate) async fn ask<R: ShardRequest<Addressed: Into<KeyRequest>>>(
     host: &Host,
     context: &Context,
-    request: KeyRequest,
-) -> Result<OperationResult, Refusal> {
+    shard: ShardId,
+    request: R,
+) -> Result<R::Answer, Refusal> {
+    let (request, expected) = request.to_shard(shard);
+    let result = execute(host, context, request.into()).await;
+    expected.answer(result).map_err(|refusal| explained(host, shard, refusal))
+}
+
+async fn execute(host: &Host, context: &Context, request: KeyRequest) -> RequestResult {
     let (worker, context) = (host.shared.layout().worker_for(&request), context.clone());
     let executing =
         host.on_host(worker.unwrap_or(host.number), move |host| host.execute(&context, request));
-    executing.await?.result().await.0?.into_operation()
+    executing.await?.result().await.0
 }
 
 fn origin(host: &Host) -> Origin {
@@ -99,12 +98,6 @@ fn origin(host: &Host) -> Origin {
         cluster_id: host.shared.info.cluster_id.to_string(),
         recovery: recovery.random ^ u64::from(recovery.number),
     }
-}
-
-/// Some key that belongs to a shard. It takes as many tries as there are shards, on average.
-pub(crate) fn key_in(host: &Host, shard: ShardId) -> Key {
-    let mut keys = (0_u64..).filter_map(|number| Key::new(number.to_string()).ok());
-    keys.find(|key| host.shard_of(key) == shard).expect("every shard has keys")
 }
 
 async fn describe(host: &Host, origin: Origin) -> Result<Description, Refusal> {

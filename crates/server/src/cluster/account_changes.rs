@@ -17,7 +17,7 @@ use ringfort_cluster::control::{AccountsRecord, Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::{Wait, Waited};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{Epoch, Monotonic, NodeId, Version, join_names};
+use ringfort_types::{Epoch, Monotonic, NodeId, Outcome, Version, join_names};
 
 use crate::accounts::{self, RESET_FILE};
 use crate::cluster::catalog_waits::{mismatch, wait};
@@ -94,7 +94,7 @@ pub(crate) async fn issue_token(
         let add = Change::AddKey(new.public().clone());
         let added = Attempt::begin(Actor::default(), add.to_string())
             .end(change(host, deadline, None, &add).await);
-        added.map_err(|refusal| Refusal::not_applied(refusal.code, refusal.detail))?;
+        added.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))?;
         *key = Some(new);
     }
 }

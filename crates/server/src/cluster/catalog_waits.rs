@@ -3,7 +3,7 @@
 use ringfort_listener::{clock, random};
 use ringfort_node::{Wait, WaitResult, Waited};
 use ringfort_request::{Code, Context, Refusal};
-use ringfort_types::{Monotonic, SessionId};
+use ringfort_types::{Monotonic, Outcome, SessionId};
 use tokio::sync::oneshot;
 
 use crate::worker::host::Host;
@@ -40,7 +40,7 @@ pub(crate) async fn open_session(host: &Host, context: &Context) -> Result<Sessi
     match wait(host, session, context.deadline).await {
         Ok(Waited::Session(id)) => Ok(id),
         Ok(_) => Err(mismatch()),
-        Err(refusal) => Err(Refusal::not_applied(refusal.code, refusal.detail)),
+        Err(refusal) => Err(refusal.with_outcome(Outcome::NotApplied)),
     }
 }
 

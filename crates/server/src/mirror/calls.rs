@@ -8,17 +8,15 @@ use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_auth::{Accounts, Change};
 use ringfort_listener::clock;
 use ringfort_mirror::Clusters;
-use ringfort_node::KeyRequest;
+
 use ringfort_request::{
-    BackupCall, BackupStep, Code, Context, Done, Identity, MirrorStep, Operation, Principal,
-    Refusal, Write,
+    BackupCall, BackupStep, Code, Context, MirrorAnswer, MirrorStep, Principal, Refusal,
 };
 use ringfort_types::{Monotonic, ShardId};
 
 use crate::backups;
 use crate::cluster::account_changes;
 use crate::worker::host::Host;
-use crate::worker::unavailable::explained;
 
 const CALL_TIME: Duration = Duration::from_secs(4);
 /// A page may have a large value, and shares a slow link with others.
@@ -64,17 +62,8 @@ impl ringfort_mirror::Host for Calls<'_> {
         ringfort_backup::now_ms()
     }
 
-    async fn step(&self, shard: u32, step: MirrorStep) -> Result<Bytes, Refusal> {
-        let (host, shard) = (self.host, ShardId(shard));
-        let search = || backups::calls::key_in(host, shard);
-        let key = host.shared.mirror.key_in(shard, host.shared.shards, search);
-        let operation = Operation::Mirror { key, step: step.into() };
-        let write = KeyRequest::Write(Write { operation, identity: Identity::None });
-        let result = backups::calls::execute(host, &self.context(CALL_TIME), write).await;
-        match result.map_err(|refusal| explained(host, shard, refusal))?.done {
-            Done::Encoded(answer) => Ok(answer),
-            _ => Err(Refusal::new(Code::Internal, "a shard has sent an answer of another kind")),
-        }
+    async fn step(&self, shard: u32, step: MirrorStep) -> Result<MirrorAnswer, Refusal> {
+        backups::calls::ask(self.host, &self.context(CALL_TIME), ShardId(shard), step).await
     }
 
     async fn put_accounts(&self, accounts: Bytes) -> Result<(), Refusal> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_client::{Client, Credentials, Endpoint, Error, Failure, Options, Security, Tls};
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Cause, Code, Refusal, sentences};
 use ringfort_types::text_file;
 
 use crate::options::MirrorOptions;
@@ -114,15 +114,17 @@ fn password(path: &Path) -> Result<String, String> {
 fn refusal_of(error: &Error) -> Refusal {
     let status =
         if let Failure::Refused(rejection) = &error.failure { rejection.status } else { 0 };
-    let (code, remedy) = match status {
-        410 => (Code::HistoryGone, ""),
-        401 | 403 => (
-            Code::Conflict,
-            "; set mirror.user and mirror.password_file to a user that has `backup` there",
-        ),
-        404 => (Code::Conflict, "; it needs version 0.2 or later on all nodes and routers"),
-        _ if error.is_transient() => (Code::Unavailable, ""),
-        _ => (Code::Conflict, ""),
-    };
-    Refusal::not_applied(code, format!("{error}{remedy}"))
+    let refusal = |code, remedy: &str| Refusal::not_applied(code, format!("{error}{remedy}"));
+    match status {
+        410 => {
+            Refusal { cause: error.refusal_cause().map(Box::new), ..refusal(Code::HistoryGone, "") }
+        }
+        401 | 403 => {
+            let remedy = format!("; {}", sentences::of(&Cause::PeerDenied));
+            refusal(Code::Conflict, &remedy).with_cause(Cause::PeerDenied)
+        }
+        404 => refusal(Code::Conflict, "; it needs version 0.2 or later on all nodes and routers"),
+        _ if error.is_transient() => refusal(Code::Unavailable, ""),
+        _ => refusal(Code::Conflict, ""),
+    }
 }

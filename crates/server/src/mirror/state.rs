@@ -1,11 +1,11 @@
 //! What a node keeps for its cluster's part in a mirror.
 
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringfort_listener::clock;
 use ringfort_mirror::Status;
-use ringfort_request::{Principal, Refusal, not_primary};
-use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId};
+use ringfort_request::{Cause, Principal, Refusal};
+use ringfort_types::{ClusterId, Monotonic, SessionId};
 
 use super::link::Link;
 use crate::options::ServerOptions;
@@ -15,20 +15,12 @@ pub(crate) struct Mirror {
     pub(super) link: Link,
     /// The last status, and when it was asked for.
     observed: Mutex<Option<(Monotonic, Status)>>,
-    /// For each shard, a key that stands for it.
-    keys: OnceLock<Vec<OnceLock<Key>>>,
 }
 
 impl Mirror {
     pub(crate) fn new(options: &ServerOptions) -> Self {
         let link = Link::new(options.mirror.clone(), options.auth.is_required);
-        Self { link, observed: Mutex::default(), keys: OnceLock::new() }
-    }
-
-    /// A key that stands for a shard. The search for one takes as long as there are shards, and each cut needs all of them.
-    pub(super) fn key_in(&self, shard: ShardId, shards: u32, search: impl FnOnce() -> Key) -> Key {
-        let keys = self.keys.get_or_init(|| vec![OnceLock::new(); shards as usize]);
-        keys[shard.0 as usize].get_or_init(search).clone()
+        Self { link, observed: Mutex::default() }
     }
 
     /// The last status. Its lag grows while the first shard does not answer.
@@ -60,7 +52,7 @@ impl Mirror {
 /// What a cluster with this status answers to requests that only a primary serves.
 pub(crate) fn refusal_of(status: &Status) -> Option<Refusal> {
     let is_primary = matches!(&*status.state, "serving" | "opening");
-    (!is_primary).then(|| not_primary(status.peer.first().map_or("", String::as_str)))
+    (!is_primary).then(|| Refusal::of(Cause::NotPrimary { address: status.peer.first().cloned() }))
 }
 
 fn unlike(random: u64, [own, other]: [ClusterId; 2], user: &Principal) -> u64 {

@@ -16,9 +16,9 @@ use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
-    Followed, Get, Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted,
-    ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, Stages, StreamRead, Watch,
-    Write,
+    Get, Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted, ReadyCheck,
+    Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest, Stages, StreamRead,
+    Watch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -145,8 +145,7 @@ impl Keys for NodeBackend {
     }
 
     async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
-        // An empty read waits for the feature level.
-        self.execute_many(context, KeyRequest::Follow(Box::default())).await?;
+        self.execute_many(context, KeyRequest::AwaitHistory).await?;
         Ok(Box::new(NodeWatch::open(&self.host, watch)?))
     }
 
@@ -157,13 +156,10 @@ impl Keys for NodeBackend {
         read: StreamRead,
         wait: Duration,
     ) -> Result<Messages, Refusal> {
-        let (shard, wait_ms) =
-            (self.host.shard_of(name), u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
-        let follow = Follow { shard: shard.0, wait_ms, what: Some(Followed::Stream(read)) };
-        let read = self.execute_many(context, KeyRequest::Follow(Box::new(follow))).await;
-        read.and_then(Response::into_operation)
-            .map_err(|refusal| explained(&self.host, shard, refusal))?
-            .decode()
+        let shard = self.host.shard_of(name);
+        let (follow, expected) = read.to_shard(shard);
+        let read = self.execute_many(context, Follow { wait, ..follow }.into()).await;
+        expected.answer(read).map_err(|refusal| explained(&self.host, shard, refusal))
     }
 
     fn take_stages(&self) -> Stages {

@@ -1,42 +1,27 @@
 //! Explains to a client why a key is unavailable: which nodes are missing, and what helps.
 
-use ringfort_node::NO_LEADER;
 use ringfort_node::host::Replica;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Cause, Refusal, sentences};
 use ringfort_types::{ShardId, join_names};
 
 use crate::worker::host::Host;
 
 /// The refusal of a request about one key. If its shard has no leader, the refusal says why.
 pub(crate) fn explained(host: &Host, shard: ShardId, refusal: Refusal) -> Refusal {
-    if !lacks_leader(&refusal) {
+    if !refusal.has_cause(&Cause::NoLeader) {
         return refusal;
     }
-    let detail = match missing(host, shard) {
-        Some(missing) => format!("This key is unavailable: {missing}"),
-        None => "This key has no leader at the moment: its replicas elect one. Try again.".into(),
-    };
-    Refusal { detail: detail.into(), ..refusal }
+    refusal.with_detail(sentences::no_leader(true, missing(host, shard).as_deref()))
 }
 
 /// The same of a listing or a transaction, which may need every shard.
 pub(crate) fn explained_listing(host: &Host, refusal: Refusal) -> Refusal {
-    if !lacks_leader(&refusal) {
+    if !refusal.has_cause(&Cause::NoLeader) {
         return refusal;
     }
     let mut shards = (0..host.shared.shards).map(ShardId);
-    let detail = match shards.find_map(|shard| missing(host, shard)) {
-        Some(missing) => format!("Some of these keys are unavailable: {missing}"),
-        None => {
-            "Some of these keys have no leader at the moment: their replicas elect one. Try again."
-                .into()
-        }
-    };
-    Refusal { detail: detail.into(), ..refusal }
-}
-
-fn lacks_leader(refusal: &Refusal) -> bool {
-    refusal.code == Code::Unavailable && refusal.detail == NO_LEADER
+    let missing = shards.find_map(|shard| missing(host, shard));
+    refusal.with_detail(sentences::no_leader(false, missing.as_deref()))
 }
 
 /// What a shard lacks to elect a leader; `None` if nothing is known to be missing.

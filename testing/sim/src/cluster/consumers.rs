@@ -8,10 +8,10 @@ use std::time::Duration;
 use ringfort_check::{Ack as Finished, Condition, Delivery, Outcome, check_deliveries};
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    Ack, Batch, Claim, Code, Consume, ConsumeStep, Done, Follow, Followed, Identity, Messages,
-    Operation, OperationResult, Receipt, StreamPart, StreamRead, Write,
+    Ack, Batch, Claim, Code, Consume, ConsumeStep, Done, Expected, Follow, Identity, Messages,
+    Operation, OperationResult, Receipt, ShardRequest, StreamPart, StreamRead, Write,
 };
-use ringfort_types::Key;
+use ringfort_types::{Key, ShardId};
 
 use super::Run;
 use super::clients::{Wake, shard_of};
@@ -57,6 +57,13 @@ pub(super) struct Consumers {
     drained: Option<u64>,
 }
 
+/// The read with which a consumer waits for something to claim.
+fn wait(shard: ShardId) -> (Follow, Expected<StreamRead>) {
+    let part = Some(StreamPart::Claimable(GROUP.into()));
+    let (follow, expected) = StreamRead { name: STREAM.into(), limit: 0, part }.to_shard(shard);
+    (Follow { wait: std::time::Duration::from_millis(500), ..follow }, expected)
+}
+
 impl Consumers {
     pub(super) fn are_done(&self) -> Result<(), String> {
         let busy = self.members.iter().skip(1).find(|member| !matches!(member.step, Step::Done));
@@ -89,18 +96,7 @@ impl Consumers {
                     KeyRequest::Write(Write { operation, identity })
                 }
             }
-            Step::Wait => {
-                let read = StreamRead {
-                    name: STREAM.into(),
-                    limit: 0,
-                    part: Some(StreamPart::Claimable(GROUP.into())),
-                };
-                KeyRequest::Follow(Box::new(Follow {
-                    shard: shard_of(STREAM, shards).0,
-                    wait_ms: 500,
-                    what: Some(Followed::Stream(read)),
-                }))
-            }
+            Step::Wait => wait(shard_of(STREAM, shards)).0.into(),
             Step::Claim => consume(ConsumeStep::Claim(Claim { limit: 3, lease_ms: LEASE_MS })),
             Step::Ack(all) => consume(ConsumeStep::Ack(Ack {
                 receipts: all.iter().map(|(_, receipt)| *receipt).collect(),
@@ -161,14 +157,14 @@ impl Run {
             return Ok(());
         }
         let (step, sent) = (step.clone(), *sent);
+
+        let waited = reply.other.and_then(|other| wait(ShardId(0)).1.answer(Ok(other)).ok());
         let results =
             reply.results.and_then(|results| results.into_iter().collect::<Result<Vec<_>, _>>());
         let next = match &results {
             Ok(results) if client == FIRST => self.appended(results),
-            Ok(results) => results[0]
-                .clone()
-                .decode()
-                .ok()
+            Ok(results) => waited
+                .or_else(|| results.first()?.clone().into_consumed().ok())
                 .and_then(|messages| self.consumed(&step, sent, &messages)),
             Err(refusal) => matches!(
                 refusal.code,

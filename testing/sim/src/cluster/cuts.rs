@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringfort_check::Outcome;
 use ringfort_node::KeyRequest;
-use ringfort_request::{Change, Code, Cut};
+use ringfort_request::{Change, Code, Cut, Response};
 
 use super::Run;
 use super::clients::{Wake, shard_of};
@@ -101,7 +101,7 @@ impl Run {
             self.now + self.random.below(600 * MILLI),
             Event::Client { client: CLIENT, wake: Wake::Think },
         );
-        let cut: Cut = match reply.results.and_then(|mut results| results.remove(0)?.decode()) {
+        let cut: Cut = match reply.into_other().and_then(Response::into_cut) {
             Ok(cut) => cut,
             Err(refusal)
                 if matches!(

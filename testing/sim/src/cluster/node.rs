@@ -35,7 +35,7 @@ use ringfort_node::{
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
-use ringfort_request::{Context, OperationResult, Page, RangeDeleted, Refusal};
+use ringfort_request::{Code, Context, OperationResult, Page, Refusal, RequestResult, Response};
 use ringfort_types::{Applied, BootId, GroupId, Index, Levels, Monotonic, NodeNumber};
 
 use super::disk_engines::EngineMaker;
@@ -114,8 +114,17 @@ pub(super) struct Reply {
     pub(super) staleness_ms: Option<u64>,
     /// Set for a listing. There are no results then.
     pub(super) page: Option<Page>,
-    /// Set for the delete of a range. There are no results then.
-    pub(super) deleted: Option<RangeDeleted>,
+    /// The response to any other request, such as a cut or the delete of a range. There are no results then.
+    pub(super) other: Option<Response>,
+}
+
+impl Reply {
+    /// The response to a request that has neither results nor a page.
+    pub(super) fn into_other(self) -> RequestResult {
+        self.results?;
+        self.other
+            .ok_or_else(|| Refusal::new(Code::Internal, "the reply has another kind of response"))
+    }
 }
 
 /// What waits within a process.

@@ -100,7 +100,8 @@ impl Sweeper {
 
     /// Handles an answer without a refusal. Returns whether it is right.
     fn advance(&mut self, reply: &Reply) -> bool {
-        let (phase, is_right) = match (self.phase, &reply.deleted, &reply.page) {
+        let deleted = reply.other.clone().and_then(|other| other.into_range_deleted().ok());
+        let (phase, is_right) = match (self.phase, &deleted, &reply.page) {
             (Phase::Fill, ..) => (Phase::Delete, true),
             (Phase::Delete, Some(part), _) => {
                 self.parts.push(part.clone());

@@ -74,6 +74,10 @@ pub(crate) fn write_members(out: &mut Vec<u8>, refusal: &Refusal) {
     out.extend_from_slice(b",\"code\":\"");
     out.extend_from_slice(refusal.code.as_str().as_bytes());
     out.push(b'"');
+    if let Some(cause) = refusal.cause_name() {
+        out.extend_from_slice(b",\"cause\":");
+        json::write_text(out, cause);
+    }
     if let Some(outcome) = refusal.outcome {
         out.extend_from_slice(b",\"outcome\":\"");
         out.extend_from_slice(outcome.as_str().as_bytes());

@@ -100,12 +100,12 @@ async fn execute<B: Administration>(
                 .into());
         }
         Some(
-            BackupStep::GetControls(())
+            BackupStep::GetControls(_)
             | BackupStep::Read(_)
-            | BackupStep::Cut(())
+            | BackupStep::Cut(_)
             | BackupStep::Report(_)
             | BackupStep::Mirror(_)
-            | BackupStep::Inspect(()),
+            | BackupStep::Inspect(_),
         )
         | None => {}
     }

@@ -109,7 +109,7 @@ impl ResultsDocument {
                 out.extend_from_slice(b"\"status\":200,\"id\":");
                 json::write_number(out, id);
             }
-            Done::Encoded(_) => {
+            Done::Consumed(_) => {
                 write_refusal(out, &mixed_up());
                 return Step::More;
             }

@@ -1,5 +1,6 @@
 use bytes::Bytes;
 use ringfort_request::{Principal, Trace};
+use ringfort_types::Key;
 
 use super::*;
 
@@ -22,11 +23,11 @@ fn run(
     begin(&mut deletes, Identity::IdempotencyKey("k".into())).unwrap();
     loop {
         let steps = Vec::from_iter(std::iter::from_fn(|| deletes.poll_request()));
-        rounds.extend(steps[0].0.is_write.then_some(steps.len()));
+        rounds.extend(steps[0].0.write.is_some().then_some(steps.len()));
         for (step, _, request) in steps {
             let result = match request {
-                Request::Write(Write { operation, .. }) => {
-                    assert_eq!(LAYOUT.shard_of(operation.key()), step.shard);
+                Request::ShardWrite(ShardWrite { shard, .. }) => {
+                    assert_eq!(shard, step.shard);
                     write(step.shard.0).map(Response::RangeDeleted)
                 }
                 _ => Ok(Response::Page(Page::default())),
@@ -79,5 +80,4 @@ fn what_retries_are_recognised_by_is_frozen() {
     let mut deletes = RangeDeletes::new(LAYOUT);
     begin(&mut deletes, Identity::None).unwrap();
     assert_eq!(hash_of_range(&deletes.open[&1].list), 14_901_763_786_253_071_850);
-    assert_eq!(shard_keys(LAYOUT)[7].as_bytes(), b"\xffshard 13");
 }

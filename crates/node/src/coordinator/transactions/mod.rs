@@ -16,6 +16,7 @@ mod resolver;
 mod run;
 mod sent;
 mod turn;
+mod votes;
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -16,15 +16,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_replica::{Reply, Ticket, encode_reply};
 use ringfort_request::{
-    Code, Condition, Context, Decision, Done, Identity, Operation, OperationResult, Refusal,
-    RequestResult, Response, Stage, Stages, TxnId, TxnRequest, TxnStep,
+    Cause, Code, Condition, Context, Decision, Done, Identity, Operation, OperationResult, Prepare,
+    Prepared, Refusal, RequestResult, Response, ShardRequest, SnapshotRead, SnapshotResults, Stage,
+    Stages, TxnId, TxnRequest, TxnStep,
 };
-use ringfort_retry::NO_LEADER;
+
 use ringfort_types::{Monotonic, Outcome, ShardId, Version};
 
 use super::plan::Plan;
 use super::sent::Sent;
 use super::turn::{TOO_MANY, Turn};
+use super::votes::{Vote, Votes};
 use crate::guard::NodeGuard;
 use crate::pending::failure_of;
 
@@ -37,18 +39,11 @@ const FAILURES_MAX: u32 = 2;
 /// After so many reads that were disturbed, a transaction takes locks.
 const MISSES_MAX: u32 = 2;
 
-/// The answer of a shard: the results of its operations, and the numbers behind them.
-#[derive(Clone, Debug)]
-struct Vote {
-    results: Vec<Done>,
-    numbers: Vec<u64>,
-}
-
 #[derive(Debug)]
 enum Phase {
     Read,
     /// With the answers of the first pass.
-    ReadAgain(Vec<Vote>),
+    ReadAgain(Vec<SnapshotResults>),
     Prepare(TxnId),
     /// With the locks that it commits, and the results that the home does not get.
     Decide(TxnId, Vec<(ShardId, u64)>, Vec<Done>),
@@ -60,8 +55,9 @@ pub(super) struct Run {
     context: Context,
     pub(super) plan: Plan,
     phase: Phase,
-    /// By part. Positions in refusals count over all parts.
-    votes: Vec<Option<Result<Vote, Refusal>>>,
+    /// Positions in the refusals of both kinds of votes count over all parts.
+    reads: Votes<SnapshotRead>,
+    prepares: Votes<Prepare>,
     /// Requests without a result.
     open: usize,
     waits: bool,
@@ -79,13 +75,14 @@ impl Run {
     pub(super) fn new(now: Monotonic, ticket: Ticket, mut context: Context, plan: Plan) -> Self {
         let left = context.deadline.since(now);
         context.deadline = now + left.saturating_sub(ANSWER_TIME.min(left / 8));
-        let (phase, votes) = (Phase::Read, Vec::new());
+        let (reads, prepares) = (Votes::new(plan.parts.len()), Votes::new(plan.parts.len()));
         Self {
             ticket,
             context,
             plan,
-            phase,
-            votes,
+            phase: Phase::Read,
+            reads,
+            prepares,
             open: 0,
             waits: false,
             is_large: false,
@@ -136,14 +133,23 @@ impl Run {
             let (id, locks, others) = (*id, std::mem::take(locks), std::mem::take(others));
             return self.handle_decided(turn, id, &locks, others, result);
         }
-        let vote = self.vote_of(part, result).and_then(|vote| self.admit(turn, vote));
+        let (offset, held) = (self.plan.parts[part].offset, self.read_bytes());
+        let result = result.map_err(|refusal| Refusal {
+            failed_op: refusal.failed_op.map(|at| offset + at),
+            ..refusal
+        });
+        let agrees = match self.phase {
+            Phase::Prepare(_) => {
+                self.prepares.handle_result(part, result, |vote| admit(turn, held, vote))
+            }
+            _ => self.reads.handle_result(part, result, |vote| admit(turn, held, vote)),
+        };
         match self.phase {
-            _ if vote.is_err() || part + 1 == self.votes.len() => {}
+            _ if !agrees || part + 1 == self.plan.parts.len() => {}
             Phase::Prepare(id) if self.waits => self.send_prepare(turn, id, part + 1),
-            Phase::Read if self.is_large => self.send_read(turn, part + 1),
+            Phase::Read if self.is_large => self.send_read(turn, part + 1, None),
             _ => {}
         }
-        self.votes[part] = Some(vote);
         if self.open > 0 {
             return None;
         }
@@ -154,90 +160,30 @@ impl Run {
         }
     }
 
-    fn vote_of(&self, part: usize, result: RequestResult) -> Result<Vote, Refusal> {
-        let part = &self.plan.parts[part];
-        let placed = |refusal: Refusal| Refusal {
-            failed_op: refusal.failed_op.map(|at| part.offset + at),
-            ..refusal
-        };
-        let results = result.and_then(Response::into_batch).map_err(placed)?.into_iter();
-        let mut results =
-            results.map(|result| Ok(result?.done)).collect::<Result<Vec<_>, Refusal>>()?;
-        let numbers = results.split_off(part.operations.len().min(results.len()));
-        let numbers: Vec<_> = numbers.iter().map(|done| version_of(done).0).collect();
-        if numbers.len() != if matches!(self.phase, Phase::Prepare(_)) { 1 } else { 2 } {
-            return Err(Refusal::new(
-                Code::Internal,
-                "a shard has answered with another number of results",
-            ));
-        }
-        Ok(Vote { results, numbers })
-    }
-
-    fn send(
-        &mut self,
-        turn: &mut Turn<'_>,
-        part: usize,
-        step: TxnStep,
-        operations: Vec<Operation>,
-    ) {
+    fn send(&mut self, turn: &mut Turn<'_>, part: usize, request: TxnRequest) {
         let mut context = self.context.clone();
-        if matches!(step, TxnStep::Prepare { waits: false, .. }) && self.failures < FAILURES_MAX {
+        if matches!(request.step, TxnStep::Prepare { waits: false, .. })
+            && self.failures < FAILURES_MAX
+        {
             context.deadline = context.deadline.min(turn.now + PATIENCE * (1 + self.failures));
         }
-        let identity = if matches!(step, TxnStep::Decide(_)) {
-            self.plan.identity.clone()
-        } else {
-            Identity::None
-        };
-        let is_at_once = matches!(
-            (&step, self.is_large),
-            (TxnStep::Prepare { waits: false, .. }, _) | (TxnStep::Read, false)
-        );
-        let parts = self.plan.parts.len();
-        let share_bytes =
-            u32::try_from(turn.answer_bytes_max / parts).ok().filter(|_| is_at_once && parts > 2);
-        let request = TxnRequest {
-            shard: self.plan.parts[part].shard,
-            step,
-            identity,
-            operations,
-            share_bytes,
-        };
         turn.requests.push((Sent::Part(self.ticket, part), context, request));
         self.open += 1;
     }
 
-    /// The answers of all shards that were asked, or the refusal that says most.
-    fn take_votes(&mut self) -> Result<Vec<Vote>, Refusal> {
-        let votes = std::mem::replace(&mut self.votes, vec![None; self.plan.parts.len()]);
-        let refusals = votes.iter().flatten().filter_map(|vote| vote.as_ref().err());
-        let rank = |refusal: &&Refusal| {
-            let position = self.plan.refusal((*refusal).clone()).failed_op;
-            (refusal.current_version.is_none(), refusal.code == Code::Conflict, position)
-        };
-        if let Some(refusal) = refusals.min_by_key(rank) {
-            return Err(refusal.clone());
-        }
-        Ok(votes.into_iter().flatten().flatten().collect())
+    /// What each shard may read if all shards are asked at once.
+    fn share_bytes(&self, turn: &Turn<'_>, is_at_once: bool) -> Option<u32> {
+        let parts = self.plan.parts.len();
+        u32::try_from(turn.answer_bytes_max / parts).ok().filter(|_| is_at_once && parts > 2)
     }
 
     /// The size of the values that it holds.
     pub(super) fn read_bytes(&self) -> usize {
         match &self.phase {
-            Phase::ReadAgain(votes) => read_bytes(votes),
+            Phase::Read => self.reads.read_bytes(),
+            Phase::ReadAgain(first) => read_bytes(first),
+            Phase::Prepare(_) => self.prepares.read_bytes(),
             Phase::Decide(..) => self.decided_bytes,
-            _ => read_bytes(self.votes.iter().flatten().flatten()),
-        }
-    }
-
-    /// Replaces a vote by a refusal if there is no room for its values.
-    fn admit(&self, turn: &Turn<'_>, vote: Vote) -> Result<Vote, Refusal> {
-        match read_bytes([&vote]) {
-            0 => Ok(vote),
-            bytes if self.read_bytes() + bytes > turn.answer_bytes_max => Err(too_large()),
-            bytes if bytes > turn.room => Err(Refusal::new(Code::Overloaded, TOO_MANY)),
-            _ => Ok(vote),
         }
     }
 
@@ -246,40 +192,45 @@ impl Run {
         let mut refusal = self.plan.refusal(refusal);
         // A step may still take effect, but the transaction will not.
         if refusal.outcome.replace(Outcome::NotApplied) == Some(Outcome::Unknown) {
-            refusal.detail =
-                "a shard of the transaction has not answered in time, or has lost its leader"
-                    .into();
+            let detail =
+                "a shard of the transaction has not answered in time, or has lost its leader";
+            refusal = Refusal { cause: None, ..refusal.with_detail(detail) };
         }
         Err(refusal)
     }
 
     fn lost_home(&self) -> Option<RequestResult> {
-        Some(self.refuse(Refusal::new(Code::Unavailable, NO_LEADER)))
+        Some(self.refuse(Refusal::of(Cause::NoLeader)))
     }
 
     // --- without writes ---
 
     fn read(&mut self, turn: &mut Turn<'_>) -> Option<RequestResult> {
-        (self.phase, self.votes) = (Phase::Read, vec![None; self.plan.parts.len()]);
+        self.phase = Phase::Read;
         for part in 0..if self.is_large { 1 } else { self.plan.parts.len() } {
-            self.send_read(turn, part);
+            self.send_read(turn, part, None);
         }
         None
     }
 
-    fn send_read(&mut self, turn: &mut Turn<'_>, part: usize) {
-        self.send(turn, part, TxnStep::Read, self.plan.parts[part].operations.clone());
+    /// Reads the operations of a part, or in the second pass the checks that replace them.
+    fn send_read(&mut self, turn: &mut Turn<'_>, part: usize, checks: Option<Vec<Operation>>) {
+        let operations = checks.unwrap_or_else(|| self.plan.parts[part].operations.clone());
+        let read = SnapshotRead { operations, share_bytes: self.share_bytes(turn, !self.is_large) };
+        let (request, expected) = read.to_shard(self.plan.parts[part].shard);
+        self.reads.handle_asked(part, expected);
+        self.send(turn, part, request);
     }
 
     /// Handles a pass. Keys that two passes show unchanged had those values together, between the passes.
     fn handle_read(
         &mut self,
         turn: &mut Turn<'_>,
-        first: Option<Vec<Vote>>,
+        first: Option<Vec<SnapshotResults>>,
     ) -> Option<RequestResult> {
         let is_enough =
             self.plan.parts.len() == 1 || !turn.guards.has(NodeGuard::SnapshotsReadTwice);
-        let unchanged = match (self.take_votes(), first) {
+        let unchanged = match (self.reads.take(|refusal| rank(&self.plan, refusal)), first) {
             (Ok(votes), None) if is_enough => Some(votes),
             (Ok(votes), None) => {
                 for (part, vote) in votes.iter().enumerate() {
@@ -289,15 +240,15 @@ impl Run {
                     };
                     let checks =
                         self.plan.parts[part].operations.iter().zip(&vote.results).map(check);
-                    self.send(turn, part, TxnStep::Read, checks.collect());
+                    self.send_read(turn, part, Some(checks.collect()));
                 }
                 self.phase = Phase::ReadAgain(votes);
                 return None;
             }
             (Ok(second), Some(first)) => {
                 // An absent key may have come and gone, unless its shard has removed nothing since the first pass.
-                let holds = |(first, second): (&Vote, &Vote)| {
-                    second.numbers[1] <= first.numbers[0]
+                let holds = |(first, second): (&SnapshotResults, &SnapshotResults)| {
+                    second.last_removal <= first.revision
                         || !turn.guards.has(NodeGuard::SnapshotsSeeRemovals)
                         || first.results.iter().all(|done| version_of(done) != Version::ABSENT)
                 };
@@ -333,7 +284,7 @@ impl Run {
             return self.lost_home();
         };
         let parts = self.plan.parts.len();
-        (self.phase, self.votes) = (Phase::Prepare(id), vec![None; parts]);
+        self.phase = Phase::Prepare(id);
         for part in (1..parts).take(if self.waits { 1 } else { parts }) {
             self.send_prepare(turn, id, part);
         }
@@ -341,21 +292,25 @@ impl Run {
     }
 
     fn send_prepare(&mut self, turn: &mut Turn<'_>, id: TxnId, part: usize) {
-        let step = TxnStep::Prepare { id, waits: self.waits };
-        self.send(turn, part, step, self.plan.parts[part].operations.clone());
+        let (operations, share_bytes) =
+            (self.plan.parts[part].operations.clone(), self.share_bytes(turn, !self.waits));
+        let prepare = Prepare { id, waits: self.waits, operations, share_bytes };
+        let (request, expected) = prepare.to_shard(self.plan.parts[part].shard);
+        self.prepares.handle_asked(part, expected);
+        self.send(turn, part, request);
     }
 
     fn handle_prepared(&mut self, turn: &mut Turn<'_>, id: TxnId) -> Option<RequestResult> {
-        let may_hold = |vote: &Result<Vote, Refusal>| {
+        let may_hold = |vote: &Result<Prepared, Refusal>| {
             vote.as_ref().map_or_else(|it| it.outcome != Some(Outcome::NotApplied), |_| true)
         };
-        let parts = self.plan.parts.iter().zip(&self.votes);
+        let parts = self.plan.parts.iter().zip(self.prepares.by_part());
         let holders: Vec<_> = parts
-            .filter(|(_, vote)| vote.as_ref().is_some_and(may_hold))
+            .filter(|(_, vote)| vote.is_some_and(may_hold))
             .map(|(part, _)| part.shard)
             .collect();
         let written: usize = self.plan.parts[0].operations.iter().map(Operation::value_bytes).sum();
-        let refusal = match self.take_votes() {
+        let refusal = match self.prepares.take(|refusal| rank(&self.plan, refusal)) {
             // Both may be in one entry.
             Ok(votes) if read_bytes(&votes) > turn.answer_bytes_max.saturating_sub(written) => {
                 too_large()
@@ -405,7 +360,7 @@ impl Run {
         turn: &mut Turn<'_>,
         id: TxnId,
         holders: &[ShardId],
-        votes: Vec<Vote>,
+        votes: Vec<Prepared>,
     ) -> Option<RequestResult> {
         if !turn.guards.has(NodeGuard::SharedLocksLast) {
             let readers = self.plan.parts[1..]
@@ -418,8 +373,7 @@ impl Run {
                 turn.requests,
             );
         }
-        let locks =
-            holders.iter().zip(&votes).map(|(shard, vote)| (*shard, vote.numbers[0])).collect();
+        let locks = holders.iter().zip(&votes).map(|(shard, vote)| (*shard, vote.lock)).collect();
         self.decided_bytes = read_bytes(&votes);
         let results = votes.into_iter().flat_map(|vote| vote.results).collect();
         // Only an answer that is remembered has to go through the home's log.
@@ -443,7 +397,15 @@ impl Run {
             (Phase::Decide(id, locks.clone().unwrap_or_default(), kept), Some(turn.now));
         let (fingerprint, read_bytes) = (self.plan.fingerprint, self.decided_bytes);
         let decision = Decision { id, fingerprint, locks, others, read_bytes };
-        self.send(turn, 0, TxnStep::Decide(decision), self.plan.parts[0].operations.clone());
+        let home = &self.plan.parts[0];
+        let request = TxnRequest {
+            shard: home.shard,
+            step: TxnStep::Decide(decision),
+            identity: self.plan.identity.clone(),
+            operations: home.operations.clone(),
+            share_bytes: None,
+        };
+        self.send(turn, 0, request);
         None
     }
 
@@ -486,9 +448,24 @@ impl Run {
     }
 }
 
-fn read_bytes<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> usize {
-    let of = |done: &Done| if let Done::Got(Some(found)) = done { found.value.len() } else { 0 };
-    votes.into_iter().flat_map(|vote| &vote.results).map(of).sum()
+/// Replaces a vote by a refusal if there is no room for its values beside the `held` bytes.
+fn admit<V: Vote>(turn: &Turn<'_>, held: usize, vote: V) -> Result<V, Refusal> {
+    match vote.read_bytes() {
+        0 => Ok(vote),
+        bytes if held + bytes > turn.answer_bytes_max => Err(too_large()),
+        bytes if bytes > turn.room => Err(Refusal::new(Code::Overloaded, TOO_MANY)),
+        _ => Ok(vote),
+    }
+}
+
+/// Orders the refusals of a round, so that the one that says most comes first.
+fn rank(plan: &Plan, refusal: &Refusal) -> (bool, bool, Option<usize>) {
+    let position = plan.refusal(refusal.clone()).failed_op;
+    (refusal.current_version.is_none(), refusal.code == Code::Conflict, position)
+}
+
+fn read_bytes(votes: &[impl Vote]) -> usize {
+    votes.iter().map(Vote::read_bytes).sum()
 }
 
 fn too_large() -> Refusal {
@@ -498,7 +475,7 @@ fn too_large() -> Refusal {
     )
 }
 
-/// The version that a get or a check has seen, or a number behind the results.
+/// The version that a get or a check has seen.
 fn version_of(done: &Done) -> Version {
     match done {
         Done::Got(Some(found)) => found.version,

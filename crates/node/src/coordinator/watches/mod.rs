@@ -33,8 +33,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_cluster::control::RecoveryId;
 use ringfort_request::{
-    Code, Context, FROM_STATE, Follow, Followed, Note, Principal, Refusal, Request, Selector,
-    StreamPart, StreamRead, Trace, Watch, WatchBatch, WatchFrom,
+    Code, Context, Expected, FROM_STATE, Follow, HistoryRead, Note, Principal, Refusal, Request,
+    Selector, ShardRequest, StreamPart, StreamRead, Trace, Watch, WatchBatch, WatchFrom,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, ShardId};
 
@@ -92,9 +92,21 @@ pub struct WatchStats {
 /// Identifies a request to a shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Sent {
-    Feed { shard: usize, number: u64, weight: usize, at: Monotonic },
-    Own { id: WatchId, shard: usize, weight: usize, at: Monotonic },
-    ReadMark(WatchId),
+    Feed {
+        shard: usize,
+        number: u64,
+        weight: usize,
+        at: Monotonic,
+        expected: Expected<HistoryRead>,
+    },
+    Own {
+        id: WatchId,
+        shard: usize,
+        weight: usize,
+        at: Monotonic,
+        expected: Expected<HistoryRead>,
+    },
+    ReadMark(WatchId, Expected<StreamRead>),
     WriteMark,
 }
 
@@ -461,8 +473,8 @@ impl Hub {
             self.feeds[shard].next_read(bytes_max.min(4 * self.limits.watch_page_bytes) as u64)?;
         (self.last, self.reads) = (self.last + 1, self.reads + weight);
         self.feeds[shard].read = Some(self.last);
-        let sent = Sent::Feed { shard, number: self.last, weight, at: now };
-        Some(follow(now, sent, shard, Duration::from_secs(seconds), Followed::History(read)))
+        let sent = |expected| Sent::Feed { shard, number: self.last, weight, at: now, expected };
+        Some(follow(now, sent, shard, Duration::from_secs(seconds), read))
     }
 
     /// Returns the requests to shards.
@@ -499,10 +511,10 @@ impl Hub {
                     (self.reads + weight, self.stats.own_reads + u64::from(weight > 1));
                 requests.push(follow(
                     now,
-                    Sent::Own { id, shard, weight, at: now },
+                    |expected| Sent::Own { id, shard, weight, at: now, expected },
                     shard,
                     Duration::ZERO,
-                    Followed::History(read),
+                    read,
                 ));
             }
         }
@@ -519,10 +531,10 @@ impl Hub {
             };
             requests.push(follow(
                 now,
-                Sent::ReadMark(id),
+                |expected| Sent::ReadMark(id, expected),
                 home().0 as usize,
                 Duration::ZERO,
-                Followed::Stream(read),
+                read,
             ));
         }
         requests.extend(
@@ -544,17 +556,15 @@ fn context(now: Monotonic, timeout: Duration) -> Context {
     }
 }
 
-fn follow(
+fn follow<R: ShardRequest<Addressed = Follow>>(
     now: Monotonic,
-    sent: Sent,
+    sent: impl FnOnce(Expected<R>) -> Sent,
     shard: usize,
     wait: Duration,
-    what: Followed,
+    read: R,
 ) -> (Sent, ShardId, Context, Request) {
-    let follow = Follow {
-        shard: u32::try_from(shard).unwrap_or(u32::MAX),
-        wait_ms: wait.as_secs() * 1000,
-        what: Some(what),
-    };
-    (sent, follow.shard_id(), context(now, wait + TIMEOUT), Request::Follow(Box::new(follow)))
+    let shard = ShardId(u32::try_from(shard).unwrap_or(u32::MAX));
+    let (follow, expected) = read.to_shard(shard);
+    let request = Request::Follow(Box::new(Follow { wait, ..follow }));
+    (sent(expected), shard, context(now, wait + TIMEOUT), request)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringfort_request::{
-    Change, ChangeKind, Code, Done, HistoryPage, Messages, OperationResult, RESTORING, Refusal,
+    Cause, Change, ChangeKind, Code, Done, HistoryPage, Messages, OperationResult, Refusal,
     RequestResult, Response,
 };
 use ringfort_types::Monotonic;
@@ -12,13 +12,12 @@ use super::feed::Confirmed;
 use super::{Hub, Sent, WatchId, gone, marks};
 use crate::guard::NodeGuard;
 
-fn decode<M: prost::Message + Default>(result: RequestResult) -> Result<M, Refusal> {
-    result.and_then(Response::into_operation)?.decode()
-}
-
 /// A page, and the time at which a reader at its `end` lacked nothing.
-fn page_of(sent: Monotonic, result: RequestResult) -> Option<(HistoryPage, Confirmed)> {
-    let page: HistoryPage = decode(result).ok()?;
+fn page_of(
+    sent: Monotonic,
+    result: Result<HistoryPage, Refusal>,
+) -> Option<(HistoryPage, Confirmed)> {
+    let page = result.ok()?;
     let [waited, age] = [page.waited_ms, page.age_ms].map(|ms| ms.saturating_mul(1_000_000));
     Some((page, sent.0.saturating_add(waited).checked_sub(age).map(Monotonic)))
 }
@@ -43,23 +42,25 @@ impl Hub {
             }
         }
         match sent {
-            Sent::Feed { shard, number, at, .. } if self.feeds[shard].read == Some(number) => {
+            Sent::Feed { shard, number, at, expected, .. }
+                if self.feeds[shard].read == Some(number) =>
+            {
                 self.feeds[shard].read = None;
-                match page_of(at, result) {
+                match page_of(at, expected.answer(result)) {
                     Some((page, confirmed)) => self.handle_feed(now, shard, &page, confirmed),
                     None => _ = self.paused.0.feeds.insert(shard),
                 }
             }
             Sent::Feed { .. } => {}
-            Sent::Own { id, shard, at, .. } => {
+            Sent::Own { id, shard, at, expected, .. } => {
                 if let (Err(refusal), Some(watcher)) = (&result, self.watchers.get_mut(&id))
-                    && refusal.detail == RESTORING
+                    && refusal.has_cause(&Cause::Restoring)
                 {
                     watcher.end.get_or_insert_with(|| refusal.clone());
                 }
-                self.handle_own(now, id, shard, page_of(at, result));
+                self.handle_own(now, id, shard, page_of(at, expected.answer(result)));
             }
-            Sent::ReadMark(id) => match decode(result) {
+            Sent::ReadMark(id, expected) => match expected.answer(result) {
                 Ok(read) => self.handle_mark(now, id, read),
                 Err(_) => _ = self.paused.0.marks.insert(id),
             },

@@ -6,6 +6,7 @@ mod site;
 use std::time::{Duration, Instant};
 
 use ringfort_mirror::{Action, Command, Status};
+use ringfort_request::Cause;
 use serde_json::json;
 
 use self::site::Site;
@@ -124,8 +125,8 @@ async fn start(
 async fn pair(primary: &Site<'_>, urls: &[String]) {
     let (began, mut attempts) = (Instant::now(), tokio::time::interval(PAIR_EVERY));
     while let Err(failure) = primary.command(&order(Action::Pair, urls), false).await {
-        let why = failure.into_message();
-        if !why.contains("mirror.user") || began.elapsed() > PAIR_PATIENCE {
+        if failure.cause != Some(Cause::PeerDenied) || began.elapsed() > PAIR_PATIENCE {
+            let why = failure.into_message();
             return output::say(&format!(
                 "warning: the primary does not know this mirror, so it will not fence itself after a promotion. Correct the cause, and run `ringfort mirror start` here: {why}"
             ));

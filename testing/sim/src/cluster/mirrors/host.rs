@@ -6,14 +6,14 @@ use prost::Message;
 use ringfort_mirror::{Clusters, Host, Runner};
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    BackupCall, BackupPage, BackupStep, ChangeKind, Code, Cut, Description, Done, Follow, Followed,
-    Identity, MirrorAction, MirrorStep, Operation, Origin, Refusal, ShardRole, Write,
+    BackupCall, BackupStep, ChangeKind, Code, Description, MirrorAction, MirrorAnswer, MirrorStep,
+    Origin, Refusal, RequestResult, ShardRequest, ShardRole,
 };
-use ringfort_types::Key;
+use ringfort_types::ShardId;
 
 use super::Mutant;
 use super::world::World;
-use crate::cluster::calls::shard_of;
+
 use crate::cluster::mix::{MILLI, SECOND};
 
 /// Half of the round trip between the sites.
@@ -27,14 +27,21 @@ pub(super) struct Site<'a> {
 }
 
 impl Site<'_> {
-    async fn execute(&self, site: usize, request: KeyRequest) -> Result<Bytes, Refusal> {
+    async fn execute(&self, site: usize, request: KeyRequest) -> RequestResult {
         if self.world.now() < self.stalls_until && self.world.below(400) == 0 {
             self.world.pause(self.world.below(6 * SECOND)).await;
         }
-        match self.world.ask(site, request).await?.results?.remove(0)?.done {
-            Done::Encoded(answer) => Ok(answer),
-            other => unreachable!("{other:?} is no answer to a mirror"),
-        }
+        self.world.ask(site, request).await?.into_other()
+    }
+
+    async fn ask<R: ShardRequest<Addressed: Into<KeyRequest>>>(
+        &self,
+        site: usize,
+        shard: u32,
+        request: R,
+    ) -> Result<R::Answer, Refusal> {
+        let (request, expected) = request.to_shard(ShardId(shard));
+        expected.answer(self.execute(site, request.into()).await)
     }
 
     async fn call(
@@ -42,12 +49,6 @@ impl Site<'_> {
         site: usize,
         BackupCall { shard, step, .. }: BackupCall,
     ) -> Result<Bytes, Refusal> {
-        let follow = |what| {
-            self.execute(
-                site,
-                KeyRequest::Follow(Box::new(Follow { shard, wait_ms: 0, what: Some(what) })),
-            )
-        };
         match step.expect("a call has a step") {
             BackupStep::Describe(_) => {
                 let origin = Origin { cluster_id: site.to_string(), recovery: 0 };
@@ -55,20 +56,20 @@ impl Site<'_> {
                     .encode_to_vec()
                     .into())
             }
-            BackupStep::GetControls(()) => Ok(Bytes::new()),
-            BackupStep::Mirror(read) => follow(Followed::Mirror(read)).await,
+            BackupStep::GetControls(_) => Ok(Bytes::new()),
+            BackupStep::Mirror(read) => {
+                Ok(self.ask(site, shard, read).await?.encode_to_vec().into())
+            }
             BackupStep::Read(read) => {
-                let mut page = BackupPage::decode(follow(Followed::Backup(read)).await?)
-                    .expect("it is a page");
+                let mut page = self.ask(site, shard, read).await?;
                 page.changes.retain(|change| {
                     change.kind() != ChangeKind::Answer
                         || self.world.mutant != Some(Mutant::NoAnswers)
                 });
                 Ok(page.encode_to_vec().into())
             }
-            BackupStep::Cut(()) => {
-                let mut cut =
-                    Cut::decode(self.execute(site, KeyRequest::Cut).await?).expect("it is a cut");
+            BackupStep::Cut(_) => {
+                let mut cut = self.execute(site, KeyRequest::Cut).await?.into_cut()?;
                 if self.world.mutant == Some(Mutant::NoLateParts) {
                     cut.shards.iter_mut().for_each(|shard| shard.late.clear());
                 }
@@ -106,7 +107,7 @@ impl Host for Site<'_> {
         self.world.unix_ms()
     }
 
-    async fn step(&self, shard: u32, mut step: MirrorStep) -> Result<Bytes, Refusal> {
+    async fn step(&self, shard: u32, mut step: MirrorStep) -> Result<MirrorAnswer, Refusal> {
         match (&mut step.action, self.world.mutant) {
             (Some(MirrorAction::Role(new)), Some(Mutant::NoFence))
                 if new.role() == ShardRole::Fenced =>
@@ -116,13 +117,7 @@ impl Host for Site<'_> {
             (Some(MirrorAction::Apply(cut)), Some(Mutant::NoLag)) => cut.as_of_unix_ms += 60_000,
             _ => {}
         }
-        let name = (0..)
-            .map(|number: u64| number.to_string())
-            .find(|name| shard_of(name, self.world.shards).0 == shard);
-        let key = Key::new(name.expect("every shard has keys")).expect("it is short");
-        let operation = Operation::Mirror { key, step: step.into() };
-        self.execute(self.site, KeyRequest::Write(Write { operation, identity: Identity::None }))
-            .await
+        self.ask(self.site, shard, step).await
     }
 
     async fn put_accounts(&self, _: Bytes) -> Result<(), Refusal> {

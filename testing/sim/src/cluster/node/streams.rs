@@ -124,12 +124,7 @@ impl ClusterNode {
             StreamEvent::Item(page) => {
                 stream.to_grant = Credit::cost(&page);
                 stream.position = page.items.last().map(|item| item.key.clone());
-                Reply {
-                    results: Ok(Vec::new()),
-                    staleness_ms: None,
-                    page: Some(page),
-                    deleted: None,
-                }
+                Reply { results: Ok(Vec::new()), staleness_ms: None, page: Some(page), other: None }
             }
             StreamEvent::End { refusal, .. } => refused(refusal),
         };
@@ -146,5 +141,5 @@ impl ClusterNode {
 }
 
 fn refused(refusal: ringfort_request::Refusal) -> Reply {
-    Reply { results: Err(refusal), staleness_ms: None, page: None, deleted: None }
+    Reply { results: Err(refusal), staleness_ms: None, page: None, other: None }
 }

@@ -202,15 +202,15 @@ fn reply_of(result: RequestResult) -> Reply {
         Ok(Response::Read(got)) => got.staleness_ms,
         _ => None,
     };
-    let mut deleted = None;
+    let mut other = None;
     let (results, page) = match result {
-        Ok(Response::RangeDeleted(part)) => {
-            deleted = Some(part);
+        Ok(response @ (Response::RangeDeleted(_) | Response::Shard(_) | Response::Cut(_))) => {
+            other = Some(response);
             (Ok(Vec::new()), None)
         }
         Ok(Response::Batch(results)) => (Ok(results), None),
         Ok(Response::Page(page)) => (Ok(Vec::new()), Some(page)),
         result => (result.and_then(Response::into_operation).map(|one| vec![Ok(one)]), None),
     };
-    Reply { results, staleness_ms, page, deleted }
+    Reply { results, staleness_ms, page, other }
 }

@@ -1,0 +1,121 @@
+//! The causes of refusals. Programs decide by a refusal's code and cause, and never by its text.
+
+use crate::{Code, sentences};
+
+/// Tells apart refusals that have the same [`Code`] and need different reactions.
+///
+/// Its name travels between nodes and in problem documents, and is a part of the public interface.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// No leader of the shard is known or can be reached.
+    NoLeader,
+    /// A restore has closed the range, so an attempt on another node would be refused too.
+    Restoring,
+    /// The cluster is a mirror, or has been fenced.
+    NotPrimary {
+        /// The address of the primary, if it is known.
+        address: Option<String>,
+    },
+    /// The operation needs a newer version on some node, or a finished upgrade.
+    NeedsUpgrade,
+    /// An increment found a value that is not a number.
+    NotANumber,
+    /// The result of an increment would not fit into 64 bits.
+    Overflow,
+    /// The result of an increment would be outside its bounds.
+    OutOfBounds,
+    /// Another runner or command changed the mirror first.
+    Overtaken,
+    /// The cluster that a backup or a mirror was reading has been replaced by another cluster.
+    SourceReplaced,
+    /// Another cluster answers at the address of a primary's mirror.
+    MirrorReplaced,
+    /// The other cluster of a mirror does not accept this cluster's credentials.
+    PeerDenied,
+}
+
+impl Cause {
+    /// Every cause, without an address.
+    pub const ALL: [Self; 11] = [
+        Self::NoLeader,
+        Self::Restoring,
+        Self::NotPrimary { address: None },
+        Self::NeedsUpgrade,
+        Self::NotANumber,
+        Self::Overflow,
+        Self::OutOfBounds,
+        Self::Overtaken,
+        Self::SourceReplaced,
+        Self::MirrorReplaced,
+        Self::PeerDenied,
+    ];
+
+    /// The cause of a cluster that is not the primary. An empty address means that none is known.
+    #[must_use]
+    pub fn not_primary(address: &str) -> Self {
+        Self::NotPrimary { address: (!address.is_empty()).then(|| address.to_owned()) }
+    }
+
+    /// The name in messages and problem documents.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        self.name_and_code().0
+    }
+
+    /// The code of a refusal with this cause. A write in doubt may get `unavailable` instead.
+    #[must_use]
+    pub fn code(&self) -> Code {
+        self.name_and_code().1
+    }
+
+    /// The cause of a refusal that arrived from another process, with the members `cause` and `primary` if the sender knows them.
+    ///
+    /// A sender of version 0.2.0 or earlier names no cause, so the [sentence](sentences) is recognised. A name that only a later version
+    /// knows gives `None`.
+    #[must_use]
+    pub fn received(
+        name: Option<&str>,
+        primary: Option<&str>,
+        code: Code,
+        detail: &str,
+    ) -> Option<Self> {
+        let Some(name) = name else { return sentences::cause_of(code, detail) };
+        Self::ALL.into_iter().find(|cause| cause.name() == name).map(|cause| match cause {
+            Self::NotPrimary { .. } => Self::not_primary(primary.unwrap_or_default()),
+            cause => cause,
+        })
+    }
+
+    fn name_and_code(&self) -> (&'static str, Code) {
+        match self {
+            Self::NoLeader => ("no_leader", Code::Unavailable),
+            Self::Restoring => ("restoring", Code::Unavailable),
+            Self::NotPrimary { .. } => ("not_primary", Code::NotPrimary),
+            Self::NeedsUpgrade => ("needs_upgrade", Code::Conflict),
+            Self::NotANumber => ("not_a_number", Code::Conflict),
+            Self::Overflow => ("overflow", Code::Conflict),
+            Self::OutOfBounds => ("out_of_bounds", Code::PreconditionFailed),
+            Self::Overtaken => ("overtaken", Code::Unavailable),
+            Self::SourceReplaced => ("source_replaced", Code::HistoryGone),
+            Self::MirrorReplaced => ("mirror_replaced", Code::Conflict),
+            Self::PeerDenied => ("peer_denied", Code::Conflict),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_cause_does_not_depend_on_the_text() {
+        let misleading = sentences::of(&Cause::Restoring);
+        for cause in Cause::ALL {
+            let received = Cause::received(Some(cause.name()), None, cause.code(), &misleading);
+            assert_eq!(received, Some(cause));
+        }
+        assert_eq!(Cause::received(Some("new"), None, Code::Unavailable, &misleading), None);
+        let received = Cause::received(Some("not_primary"), Some("a:1"), Code::NotPrimary, "");
+        assert_eq!(received, Some(Cause::not_primary("a:1")));
+    }
+}

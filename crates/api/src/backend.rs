@@ -210,8 +210,13 @@ pub trait Keys: Serving {
 
     /// Prepares a stream of keys. By default, each item is a page of [`Keys::list`].
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
-        Box::new(Pages { backend: self, scan })
+        scan_by_pages(self, scan)
     }
+}
+
+/// A stream whose items are pages of [`Keys::list`].
+pub fn scan_by_pages<B: Keys + ?Sized>(backend: &B, scan: Scan) -> Box<dyn Stream + '_> {
+    Box::new(Pages { backend, scan })
 }
 
 fn no_shards() -> Refusal {

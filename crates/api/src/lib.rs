@@ -25,7 +25,7 @@ mod watchers;
 pub use access::Permission;
 pub use backend::{
     Administration, Backend, ClusterUpdate, Keys, MetricsFormat, Observation, OperationKind,
-    Serving, Stream, Watching,
+    Serving, Stream, Watching, scan_by_pages,
 };
 pub use backups::{BackupRun, BackupsView, GoodBackup, Schedule};
 pub use grpc::{METHODS, MethodInfo, v1};

@@ -13,7 +13,7 @@ use ringfort_api::{
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
-use ringfort_node::KeyRequest;
+use ringfort_node::{KeyRequest, Layout};
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
     Get, Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted, ReadyCheck,
@@ -25,47 +25,72 @@ use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, 
 use crate::cluster::{
     account_changes, catalog_waits, cluster_changes, inquiries, recovery, upgrade, view,
 };
+use crate::metrics::{self, StartingMetrics};
 use crate::worker::host::Host;
+use crate::worker::starting::Starting;
 use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
 use crate::worker::watches::NodeWatch;
 use crate::worker::{locks, readiness, scrape};
 use crate::{backups, mirror};
 
-/// The backend of the client connections of one worker's thread.
+/// The backend of the client connections of one thread. A node that starts has the same type, so that the API is compiled only once for both.
 pub(crate) struct NodeBackend {
-    host: Rc<Host>,
+    node: Node,
     /// Of the call that has just returned.
     stages: Cell<Stages>,
 }
 
+enum Node {
+    Starting(Box<Starting>),
+    Running(Rc<Host>),
+}
+
 impl NodeBackend {
     pub(crate) fn new(host: Rc<Host>) -> Self {
-        Self { host, stages: Cell::default() }
+        Self { node: Node::Running(host), stages: Cell::default() }
+    }
+
+    pub(crate) fn starting(starting: Starting) -> Self {
+        Self { node: Node::Starting(Box::new(starting)), stages: Cell::default() }
     }
 
     /// What this node says about itself.
-    pub(crate) async fn answer(&self, inquiry: Inquiry) -> Bytes {
-        self.host.shared.info.diagnostics.answer(self, &crate::build_info(), inquiry).await
+    pub(crate) async fn answer(&self, host: &Host, inquiry: Inquiry) -> Bytes {
+        host.shared.info.diagnostics.answer(self, &crate::build_info(), inquiry).await
+    }
+
+    /// The worker's host, or the refusal of a read while the node starts.
+    fn host(&self) -> Result<&Rc<Host>, Refusal> {
+        match &self.node {
+            Node::Starting(starting) => Err(starting.not_yet()),
+            Node::Running(host) => Ok(host),
+        }
+    }
+
+    fn host_for_write(&self) -> Result<&Rc<Host>, Refusal> {
+        self.host().map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
+    }
+
+    fn running(&self) -> Option<&Rc<Host>> {
+        if let Node::Running(host) = &self.node { Some(host) } else { None }
     }
 
     /// Has a worker execute a request, on this thread or another.
     async fn execute(
         &self,
+        host: &Host,
         worker: usize,
         context: &Context,
         request: KeyRequest,
     ) -> RequestResult {
-        let executing = if worker == self.host.number {
-            self.host.execute(context, request)
+        let executing = if worker == host.number {
+            host.execute(context, request)
         } else {
             let outcome = request.is_write().then_some(Outcome::NotApplied);
             let context = context.clone();
             let execute = move |host: &Host| host.execute(&context, request);
-            self.host
-                .on_host(worker, execute)
-                .await
-                .map_err(|refusal| Refusal { outcome, ..refusal })?
+            host.on_host(worker, execute).await.map_err(|refusal| Refusal { outcome, ..refusal })?
         };
         let (result, stages) = executing.result().await;
         self.stages.set(stages);
@@ -73,64 +98,78 @@ impl NodeBackend {
     }
 
     /// Executes a request that may span shards.
-    async fn execute_many(&self, context: &Context, request: KeyRequest) -> RequestResult {
-        let worker = self.host.shared.layout().worker_for(&request);
-        self.execute(worker.unwrap_or(self.host.number), context, request).await
+    async fn execute_many(
+        &self,
+        host: &Host,
+        context: &Context,
+        request: KeyRequest,
+    ) -> RequestResult {
+        let worker = host.shared.layout().worker_for(&request);
+        self.execute(host, worker.unwrap_or(host.number), context, request).await
     }
+}
 
-    /// Which worker owns a shard.
-    fn worker_of(&self, shard: ShardId) -> usize {
-        self.host.shared.layout().worker_of(shard)
-    }
+/// Which worker owns a shard.
+fn worker_of(host: &Host, shard: ShardId) -> usize {
+    host.shared.layout().worker_of(shard)
 }
 
 impl Keys for NodeBackend {
     async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
-        let shard = self.host.shard_of(&get.key);
-        let got = self.execute(self.worker_of(shard), context, KeyRequest::Get(get)).await;
-        got.and_then(Response::into_read).map_err(|refusal| explained(&self.host, shard, refusal))
+        let host = self.host()?;
+        let shard = host.shard_of(&get.key);
+        let got = self.execute(host, worker_of(host, shard), context, KeyRequest::Get(get)).await;
+        got.and_then(Response::into_read).map_err(|refusal| explained(host, shard, refusal))
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
-        let shard = self.host.shard_of(write.operation.key());
-        let written = self.execute(self.worker_of(shard), context, KeyRequest::Write(write)).await;
+        let host = self.host_for_write()?;
+        let shard = host.shard_of(write.operation.key());
+        let written =
+            self.execute(host, worker_of(host, shard), context, KeyRequest::Write(write)).await;
         written
             .and_then(Response::into_operation)
-            .map_err(|refusal| explained(&self.host, shard, refusal))
+            .map_err(|refusal| explained(host, shard, refusal))
     }
 
     async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
+        let host = self.host_for_write()?;
         let shards: Vec<_> =
-            batch.operations.iter().map(|operation| self.host.shard_of(operation.key())).collect();
+            batch.operations.iter().map(|operation| host.shard_of(operation.key())).collect();
         let first = shards.first().copied().unwrap_or(ShardId(0));
         let answers = self
-            .execute_many(context, KeyRequest::Batch(batch))
+            .execute_many(host, context, KeyRequest::Batch(batch))
             .await
             .and_then(Response::into_batch);
-        let answers = answers.map_err(|refusal| explained(&self.host, first, refusal))?;
+        let answers = answers.map_err(|refusal| explained(host, first, refusal))?;
         let explain = |(answer, shard): (Result<_, Refusal>, _)| {
-            answer.map_err(|refusal| explained(&self.host, shard, refusal))
+            answer.map_err(|refusal| explained(host, shard, refusal))
         };
         Ok(answers.into_iter().zip(shards).map(explain).collect())
     }
 
     async fn txn(&self, context: &Context, txn: Batch) -> Result<BatchResults, Refusal> {
+        let host = self.host_for_write()?;
         let checks =
             txn.operations.iter().filter(|it| matches!(it, Operation::Check { .. })).count();
-        let results = self.execute_many(context, KeyRequest::Txn(txn)).await;
+        let results = self.execute_many(host, context, KeyRequest::Txn(txn)).await;
         let results = results.and_then(Response::into_batch);
-        let results = results.map_err(|refusal| explained_listing(&self.host, refusal))?;
+        let results = results.map_err(|refusal| explained_listing(host, refusal))?;
         Ok(results.into_iter().skip(checks).collect())
     }
 
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
-        catalog_waits::open_session(&self.host, context).await
+        let host = self.host_for_write()?;
+        catalog_waits::open_session(host, context).await
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
-        let page =
-            self.execute_many(context, KeyRequest::List(list)).await.and_then(Response::into_page);
-        page.map_err(|refusal| explained_listing(&self.host, refusal))
+        let host = self.host()?;
+        let page = self
+            .execute_many(host, context, KeyRequest::List(list))
+            .await
+            .and_then(Response::into_page);
+        page.map_err(|refusal| explained_listing(host, refusal))
     }
 
     async fn delete_range(
@@ -138,15 +177,17 @@ impl Keys for NodeBackend {
         context: &Context,
         delete: DeleteRange,
     ) -> Result<RangeDeleted, Refusal> {
-        let deleted = self.execute_many(context, KeyRequest::DeleteRange(delete)).await;
+        let host = self.host_for_write()?;
+        let deleted = self.execute_many(host, context, KeyRequest::DeleteRange(delete)).await;
         deleted
             .and_then(Response::into_range_deleted)
-            .map_err(|refusal| explained_listing(&self.host, refusal))
+            .map_err(|refusal| explained_listing(host, refusal))
     }
 
     async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
-        self.execute_many(context, KeyRequest::AwaitHistory).await?;
-        Ok(Box::new(NodeWatch::open(&self.host, watch)?))
+        let host = self.host()?;
+        self.execute_many(host, context, KeyRequest::AwaitHistory).await?;
+        Ok(Box::new(NodeWatch::open(host, watch)?))
     }
 
     async fn read_stream(
@@ -156,10 +197,11 @@ impl Keys for NodeBackend {
         read: StreamRead,
         wait: Duration,
     ) -> Result<Messages, Refusal> {
-        let shard = self.host.shard_of(name);
+        let host = self.host()?;
+        let shard = host.shard_of(name);
         let (follow, expected) = read.to_shard(shard);
-        let read = self.execute_many(context, Follow { wait, ..follow }.into()).await;
-        expected.answer(read).map_err(|refusal| explained(&self.host, shard, refusal))
+        let read = self.execute_many(host, context, Follow { wait, ..follow }.into()).await;
+        expected.answer(read).map_err(|refusal| explained(host, shard, refusal))
     }
 
     fn take_stages(&self) -> Stages {
@@ -167,15 +209,19 @@ impl Keys for NodeBackend {
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
-        Box::new(NodeStream::new(&self.host, scan))
+        match self.running() {
+            Some(host) => Box::new(NodeStream::new(host, scan)),
+            None => ringfort_api::scan_by_pages(self, scan),
+        }
     }
 }
 
 impl Administration for NodeBackend {
     async fn cluster(&self, _context: &Context) -> Result<ClusterReport, Refusal> {
-        let report = view::cluster(&self.host).await?;
+        let host = self.host()?;
+        let report = view::cluster(host).await?;
         let read = |host: &Host| (recovery::view::recoveries(host), upgrade::view(host));
-        let (recoveries, upgrade) = self.host.on_host(0, read).await?;
+        let (recoveries, upgrade) = host.on_host(0, read).await?;
         Ok(ClusterReport { recoveries, upgrade, ..report })
     }
 
@@ -184,8 +230,9 @@ impl Administration for NodeBackend {
         context: &Context,
         inquiry: Inquiry,
     ) -> Result<InquiryAnswers, Refusal> {
-        let mut answers = inquiries::ask_others(&self.host, context, inquiry).await?;
-        answers.push((self.own_name(), Ok(self.answer(inquiry).await)));
+        let host = self.host()?;
+        let mut answers = inquiries::ask_others(host, context, inquiry).await?;
+        answers.push((self.own_name(), Ok(self.answer(host, inquiry).await)));
         answers.sort_by(|(one, _), (other, _)| one.cmp(other));
         Ok(answers)
     }
@@ -196,7 +243,8 @@ impl Administration for NodeBackend {
         change: ClusterChange,
         dry_run: bool,
     ) -> Result<ChangeOutcome, Refusal> {
-        cluster_changes::change(&self.host, context, change, dry_run).await
+        let host = self.host_for_write()?;
+        cluster_changes::change(host, context, change, dry_run).await
     }
 
     async fn change_settings(
@@ -205,7 +253,8 @@ impl Administration for NodeBackend {
         update: SettingsUpdate,
         dry_run: bool,
     ) -> Result<ChangeOutcome, Refusal> {
-        cluster_changes::change_settings(&self.host, context, &update, dry_run).await
+        let host = self.host_for_write()?;
+        cluster_changes::change_settings(host, context, &update, dry_run).await
     }
 
     async fn update_cluster(
@@ -214,11 +263,15 @@ impl Administration for NodeBackend {
         update: ClusterUpdate,
         dry_run: bool,
     ) -> Result<ChangeOutcome, Refusal> {
-        cluster_changes::update(&self.host, context, update, dry_run).await
+        let host = self.host_for_write()?;
+        cluster_changes::update(host, context, update, dry_run).await
     }
 
-    async fn init_cluster(&self, _context: &Context) -> Result<ClusterId, Refusal> {
-        Err(view::refuse_init(&self.host))
+    async fn init_cluster(&self, context: &Context) -> Result<ClusterId, Refusal> {
+        match &self.node {
+            Node::Starting(starting) => starting.init_cluster(context).await,
+            Node::Running(host) => Err(view::refuse_init(host)),
+        }
     }
 
     async fn change_accounts(
@@ -227,12 +280,14 @@ impl Administration for NodeBackend {
         caller: &Caller,
         change: Change,
     ) -> Result<Receipt, Refusal> {
-        let store = account_changes::change(&self.host, context.deadline, Some(caller), &change);
-        mirror::accounts::on_primary(&self.host, context, &change, store).await
+        let host = self.host_for_write()?;
+        let store = account_changes::change(host, context.deadline, Some(caller), &change);
+        mirror::accounts::on_primary(host, context, &change, store).await
     }
 
     async fn backup(&self, context: &Context, call: BackupCall) -> Result<Bytes, Refusal> {
-        backups::calls::answer(&self.host, context, call).await
+        let host = self.host()?;
+        backups::calls::answer(host, context, call).await
     }
 
     async fn schedule(
@@ -240,12 +295,13 @@ impl Administration for NodeBackend {
         context: &Context,
         new: Option<Schedule>,
     ) -> Result<BackupsView, Refusal> {
+        let host = self.host()?;
         let set = |record: &mut BackupsView| {
             if new.is_some() && record.schedule != new {
                 (record.schedule, record.scheduled_unix_ms) = (new, ringfort_backup::now_ms());
             }
         };
-        backups::record::change(&self.host, context.deadline, set).await
+        backups::record::change(host, context.deadline, set).await
     }
 
     async fn mirror(
@@ -253,32 +309,45 @@ impl Administration for NodeBackend {
         context: &Context,
         command: Option<(ringfort_mirror::Command, bool)>,
     ) -> Result<ringfort_mirror::Status, Refusal> {
-        mirror::answer(&self.host, context, command).await
+        let host = self.host()?;
+        mirror::answer(host, context, command).await
     }
 
     async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {
-        account_changes::issue_token(&self.host, context.deadline, caller).await
+        let host = self.host_for_write()?;
+        account_changes::issue_token(host, context.deadline, caller).await
     }
 }
 
 impl Serving for NodeBackend {
-    type Admission = BytesInFlight;
+    /// `None` while the node starts.
+    type Admission = Option<BytesInFlight>;
 
     fn now(&self) -> Monotonic {
         clock::now()
     }
 
     fn limits(&self) -> Limits {
-        self.host.shared.limits
+        match &self.node {
+            Node::Starting(starting) => starting.limits,
+            Node::Running(host) => host.shared.limits,
+        }
     }
 
     fn authenticator(&self) -> &Authenticator {
-        &self.host.shared.accounts.authenticator
+        match &self.node {
+            Node::Starting(starting) => starting.authenticator(),
+            Node::Running(host) => &host.shared.accounts.authenticator,
+        }
     }
 
     async fn readiness(&self) -> Vec<ReadyCheck> {
-        let mut checks = readiness::checks(&self.host).await;
-        if self.host.is_stopping.get() {
+        let host = match &self.node {
+            Node::Starting(starting) => return starting.readiness(),
+            Node::Running(host) => host,
+        };
+        let mut checks = readiness::checks(host).await;
+        if host.is_stopping.get() {
             let detail = "the node is stopping: use another one".to_owned();
             checks.push(ReadyCheck { name: "stays", ok: false, detail });
         }
@@ -286,35 +355,48 @@ impl Serving for NodeBackend {
     }
 
     async fn caught_up(&self) -> Option<ReadyCheck> {
-        Some(readiness::caught_up(&self.host).await)
+        Some(readiness::caught_up(self.running()?).await)
     }
 
     async fn metrics(&self, format: MetricsFormat) -> String {
-        scrape::metrics(&self.host, format).await
+        match self.running() {
+            Some(host) => scrape::metrics(host, format).await,
+            // Figures that are not known yet are left out: zero keys would look like a loss.
+            None => metrics::write(StartingMetrics, format),
+        }
     }
 
-    fn admit(&self, bytes: usize) -> Result<BytesInFlight, Refusal> {
-        self.host.inflight.admit(bytes)
+    fn admit(&self, bytes: usize) -> Result<Self::Admission, Refusal> {
+        match &self.node {
+            Node::Starting(starting) => starting.admit(bytes).map(|()| None),
+            Node::Running(host) => host.inflight.admit(bytes).map(Some),
+        }
     }
 
     fn observe(&self, observation: Observation) {
-        self.host.requests.borrow_mut().observe(observation);
+        if let Some(host) = self.running() {
+            host.requests.borrow_mut().observe(observation);
+        }
     }
 
     fn observe_piped(&self, requests: usize) {
-        self.host.requests.borrow_mut().observe_piped(requests);
+        if let Some(host) = self.running() {
+            host.requests.borrow_mut().observe_piped(requests);
+        }
     }
 
     fn own_name(&self) -> String {
-        self.host.shared.info.node_id.to_string()
+        self.running().map(|host| host.shared.info.node_id.to_string()).unwrap_or_default()
     }
 
     fn node_name(&self, node: NodeNumber) -> Option<String> {
-        self.host.shared.map().name_of(node).map(|id| id.to_string())
+        self.running()?.shared.map().name_of(node).map(|id| id.to_string())
     }
 
     fn resources(&self) -> Resources {
-        let shared = &self.host.shared;
+        let Some(shared) = self.running().map(|host| &host.shared) else {
+            return Resources::default();
+        };
         let (disk, memory) = (shared.disk_space.figures(), shared.memory.figures());
         let room = |free_bytes, reserve_bytes, full| Room { free_bytes, reserve_bytes, full };
         let free_memory = memory.limit.saturating_sub(memory.used);
@@ -332,10 +414,16 @@ impl Serving for NodeBackend {
     }
 
     async fn locks(&self) -> LocksView {
-        locks::view(&self.host).await
+        let Some(host) = self.running() else { return LocksView::default() };
+        locks::view(host).await
     }
 
     fn shard_of(&self, key: &Key) -> ShardId {
-        self.host.shard_of(key)
+        match &self.node {
+            Node::Starting(starting) => {
+                Layout { shards: starting.shards, workers: 1 }.shard_of(key)
+            }
+            Node::Running(host) => host.shard_of(key),
+        }
     }
 }

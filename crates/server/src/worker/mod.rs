@@ -14,6 +14,7 @@ pub(crate) mod readiness;
 pub(crate) mod repairs;
 mod samples;
 pub(crate) mod scrape;
+pub(crate) mod starting;
 pub(crate) mod stream_queues;
 pub(crate) mod streams;
 pub(crate) mod turns;

@@ -154,10 +154,10 @@ impl PeerHost for PeerEvents {
                 return Box::pin(std::future::ready(None));
             }
             if let Some(inquiry) = inquiries::question(&host, from, question.clone()) {
-                let backend = NodeBackend::new(host);
-                return Box::pin(
-                    async move { Some(inquiries::answer(backend.answer(inquiry).await)) },
-                );
+                let backend = NodeBackend::new(Rc::clone(&host));
+                return Box::pin(async move {
+                    Some(inquiries::answer(backend.answer(&host, inquiry).await))
+                });
             }
         }
         let monitor = self.formation.as_ref().and_then(|formation| formation.recovery_monitor());

@@ -39,6 +39,10 @@ pub enum ConnectionError {
     TooSlow,
 }
 
+trait Socket: AsyncRead + AsyncWrite + Unpin {}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> Socket for I {}
+
 impl<B: Backend> HttpApi<B> {
     /// Serves one connection until it ends. Runs within a `LocalSet`, on a runtime with timers.
     ///
@@ -57,6 +61,16 @@ impl<B: Backend> HttpApi<B> {
     where
         I: AsyncRead + AsyncWrite + Unpin + 'static,
     {
+        self.serve_any(Box::new(io), peer, std::pin::pin!(shutdown)).await
+    }
+
+    /// The types of the socket and of `shutdown` are erased, so that the HTTP server is compiled only once for each backend.
+    async fn serve_any(
+        self: Rc<Self>,
+        io: Box<dyn Socket>,
+        peer: Peer,
+        shutdown: std::pin::Pin<&mut dyn Future<Output = ()>>,
+    ) -> Result<(), ConnectionError> {
         let link = Rc::new(Link::new(peer));
         link.active_at.set(self.backend.now());
         let service = service_fn(|request| serve(self.clone(), link.clone(), request));

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use crate::arrivals::Arrivals;
 use crate::client::{Client, Options, REFRESH_INTERVAL};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::gateway::Gateway;
-use crate::gateway_scan;
-use crate::http2::Protocol;
-use crate::node_address::NodeAddress;
-use crate::pages::Pages;
-use crate::pool::{AGE_DEFAULT, Shared};
+use crate::gateway::pages::Pages;
+use crate::gateway::scan;
+use crate::routing::node_address::NodeAddress;
 use crate::routing::{Mode, Settings};
 use crate::security::Security;
 use crate::sessions::Sessions;
+use crate::transport::arrivals::Arrivals;
+use crate::transport::http2::Protocol;
+use crate::transport::pool::{AGE_DEFAULT, Shared};
 
 /// There are few gateways, and their readiness depends on the checks.
 const GATEWAY_INTERVAL: Duration = Duration::from_secs(1);
@@ -142,7 +142,7 @@ impl Builder {
 
     fn gateway(self, arrivals: Option<Arrivals>) -> Result<Gateway, Error> {
         let client = self.build_as(Mode::Gateway, GATEWAY_INTERVAL, arrivals)?;
-        let streams = AssertUnwindSafe(Semaphore::new(gateway_scan::STREAMS_MAX));
+        let streams = AssertUnwindSafe(Semaphore::new(scan::STREAMS_MAX));
         Ok(Gateway { client, pages: Pages::default(), streams })
     }
 

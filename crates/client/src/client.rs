@@ -8,21 +8,21 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::Key;
 use ringfort_types::limits::{TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 
-use crate::call::{self, Answer, Bounds, Call};
+use crate::calls::requests::Requester;
 use crate::cluster::{Cluster, Readiness, Route};
+use crate::encoding::call::{self, Answer, Bounds, Call};
+use crate::encoding::trace::CurrentTrace;
+use crate::encoding::wire;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Failure};
+use crate::execution::retry::{BUDGET, GATEWAY_BUDGET, Retries};
+use crate::execution::tokens::Tokens;
 use crate::gateway::Envelope;
-use crate::pool::{AGE_DEFAULT, Pool, Shared};
-use crate::requests::Requester;
-use crate::retry::{BUDGET, GATEWAY_BUDGET, Retries};
 use crate::routing::{Health, Mode, Routing, Settings};
 use crate::security::{Credentials, Security};
 use crate::sessions::Sessions;
 use crate::tls::Tls;
-use crate::tokens::Tokens;
-use crate::trace::CurrentTrace;
-use crate::wire;
+use crate::transport::pool::{AGE_DEFAULT, Pool, Shared};
 
 /// The map is refreshed at this interval, because clients are not notified when leaders change.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -33,96 +33,65 @@
 
 #![warn(missing_docs)]
 
-mod arrivals;
-mod attempt;
-mod auth;
-mod backup;
-mod batch_wire;
-mod batches;
 mod builder;
-mod call;
-mod changes;
+mod calls;
 mod client;
 mod cluster;
 mod condition;
-mod consumer;
+mod encoding;
 mod endpoint;
 mod error;
-mod events;
+mod execution;
 mod gateway;
-mod gateway_scan;
 mod generated;
 mod handshake;
-mod http2;
-mod in_place;
-mod keys;
-mod local_copy;
-mod lock;
-mod messages;
-mod node_address;
-mod pages;
-mod pipe;
-mod pool;
-mod protobuf;
-mod range_delete;
-mod ranges;
-mod requests;
-mod retry;
 mod routing;
-mod scan;
 mod security;
 mod sessions;
 mod store;
-mod stream;
 mod tls;
-mod tokens;
-mod trace;
-mod transaction;
-mod txn;
-mod watch;
-mod watch_lines;
-mod wire;
-mod write_wire;
-mod writes;
+mod transport;
 
-pub use auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
-pub use batches::{Effect, Op};
 pub use builder::Builder;
-pub use changes::{
+pub use calls::auth::{Grant, Identity, Receipt, Role, SigningKey, Token, User, UserChange, Users};
+pub use calls::batches::{Effect, Op};
+pub use calls::changes::{
     ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
     EngineTables,
 };
-pub use client::{Client, Options};
-pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
-pub use condition::{NodeCondition, NodeProblem};
-pub use endpoint::{Endpoint, EndpointError};
-pub use error::{ConnectError, Error, Failure, Rejection};
-pub use gateway::{Envelope, Gateway};
-pub use gateway_scan::GatewayScan;
-pub use http2::Protocol;
-pub use in_place::{Increment, Incremented, WriteOptions};
-pub use keys::{
+pub use calls::in_place::{Increment, Incremented, WriteOptions};
+pub use calls::keys::{
     BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
     random_idempotency_key,
 };
-pub use local_copy::LocalCopy;
-pub use lock::{Lock, LockError, LockOptions};
-pub use messages::{Claimed, Delivery, GroupInfo, Message, MessageStream, Messages, StreamInfo};
-pub use node_address::NodeAddress;
-pub use range_delete::{DeletedPart, RangeDelete};
-pub use ranges::FolderPage;
+pub use calls::local_copy::LocalCopy;
+pub use calls::lock::{Lock, LockError, LockOptions};
+pub use calls::messages::{
+    Claimed, Delivery, GroupInfo, Message, MessageStream, Messages, StreamInfo,
+};
+pub use calls::range_delete::{DeletedPart, RangeDelete};
+pub use calls::ranges::FolderPage;
+pub use calls::scan::Scan;
+pub use calls::transaction::Transaction;
+pub use calls::txn::{Committed, Txn, TxnFault};
+pub use calls::watch::{Change, Event, Watch, WatchOptions};
+#[doc(hidden)]
+pub use calls::watch_lines::WatchLines;
+pub use client::{Client, Options};
+pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
+pub use condition::{NodeCondition, NodeProblem};
+pub use encoding::trace::TraceContext;
+pub use endpoint::{Endpoint, EndpointError};
+pub use error::{ConnectError, Error, Failure, Rejection};
+pub use gateway::scan::GatewayScan;
+pub use gateway::{Envelope, Gateway};
+pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};
-pub use scan::Scan;
 pub use security::{Credentials, Security};
 pub use store::{Config, Entry, Listing, LockRequest, Request, Store, StoreTransaction, kind};
-pub use stream::Stream;
 pub use tls::Tls;
-pub use trace::TraceContext;
-pub use transaction::Transaction;
-pub use txn::{Committed, Txn, TxnFault};
-pub use watch::{Change, Event, Watch, WatchOptions};
-#[doc(hidden)]
-pub use watch_lines::WatchLines;
+pub use transport::http2::Protocol;
+pub use transport::stream::Stream;
 
 /// All that most applications need: `use ringfort_client::prelude::*`.
 pub mod prelude {

@@ -12,12 +12,12 @@ use super::map::Round;
 use super::node::Node;
 use super::refresh::FETCH_TIMEOUT;
 use super::state::{Mode, Routing};
-use crate::attempt::Attempt;
-use crate::call::{Answer, Bounds, Call};
+use crate::encoding::call::{Answer, Bounds, Call};
+use crate::encoding::wire;
 use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error, Failure};
-use crate::retry::{self, Retries};
-use crate::wire;
+use crate::execution::attempt::Attempt;
+use crate::execution::retry::{self, Retries};
 
 /// An attempt gets half of the remaining time, if that is at least this long. The rest is for a retry if the connection is silently lost
 /// or the node is cut off from its peers. The server receives the shorter time, so a slow one still reports the outcome.

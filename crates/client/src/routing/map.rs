@@ -13,7 +13,7 @@ use super::node::{Node, Status};
 use super::primary::Standing;
 use crate::cluster::{Cluster, ReplicaStatus, ShardStatus};
 use crate::endpoint::Endpoint;
-use crate::node_address::NodeAddress;
+use crate::routing::node_address::NodeAddress;
 
 /// A node is near if its round trip is at most twice that of the nearest one, and this.
 const NEAR_SLACK: Duration = Duration::from_millis(2);

@@ -11,6 +11,7 @@ mod health;
 mod map;
 mod monitor;
 mod node;
+pub(crate) mod node_address;
 mod primary;
 mod refresh;
 mod state;

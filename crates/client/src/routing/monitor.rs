@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 use super::node::{Check, Node};
 use super::refresh::FETCH_TIMEOUT;
 use super::state::{Mode, Routing};
-use crate::attempt::Attempt;
-use crate::call::{Bounds, Call};
+use crate::encoding::call::{Bounds, Call};
+use crate::encoding::protobuf;
 use crate::error::Failure;
-use crate::protobuf;
+use crate::execution::attempt::Attempt;
 
 /// A node that answers neither a check nor a call within this time is down. Its shards elect new leaders after about the same time.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use ringfort_retry::CircuitBreaker;
 use ringfort_types::Monotonic;
 use tokio::sync::Notify;
 
-use crate::pool::Pool;
+use crate::transport::pool::Pool;
 
 /// After a failure, calls that any node can serve prefer other nodes for this time.
 const SUSPICION: Duration = Duration::from_secs(1);

@@ -37,7 +37,7 @@ impl Standing {
             mirror: Standing,
         }
 
-        crate::wire::json::<Map>(document).map(|map| map.mirror)
+        crate::encoding::wire::json::<Map>(document).map(|map| map.mirror)
     }
 
     /// Whether the cluster `id` has taken the place of another one.

@@ -16,10 +16,10 @@ use super::map::{Map, Unusable, rotated};
 use super::node::{Check, Node};
 use super::primary::Standing;
 use super::state::{Mode, Routing, State};
-use crate::attempt::Attempt;
-use crate::call::{Answer, Bounds, Call};
 use crate::cluster::Cluster;
-use crate::wire;
+use crate::encoding::call::{Answer, Bounds, Call};
+use crate::encoding::wire;
+use crate::execution::attempt::Attempt;
 
 /// The interval between two refreshes after failures.
 const FAILURE_INTERVAL: Duration = Duration::from_millis(200);

@@ -10,12 +10,12 @@ use super::map::{Map, Round};
 use super::monitor::Monitor;
 use super::node::{Check, Node};
 use super::refresh::Schedule;
-use crate::attempt::CHECK_INTERVAL;
 use crate::client::Options;
 use crate::endpoint::Endpoint;
 use crate::error::Failure;
-use crate::node_address::NodeAddress;
-use crate::pool::{Connection, Pool};
+use crate::execution::attempt::CHECK_INTERVAL;
+use crate::routing::node_address::NodeAddress;
+use crate::transport::pool::{Connection, Pool};
 
 /// Nodes look for leaders themselves, so after this many refusals another node will not do better.
 const REFUSALS_MAX: usize = 3;

@@ -8,7 +8,7 @@ use ringfort_types::{parse_duration, text_file};
 
 use super::Store;
 use super::url::Url;
-use crate::tokens::{Fetch, Fetched, Tokens};
+use crate::execution::tokens::{Fetch, Fetched, Tokens};
 use crate::{Builder, Client, Credentials, Error, Security, Tls, TraceContext};
 
 const FILE_BYTES_MAX: usize = 64 << 10;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_types::Key;
 
 use super::{Pending, Store, bytes_of, key_of};
-use crate::lock::candidate_of;
+use crate::calls::lock::candidate_of;
 use crate::{Error, Lock, LockError, LockOptions};
 
 /// Waits for a lock when it is awaited; see [`Client::lock`](crate::Client::lock).

@@ -9,8 +9,8 @@ use ringfort_types::{Key, Refusal, Version};
 
 use self::kind::{Batch, Get, Txn, Write};
 use super::{Entry, Pending, Store, bytes_of, key_of, whole_ms};
-use crate::batches::effect_of;
-use crate::keys::identity;
+use crate::calls::batches::effect_of;
+use crate::calls::keys::identity;
 use crate::{Client, Effect, Error, Increment, Lock, Op};
 
 /// What a [`Request`] is, and so what it returns.

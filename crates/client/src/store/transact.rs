@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_types::{Code, Outcome, Version};
 
 use super::{Store, bytes_of, key_of, whole_ms};
-use crate::transaction::Conflicts;
+use crate::calls::transaction::Conflicts;
 use crate::{Error, Lock, Transaction};
 
 /// A [`Transaction`] with strings as keys; see [`Store::transact`].

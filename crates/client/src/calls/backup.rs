@@ -1,0 +1,63 @@
+//! The calls of `ringfort backup` and `ringfort mirror`. They may change.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method};
+use ringfort_request::BACKUP_MEDIA_TYPE;
+use ringfort_retry::RetrySafety;
+
+use crate::client::{Client, is_success};
+use crate::encoding::call::{Bounds, Call};
+use crate::encoding::wire;
+use crate::error::Error;
+
+impl Client {
+    /// Sends a call of `POST /v1/backup`, each of which can be repeated.
+    #[doc(hidden)]
+    pub async fn backup_call(&self, body: Bytes) -> Result<Bytes, Error> {
+        self.backup_call_within(body, self.options.timeout).await
+    }
+
+    /// The same with a timeout of its own.
+    #[doc(hidden)]
+    pub async fn backup_call_within(&self, body: Bytes, timeout: Duration) -> Result<Bytes, Error> {
+        let call = Call::new(Method::POST, "/v1/backup".into(), RetrySafety::Read)
+            .header(CONTENT_TYPE, HeaderValue::from_static(BACKUP_MEDIA_TYPE));
+        let (call, bounds) =
+            (Call { body, bounded: true, ..call }, Bounds::new(self.options, timeout));
+        Ok(self.execute_for(bounds, None, &call, is_success).await?.body)
+    }
+
+    /// Sends a command to `POST /v1/mirror`, and returns the status.
+    #[doc(hidden)]
+    pub async fn mirror_command<T: serde::de::DeserializeOwned>(
+        &self,
+        command: &serde_json::Value,
+        dry_run: bool,
+    ) -> Result<T, Error> {
+        let target = format!("/v1/mirror?dry_run={dry_run}");
+        // A repeated resync would delete again.
+
+        let safety = if dry_run { RetrySafety::Read } else { RetrySafety::NotIdempotent };
+        let call = Call::new(Method::POST, target, safety)
+            .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+        let call = Call { body: command.to_string().into(), bounded: true, ..call };
+        let answer = self.execute(&call, is_success).await?;
+        self.decode(&call, &answer, |answer| wire::json(&answer.body))
+    }
+
+    /// Sets the schedule of backups, and returns their record.
+    #[doc(hidden)]
+    pub async fn put_schedule<T: serde::de::DeserializeOwned>(
+        &self,
+        schedule: &serde_json::Value,
+    ) -> Result<T, Error> {
+        let call = Call::new(Method::PUT, "/v1/backup/schedule".into(), RetrySafety::Idempotent)
+            .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+        let call = Call { body: schedule.to_string().into(), bounded: true, ..call };
+        let answer = self.execute(&call, is_success).await?;
+        self.decode(&call, &answer, |answer| wire::json(&answer.body))
+    }
+}

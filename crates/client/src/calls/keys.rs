@@ -1,0 +1,199 @@
+//! Calls that read and write keys: get, put, delete, list, batch.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_request as request;
+use ringfort_types::request::{
+    Condition, Consistency, Done, Got, Identity, Item, Operation, OperationResult,
+};
+use ringfort_types::{Key, Refusal, Version};
+
+use crate::calls::requests::Requester;
+use crate::client::Client;
+use crate::error::Error;
+
+/// Options of a put.
+#[derive(Clone, Debug, Default)]
+pub struct PutOptions {
+    /// The time to live, in whole milliseconds, at least 1. `None` removes an earlier one.
+    pub ttl: Option<Duration>,
+    /// The condition of the write.
+    pub condition: Condition,
+    /// Makes the write safe to retry: it is applied at most once. 1 to 64 visible ASCII characters. See [`random_idempotency_key`].
+    pub idempotency_key: Option<String>,
+}
+
+/// Options of a delete.
+#[derive(Clone, Debug, Default)]
+pub struct DeleteOptions {
+    /// The condition of the write.
+    pub condition: Condition,
+    /// As in [`PutOptions`].
+    pub idempotency_key: Option<String>,
+}
+
+/// The result of a put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The key's new version.
+    pub version: Version,
+    /// An earlier request with the same idempotency key wrote the value, and this is its remembered result.
+    pub replayed: bool,
+}
+
+/// The result of a delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deleted {
+    /// The shard's revision at the delete. `None` if the key was absent.
+    pub version: Option<Version>,
+    /// As in [`Written`].
+    pub replayed: bool,
+}
+
+/// The result of one operation of a batch.
+pub type BatchResult = Result<Done, Refusal>;
+
+/// The parameters of a listing.
+#[derive(Clone, Debug, Default)]
+pub struct ListQuery {
+    /// Lists only keys with this prefix. Empty: all keys.
+    pub prefix: Bytes,
+    /// The first key, inclusive. Empty: from the beginning.
+    pub start: Bytes,
+    /// The end, exclusive. `None`: to the last key.
+    pub end: Option<Bytes>,
+    /// The maximum number of items on a page: 1 to 10,000. The server's default is 100.
+    pub limit: Option<usize>,
+    /// The cursor of the previous page. All other parameters must be the same as for that page.
+    pub cursor: Option<String>,
+    /// Lists the keys without their values.
+    pub keys_only: bool,
+    /// The consistency of the read.
+    pub consistency: Consistency,
+}
+
+/// One page of a listing.
+#[derive(Clone, Debug)]
+pub struct ListPage {
+    /// The items, in byte order of their keys.
+    pub items: Vec<Item>,
+    /// The cursor of the next page. `None`: this is the last page.
+    pub next_cursor: Option<String>,
+}
+
+/// Returns a new idempotency key: 128 random bits as 32 hexadecimal digits. `None` if the system provides no random bits.
+#[must_use]
+pub fn random_idempotency_key() -> Option<String> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).ok()?;
+    Some(format!("{:032x}", u128::from_be_bytes(bytes)))
+}
+
+impl Client {
+    /// Reads a key.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
+        self.requester().get(key, consistency).await
+    }
+
+    /// Reads a key from the nearest replica whose state is at most this old. The time is at least 1 ms.
+    ///
+    /// # Errors
+    /// See [`Error`]. If no replica is that recent, the call is refused with [`Unavailable`](ringfort_types::Code::Unavailable).
+    pub async fn get_within(&self, key: &Key, max_staleness: Duration) -> Result<Got, Error> {
+        self.requester_within(Some(max_staleness)).get(key, Consistency::Stale).await
+    }
+
+    /// The same for one page of a listing, whatever the consistency of the query is.
+    ///
+    /// # Errors
+    /// As [`Client::get_within`].
+    pub async fn list_within(
+        &self,
+        query: &ListQuery,
+        max_staleness: Duration,
+    ) -> Result<ListPage, Error> {
+        let query = ListQuery { consistency: Consistency::Stale, ..query.clone() };
+        Ok(self.requester_within(Some(max_staleness)).list(&query).await?.0)
+    }
+
+    pub(crate) fn requester_within(&self, max_staleness: Option<Duration>) -> Requester<'_> {
+        let requester = self.requester();
+        Requester { envelope: requester.envelope.with_max_staleness(max_staleness), ..requester }
+    }
+
+    /// Sets a key.
+    ///
+    /// # Errors
+    /// See [`Error`]. If the condition does not hold, the call is refused with
+    /// [`PreconditionFailed`](ringfort_types::Code::PreconditionFailed).
+    pub async fn put(
+        &self,
+        key: &Key,
+        value: Bytes,
+        options: &PutOptions,
+    ) -> Result<Written, Error> {
+        let (key, ttl, condition) = (key.clone(), options.ttl, options.condition.clone().into());
+        let identity = identity(options.idempotency_key.as_deref());
+        let result = self
+            .requester()
+            .write(&request::Operation::Put { key, value, ttl, condition }, &identity)
+            .await?;
+        let request::Done::Put(version) = result.done else {
+            unreachable!("the request was a put")
+        };
+        Ok(Written { version, replayed: result.replayed })
+    }
+
+    /// Removes a key.
+    ///
+    /// # Errors
+    /// As [`Client::put`]. An absent key is not an error.
+    pub async fn delete(&self, key: &Key, options: &DeleteOptions) -> Result<Deleted, Error> {
+        let delete = request::Operation::Delete {
+            key: key.clone(),
+            condition: options.condition.clone().into(),
+        };
+        let identity = identity(options.idempotency_key.as_deref());
+        let result = self.requester().write(&delete, &identity).await?;
+        let request::Done::Deleted(version) = result.done else {
+            unreachable!("the request was a delete")
+        };
+        Ok(Deleted { version, replayed: result.replayed })
+    }
+
+    /// Returns one page of a listing.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list(&self, query: &ListQuery) -> Result<ListPage, Error> {
+        Ok(self.requester().list(query).await?.0)
+    }
+
+    /// Executes several operations and returns their results in order. An atomic batch that was not executed is an error.
+    ///
+    /// If the batch is not atomic, an idempotency key covers only its writes. A retry executes the reads again, so they can return values that
+    /// later operations of the same batch wrote.
+    ///
+    /// # Errors
+    /// See [`Error`]. An operation of a batch only supports conditions on one version, or on whether the key exists.
+    pub async fn batch(
+        &self,
+        operations: &[Operation],
+        atomic: bool,
+        idempotency_key: Option<&str>,
+    ) -> Result<Vec<BatchResult>, Error> {
+        let operations: Vec<_> = operations.iter().cloned().map(Into::into).collect();
+        let results =
+            self.requester().batch(&operations, atomic, &identity(idempotency_key)).await?;
+        let done = |result| OperationResult::from(result).done;
+        Ok(results.into_iter().map(|result| result.map(done)).collect())
+    }
+}
+
+pub(crate) fn identity(idempotency_key: Option<&str>) -> Identity {
+    idempotency_key.map_or(Identity::None, |key| Identity::IdempotencyKey(key.to_owned().into()))
+}

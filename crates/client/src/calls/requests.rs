@@ -1,0 +1,353 @@
+//! The requests for keys and sessions, as [`Client`] and [`Gateway`](crate::Gateway) share them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderValue, Method, StatusCode};
+use ringfort_request::{Done, Operation, OperationResult};
+use ringfort_retry::RetrySafety;
+use ringfort_types::request::{Consistency, Found, Got, Identity};
+use ringfort_types::{Key, SessionId};
+use tokio::time::Instant;
+
+use crate::calls::keys::{ListPage, ListQuery};
+use crate::client::{Client, is_success};
+use crate::encoding::batch_wire::BatchResults;
+use crate::encoding::call::{Answer, Bounds, Call};
+use crate::encoding::protobuf::{self, Unencoded};
+use crate::encoding::trace::TraceContext;
+use crate::encoding::{batch_wire, wire, write_wire};
+use crate::error::Error;
+use crate::gateway::Envelope;
+use crate::security::Credentials;
+use crate::transport::http2::Protocol;
+use crate::transport::pipe::{Piped, Single};
+
+/// The parameters of a listing that [`ListQuery`] lacks.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Form<'a> {
+    pub(crate) delimiter: &'a [u8],
+    pub(crate) reverse: bool,
+}
+
+/// Sends the requests of one call, under one deadline.
+#[derive(Clone)]
+pub(crate) struct Requester<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) envelope: Envelope<'a>,
+    pub(crate) bounds: Bounds,
+    /// A session belongs to a user, so a client with sessions keeps the credentials throughout a call.
+    pub(crate) credentials: Option<Credentials>,
+}
+
+impl Requester<'_> {
+    pub(crate) async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
+        let (operation, identity) = (Operation::Get { key: key.clone() }, Identity::None);
+        let call =
+            self.call_for_one(Single { operation, identity, consistency }, RetrySafety::Read)?;
+        let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
+        let answer = self.execute(Some(key), &call, accepts).await?;
+        if let Some(Piped { done: Done::Got(found), staleness_ms, .. }) = answer.piped {
+            return Ok(Got { found, staleness_ms });
+        }
+        self.client.decode(&call, &answer, |answer| {
+            let staleness_ms = answer.number(&wire::STALENESS);
+            if answer.status == StatusCode::NOT_FOUND {
+                return match answer.header("ringfort-code") {
+                    Some("key_not_found") => Ok(Got { found: None, staleness_ms }),
+                    _ => Err("404 without key_not_found: is this a Ringfort server?".into()),
+                };
+            }
+            let found = Found {
+                version: wire::version_of_tag(answer)?,
+                value: answer.body.clone(),
+                ttl_ms: answer.number(&wire::TTL),
+            };
+            Ok(Got { found: Some(found), staleness_ms })
+        })
+    }
+
+    /// Returns a page, and the bound of its age if it is stale.
+    pub(crate) async fn list(&self, query: &ListQuery) -> Result<(ListPage, Option<u64>), Error> {
+        self.page(query, self.list_call(query)).await
+    }
+
+    /// The same in descending order.
+    pub(crate) async fn list_reverse(
+        &self,
+        query: &ListQuery,
+    ) -> Result<(ListPage, Option<u64>), Error> {
+        let call = self.page_call(query, Form { reverse: true, ..Form::default() });
+        self.page(query, call).await.map_err(|error| write_wire::name_old_server(error, true))
+    }
+
+    async fn page(
+        &self,
+        query: &ListQuery,
+        call: Option<Call>,
+    ) -> Result<(ListPage, Option<u64>), Error> {
+        let Some(call) = call else {
+            let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
+            return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
+        };
+        let answer = self.execute(None, &call, is_success).await?;
+        self.client.decode(&call, &answer, page_of)
+    }
+
+    /// The request for a page. `None`: its range is empty.
+    pub(crate) fn list_call(&self, query: &ListQuery) -> Option<Call> {
+        self.page_call(query, Form::default())
+    }
+
+    fn page_call(&self, query: &ListQuery, form: Form<'_>) -> Option<Call> {
+        // No key is less than the empty one. The server would interpret an empty end as no end.
+        if query.end.as_ref().is_some_and(Bytes::is_empty) {
+            return None;
+        }
+        let target = list_target("/v1/kv", query, self.wants_base64(), form);
+        let call = self.listing(self.call_for_many(Method::GET, target, RetrySafety::Read), query);
+        Some(Call { is_slow: self.client.is_monitored(), ..call })
+    }
+
+    /// Reads a document about a range. `None`: the range is empty.
+    pub(crate) async fn read_range<T: serde::de::DeserializeOwned, R>(
+        &self,
+        route: &str,
+        query: &ListQuery,
+        form: Form<'_>,
+        convert: impl FnOnce(T) -> Result<R, String>,
+    ) -> Result<Option<R>, Error> {
+        if query.end.as_ref().is_some_and(Bytes::is_empty) {
+            return Ok(None);
+        }
+        let call =
+            self.call(Method::GET, list_target(route, query, false, form), RetrySafety::Read);
+        let call = self.listing(call, query);
+        let call = Call { has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
+        let answer = self.execute(None, &call, is_success).await;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        self.client.decode(&call, &answer, |answer| convert(wire::json(&answer.body)?)).map(Some)
+    }
+
+    pub(crate) async fn open_session(&self) -> Result<SessionId, Error> {
+        #[derive(serde::Deserialize)]
+        struct Opened {
+            session: String,
+        }
+
+        // A session whose id is lost expires unused, so the request can be repeated like a read.
+        let call = self.call(Method::POST, "/v1/sessions".into(), RetrySafety::Read);
+        let answer = self.execute(None, &call, is_success).await?;
+        self.client.decode(&call, &answer, |answer| {
+            let Opened { session } = wire::json(&answer.body)?;
+            session.parse().map(SessionId).map_err(|error| format!("the session: {error}"))
+        })
+    }
+
+    /// Sends a write with exactly this identity.
+    pub(crate) async fn send_write(
+        &self,
+        operation: &Operation,
+        identity: &Identity,
+    ) -> Result<OperationResult, Error> {
+        let single = Single {
+            operation: operation.clone(),
+            identity: identity.clone(),
+            consistency: Consistency::Linearizable,
+        };
+        let call = self.call_for_one(single, RetrySafety::of_write(identity))?;
+        let answer = self.execute(Some(operation.key()), &call, is_success).await;
+        let answer = answer
+            .map_err(|error| write_wire::name_old_server(error, batch_wire::is_new(operation)))?;
+        if let Some(Piped { done, replayed, .. }) = answer.piped {
+            return Ok(OperationResult { done, replayed });
+        }
+        let done =
+            self.client.decode(&call, &answer, |answer| write_wire::done(operation, answer))?;
+        Ok(OperationResult { done, replayed: wire::is_replayed(&answer) })
+    }
+
+    /// Sends a batch with exactly this identity. Also returns whether an earlier attempt may have been executed.
+    pub(crate) async fn send_batch(
+        &self,
+        operations: &[Operation],
+        atomic: bool,
+        identity: &Identity,
+    ) -> Result<(BatchResults, bool), Error> {
+        let writes = operations.iter().any(Operation::is_write);
+        let safety = if writes { RetrySafety::of_write(identity) } else { RetrySafety::Read };
+        let reads = !operations.iter().all(Operation::is_write);
+        let target =
+            if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
+        let mut call = self.call_for_many(Method::POST, target.into(), safety);
+        let invalid = |why| Error::invalid(why, writes);
+        let is_new = operations.iter().any(batch_wire::is_new);
+        // An older node would ignore a new field in protobuf. In JSON it refuses it.
+        if self.client.is_gateway() && !is_new {
+            call.batch = Some(Arc::new(Unencoded::new(operations, atomic).map_err(invalid)?));
+        } else {
+            call.headers.push((CONTENT_TYPE, HeaderValue::from_static(wire::JSON)));
+            call.body = batch_wire::encode(operations, atomic).map_err(invalid)?;
+        }
+        // At the end of a shortened attempt, the node would answer 200 with unfinished operations.
+        call.is_slow = !atomic && self.client.is_monitored();
+        write_wire::add_identity(&mut call, identity)?;
+        // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
+        let key =
+            operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
+        let answer = self.execute(key, &call, is_success).await;
+        let answer = answer.map_err(|error| write_wire::name_old_server(error, is_new))?;
+        let results =
+            self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
+        Ok((results, answer.may_be_repeated))
+    }
+
+    /// Executes a call, and tells the envelope about a server that gave no answer.
+    pub(crate) async fn execute(
+        &self,
+        key: Option<&Key>,
+        call: &Call,
+        accepts: fn(StatusCode) -> bool,
+    ) -> Result<Answer, Error> {
+        let result = self.client.execute_for(self.bounds, key, call, accepts).await;
+        let unanswered = match &result {
+            Ok(answer) => answer.unanswered.as_deref().map(|(endpoint, at)| (endpoint, *at)),
+            Err(error) => error.unanswered().map(|endpoint| (endpoint, Instant::now())),
+        };
+        if let (Some(note), Some((endpoint, at))) = (self.envelope.unanswered, unanswered) {
+            let left = self.bounds.deadline.saturating_duration_since(at);
+            note.get_or_init(|| (endpoint.clone(), self.bounds.timeout.saturating_sub(left)));
+        }
+        result
+    }
+
+    /// The request for one key.
+    fn call_for_one(&self, single: Single, safety: RetrySafety) -> Result<Call, Error> {
+        let call = self.reading(self.call(Method::GET, String::new(), safety), single.consistency);
+        if self.client.shared.protocol == Protocol::Auto && single.suits_pipe(safety) {
+            return Ok(Call { single: Some(single), ..call });
+        }
+        http_form(call, &single)
+    }
+
+    /// Marks a call that is a stale read.
+    fn reading(&self, call: Call, consistency: Consistency) -> Call {
+        let is_stale = consistency == Consistency::Stale;
+        Call { is_stale, max_staleness: self.envelope.max_staleness.filter(|_| is_stale), ..call }
+    }
+
+    /// The same for a call about a range, whose target has its other parameters.
+    fn listing(&self, call: Call, query: &ListQuery) -> Call {
+        with_limit(self.reading(call, query.consistency))
+    }
+
+    /// The request of a batch or a listing.
+    fn call_for_many(&self, method: Method, target: String, safety: RetrySafety) -> Call {
+        let call = Call { has_many_keys: true, ..self.call(method, target, safety) };
+        if self.client.is_gateway() { protobuf::offer(call) } else { call }
+    }
+
+    /// Whether values in JSON are asked for in base64. As text, each byte may take six.
+    pub(crate) fn wants_base64(&self) -> bool {
+        self.client.shared.arrivals.is_some()
+    }
+
+    /// A request with the headers of the envelope.
+    pub(crate) fn call(&self, method: Method, target: String, safety: RetrySafety) -> Call {
+        let mut call = Call { bounded: true, ..Call::new(method, target, safety) };
+        call.headers.extend_from_slice(self.envelope.headers);
+        // A malformed trace is ignored, as W3C Trace Context requires.
+        if let Some(trace) = self.envelope.trace
+            && let Ok(value) = HeaderValue::from_maybe_shared(trace.0.clone())
+        {
+            call.headers.push((wire::TRACE, value));
+        } else if let Some(current) = &self.client.current_trace {
+            call.headers.extend(current.0().into_iter().flat_map(TraceContext::headers));
+        }
+        if let Some(credentials) = &self.credentials
+            && !call.has_header(&AUTHORIZATION)
+        {
+            call.headers.push((AUTHORIZATION, credentials.clone().into_header()));
+        }
+        call
+    }
+}
+
+/// Completes a call for one key as a request of HTTP.
+pub(crate) fn http_form(mut call: Call, single: &Single) -> Result<Call, Error> {
+    let Single { operation, identity, consistency } = single;
+    if let (Operation::Get { key }, RetrySafety::Read) = (operation, call.safety) {
+        call.target = wire::key_target("/v1/kv/", key);
+        if *consistency == Consistency::Stale {
+            call.target.push_str("?consistency=stale");
+        }
+        return Ok(with_limit(call));
+    }
+    (call.method, call.target) = write_wire::request_line(operation)?;
+    call.body = operation.value().cloned().unwrap_or_default();
+    write_wire::add_condition(&mut call, operation.condition())?;
+    write_wire::add_identity(&mut call, identity)?;
+    Ok(call)
+}
+
+/// Adds the limit of a stale read to its query.
+fn with_limit(mut call: Call) -> Call {
+    if let Some(limit) = call.max_staleness {
+        call.target =
+            format!("{}&max_staleness={}", call.target, ringfort_types::format_duration(limit));
+    }
+    call
+}
+
+/// Decodes a page, and the bound of its age if it is stale.
+pub(crate) fn page_of(answer: &Answer) -> Result<(ListPage, Option<u64>), String> {
+    let decode = if protobuf::is_chosen(answer) { protobuf::page } else { json_page };
+    Ok((decode(&answer.body)?, answer.number(&wire::STALENESS)))
+}
+
+fn json_page(body: &Bytes) -> Result<ListPage, String> {
+    let wire::PageAnswer { items, next_cursor, .. } = wire::json(body)?;
+    let items = items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
+    Ok(ListPage { items, next_cursor })
+}
+
+/// The target of a request about a range.
+fn list_target(route: &str, query: &ListQuery, base64: bool, form: Form<'_>) -> String {
+    let mut pairs = Vec::new();
+    let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
+    if !query.prefix.is_empty() {
+        pair("prefix", wire::encode_query(&query.prefix));
+    }
+    if !query.start.is_empty() {
+        pair("start", wire::encode_query(&query.start));
+    }
+    if let Some(end) = &query.end {
+        pair("end", wire::encode_query(end));
+    }
+    if !form.delimiter.is_empty() {
+        pair("delimiter", wire::encode_query(form.delimiter));
+    }
+    if form.reverse {
+        pair("reverse", "true".into());
+    }
+    if let Some(limit) = query.limit {
+        pair("limit", limit.to_string());
+    }
+    if query.keys_only {
+        pair("keys_only", "true".into());
+    }
+    if base64 {
+        pair("encoding", "base64".into());
+    }
+    if query.consistency == Consistency::Stale {
+        pair("consistency", "stale".into());
+    }
+    if let Some(cursor) = &query.cursor {
+        pair("cursor", wire::encode_query(cursor.as_bytes()));
+    }
+    if pairs.is_empty() {
+        return route.into();
+    }
+    format!("{route}?{}", pairs.join("&"))
+}

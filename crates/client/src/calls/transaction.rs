@@ -1,0 +1,238 @@
+//! Transactions that read before they decide what to write. They commit with the versions that they have read as checks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_request::Condition;
+use ringfort_types::request::{Consistency, Found};
+use ringfort_types::{Code, Key, Outcome, Version};
+use tokio::time::Instant;
+
+use crate::calls::batches::{Effect, Op};
+use crate::calls::keys::random_idempotency_key;
+use crate::calls::lock::Lock;
+use crate::calls::txn::{Txn, TxnFault};
+use crate::client::Client;
+use crate::error::Error;
+
+/// No further run of a function begins after this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The range of the longest pause between two runs. It doubles with each conflict.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Records reads, and keeps writes until the commit. Clones share both. It takes no lock, so dropping it is enough to give it up.
+///
+/// Until the commit has succeeded, its reads may be from different moments.
+#[derive(Clone)]
+pub struct Transaction<'a> {
+    client: &'a Client,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    reads: BTreeMap<Key, Option<Found>>,
+    /// The last write of each key, and its value.
+    writes: BTreeMap<Key, (Op, Option<Bytes>)>,
+    messages: Vec<Op>,
+    required: Vec<(Key, Condition)>,
+}
+
+impl State {
+    fn known(&self, key: &Key) -> Option<&Bytes> {
+        match self.writes.get(key) {
+            Some((_, value)) => value.as_ref(),
+            None => Some(&self.reads.get(key)?.as_ref()?.value),
+        }
+    }
+
+    fn knows(&self, key: &Key) -> bool {
+        self.writes.contains_key(key) || self.reads.contains_key(key)
+    }
+
+    /// A transaction that only checks the reads.
+    fn validation(&self) -> Txn {
+        self.reads.iter().fold(Txn::new(), |txn, (key, found)| {
+            txn.check_version(key.clone(), found.as_ref().map_or(Version::ABSENT, |it| it.version))
+        })
+    }
+}
+
+impl Transaction<'_> {
+    fn state(&self) -> MutexGuard<'_, State> {
+        // No change of the state can be interrupted halfway.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The value of a key: the one that this transaction has written or read before, or else the present one.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn get(&self, key: &Key) -> Result<Option<Bytes>, Error> {
+        if !self.state().knows(key) {
+            let got = self.client.get(key, Consistency::Linearizable).await?;
+            self.state().reads.entry(key.clone()).or_insert(got.found);
+        }
+        Ok(self.state().known(key).cloned())
+    }
+
+    /// As [`Transaction::get`], in one request.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut missing: Vec<_> = keys.iter().filter(|key| !self.state().knows(key)).collect();
+        missing.sort();
+        missing.dedup();
+        if !missing.is_empty() {
+            let reads = missing.iter().map(|key| Op::get((*key).clone())).fold(Txn::new(), Txn::op);
+            for (key, effect) in missing.into_iter().zip(self.client.txn(&reads).await?.effects) {
+                if let Effect::Got(found) = effect {
+                    self.state().reads.entry(key.clone()).or_insert(found);
+                }
+            }
+        }
+        Ok(keys.iter().map(|key| self.state().known(key).cloned()).collect())
+    }
+
+    /// Sets a key at the commit. Without a time to live, it does not expire.
+    pub fn put(&self, key: &Key, value: impl Into<Bytes>, ttl: Option<Duration>) {
+        let value = value.into();
+        self.state()
+            .writes
+            .insert(key.clone(), (Op::put(key.clone(), value.clone(), ttl), Some(value)));
+    }
+
+    /// Removes a key at the commit.
+    pub fn delete(&self, key: &Key) {
+        self.state().writes.insert(key.clone(), (Op::delete(key.clone()), None));
+    }
+
+    /// Sends a message to a channel at the commit.
+    pub fn publish(&self, channel: &Key, value: impl Into<Bytes>) {
+        self.state().messages.push(Op::publish(channel.clone(), value));
+    }
+
+    /// Adds a message to a stream at the commit.
+    pub fn append(&self, stream: &Key, value: impl Into<Bytes>, ttl: Option<Duration>) {
+        self.state().messages.push(Op::append(stream.clone(), value, ttl));
+    }
+
+    /// Lets the commit fail unless a key is at this version. [`Client::transact`] does not run its function again for that.
+    pub fn require_version(&self, key: &Key, version: Version) {
+        self.state().required.push((key.clone(), Condition::version(version)));
+    }
+
+    /// Lets the commit fail unless a lock is still held. [`Client::transact`] does not run its function again for that.
+    pub fn require_lock(&self, lock: &Lock) {
+        let (key, value) = lock.proof();
+        self.state().required.push((key.clone(), Condition::ValueIs(value.into())));
+    }
+
+    /// Applies the writes at one moment, if no key that was read has changed.
+    ///
+    /// # Errors
+    /// As for [`Client::txn`].
+    pub async fn commit(self) -> Result<(), Error> {
+        self.send(true).await.map_err(|failed| failed.error)
+    }
+
+    /// Checks the reads, and applies the rest if `commits`.
+    async fn send(&self, commits: bool) -> Result<(), Failed> {
+        let mut state = std::mem::take(&mut *self.state());
+        if !commits {
+            (state.writes, state.messages, state.required) = Default::default();
+        }
+        let (mut txn, reads) = (state.validation(), state.reads.len());
+        // One read is a snapshot.
+        if reads <= 1
+            && state.writes.is_empty()
+            && state.messages.is_empty()
+            && state.required.is_empty()
+        {
+            return Ok(());
+        }
+        txn =
+            state.required.into_iter().fold(txn, |txn, (key, condition)| txn.check(key, condition));
+        txn = state
+            .writes
+            .into_values()
+            .map(|(write, _)| write)
+            .chain(state.messages)
+            .fold(txn, Txn::op);
+        if self.client.sessions.is_none() {
+            txn = random_idempotency_key().into_iter().fold(txn, Txn::idempotency_key);
+        }
+        let Err(error) = self.client.txn(&txn).await else { return Ok(()) };
+        let is_conflict = error.outcome != Some(Outcome::Unknown)
+            && match (error.code(), txn.fault(&error)) {
+                (Some(Code::PreconditionFailed), Some(TxnFault::Check(at, _))) => at < reads,
+                (Some(Code::Conflict), Some(_)) => true,
+                _ => false,
+            };
+        Err(Failed { error, is_conflict })
+    }
+}
+
+struct Failed {
+    error: Error,
+    /// Nothing was applied, because a read is outdated or a key stayed locked.
+    is_conflict: bool,
+}
+
+impl Client {
+    /// Begins a transaction. This sends no request. [`Client::transact`] also handles its conflicts.
+    #[must_use]
+    pub fn begin(&self) -> Transaction<'_> {
+        Transaction { client: self, state: Arc::default() }
+    }
+
+    /// Runs a function, and commits its writes if nothing that it has read has changed. Otherwise it runs the function again, for up to
+    /// 30 s. So the function should have no other effects.
+    ///
+    /// # Errors
+    /// The function's error, if its reads were consistent. Otherwise as for [`Client::txn`]. After an unknown outcome the function does not
+    /// run again.
+    pub async fn transact<'a, T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        &'a self,
+        mut function: impl FnMut(Transaction<'a>) -> F,
+    ) -> Result<T, E> {
+        let mut conflicts = Conflicts::new();
+        loop {
+            let transaction = self.begin();
+            let result = function(transaction.clone()).await;
+            match transaction.send(result.is_ok()).await {
+                Ok(()) => return result,
+                Err(failed) if failed.is_conflict && conflicts.pause().await => {}
+                Err(failed) => return Err(failed.error.into()),
+            }
+        }
+    }
+}
+
+/// Decides when a function runs again after a conflict.
+pub(crate) struct Conflicts {
+    end: Instant,
+    pause_max: Duration,
+}
+
+impl Conflicts {
+    pub(crate) fn new() -> Self {
+        Self { end: Instant::now() + PATIENCE, pause_max: PAUSE_MIN }
+    }
+
+    /// Waits before the next run. Returns false if there is none.
+    pub(crate) async fn pause(&mut self) -> bool {
+        if Instant::now() >= self.end {
+            return false;
+        }
+        // Without random bits, the longest pause will do.
+        let share = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
+        tokio::time::sleep(self.pause_max.mul_f64(share)).await;
+        self.pause_max = PAUSE_MAX.min(2 * self.pause_max);
+        true
+    }
+}

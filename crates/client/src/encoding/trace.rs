@@ -1,0 +1,62 @@
+//! The trace context that a client sends with its requests.
+
+use std::panic::AssertUnwindSafe;
+
+use http::{HeaderName, HeaderValue};
+use ringfort_types::request::Trace;
+
+use crate::client::Client;
+use crate::encoding::wire;
+
+const STATE: HeaderName = HeaderName::from_static("tracestate");
+
+/// The headers of W3C Trace Context, as a tracing library writes them.
+#[derive(Clone, Debug)]
+pub struct TraceContext {
+    parent: HeaderValue,
+    state: Option<HeaderValue>,
+}
+
+impl TraceContext {
+    /// Reads a `traceparent`. `None`: it is malformed.
+    #[must_use]
+    pub fn new(traceparent: &str) -> Option<Self> {
+        let parent = HeaderValue::from_maybe_shared(Trace::parse(traceparent.as_bytes()).0).ok()?;
+        (!parent.is_empty()).then_some(Self { parent, state: None })
+    }
+
+    /// Adds a `tracestate`, unless it is empty or does not fit into a header.
+    #[must_use]
+    pub fn with_state(self, tracestate: &str) -> Self {
+        let state = HeaderValue::from_str(tracestate).ok().filter(|state| !state.is_empty());
+        Self { state, ..self }
+    }
+
+    pub(crate) fn headers(self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        [(wire::TRACE, self.parent)].into_iter().chain(self.state.map(|state| (STATE, state)))
+    }
+}
+
+/// Returns the context of the calling task.
+pub(crate) type CurrentTrace =
+    AssertUnwindSafe<Box<dyn Fn() -> Option<TraceContext> + Send + Sync>>;
+
+impl Client {
+    /// Makes the servers' spans children of the caller's. `current` is called for each request for keys, in the task that makes the call.
+    ///
+    /// ```
+    /// use ringfort_client::{Client, Endpoint, TraceContext};
+    ///
+    /// # fn current_traceparent() -> Option<String> { None }
+    /// let client = Client::of(Endpoint::default())?.with_tracing(|| TraceContext::new(&current_traceparent()?));
+    /// # Ok::<(), ringfort_client::Error>(())
+    /// ```
+    #[must_use]
+    pub fn with_tracing(
+        mut self,
+        current: impl Fn() -> Option<TraceContext> + Send + Sync + 'static,
+    ) -> Self {
+        self.current_trace = Some(AssertUnwindSafe(Box::new(current)));
+        self
+    }
+}

@@ -1,0 +1,5 @@
+//! Executes a call in attempts.
+
+pub(crate) mod attempt;
+pub(crate) mod retry;
+pub(crate) mod tokens;

@@ -1,0 +1,334 @@
+//! Calls for programs that pass on the requests of others, such as the router.
+
+pub(crate) mod pages;
+pub(crate) mod scan;
+
+use std::panic::AssertUnwindSafe;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use ringfort_retry::RetrySafety;
+use ringfort_types::request::{
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Get, Got, List, OperationResult, Page,
+    SettingsUpdate, Trace, Write,
+};
+use ringfort_types::{Key, Refusal, SessionId, ShardId};
+use tokio::sync::Semaphore;
+
+use crate::calls::changes;
+use crate::calls::range_delete::{DeletedPart, RangeDelete};
+use crate::calls::requests::Requester;
+use crate::client::{Client, is_success};
+use crate::encoding::call::Call;
+use crate::endpoint::Endpoint;
+use crate::gateway::pages::Pages;
+use crate::routing::Health;
+
+/// Headers that concern one connection (RFC 9110, section 7.6.1).
+const HOP_BY_HOP: [&str; 9] = [
+    "connection",
+    "expect",
+    "keep-alive",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+/// Longer timeouts are reduced to this, so that a deadline can be computed.
+const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What accompanies one call of a [`Gateway`].
+#[derive(Clone, Copy)]
+pub struct Envelope<'a> {
+    pub(crate) timeout: Duration,
+    pub(crate) trace: Option<&'a Trace>,
+    pub(crate) headers: &'a [(HeaderName, HeaderValue)],
+    pub(crate) scope: &'a str,
+    pub(crate) max_staleness: Option<Duration>,
+    pub(crate) unanswered: Option<&'a OnceLock<(Endpoint, Duration)>>,
+}
+
+impl<'a> Envelope<'a> {
+    /// An envelope for a call that must end within this time.
+    #[must_use]
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            timeout: timeout.min(TIMEOUT_MAX),
+            trace: None,
+            headers: &[],
+            scope: "",
+            max_staleness: None,
+            unanswered: None,
+        }
+    }
+
+    /// Passes on a trace context, unless it is empty.
+    #[must_use]
+    pub fn with_trace(self, trace: &'a Trace) -> Self {
+        Self { trace: (!trace.0.is_empty()).then_some(trace), ..self }
+    }
+
+    /// Adds headers to each request of the call, also to one that opens a session.
+    #[must_use]
+    pub fn with_headers(self, headers: &'a [(HeaderName, HeaderValue)]) -> Self {
+        Self { headers, ..self }
+    }
+
+    /// Names the user for whom the call is made. Only calls with the same scope share sessions.
+    #[must_use]
+    pub fn with_scope(self, scope: &'a str) -> Self {
+        Self { scope, ..self }
+    }
+
+    /// Limits the age of the answer to a stale get or page, as [`Client::get_within`] does.
+    #[must_use]
+    pub fn with_max_staleness(self, max_staleness: Option<Duration>) -> Self {
+        Self { max_staleness, ..self }
+    }
+
+    /// Has a call for keys note the last server that gave no answer to an attempt, and how long the call had taken by then.
+    #[must_use]
+    pub fn noting_unanswered(self, server: &'a OnceLock<(Endpoint, Duration)>) -> Self {
+        Self { unanswered: Some(server), ..self }
+    }
+}
+
+/// A client with the request types of a node; see [`Builder::build_gateway`](crate::Builder::build_gateway).
+///
+/// A write keeps its identity, or gets one from a session of its scope.
+///
+/// # Errors
+/// Calls return the refusal of the last node with the outcome of all attempts. Without a reachable node, they fail at once with
+/// `unavailable`.
+pub struct Gateway {
+    pub(crate) client: Client,
+    pub(crate) pages: Pages,
+    /// A place for each stream. A panic releases it.
+    pub(crate) streams: AssertUnwindSafe<Semaphore>,
+}
+
+impl Gateway {
+    /// Reads one key.
+    pub async fn get(&self, envelope: Envelope<'_>, get: &Get) -> Result<Got, Refusal> {
+        Ok(self.client.requester_for(envelope).get(&get.key, get.consistency).await?)
+    }
+
+    /// Writes one key.
+    pub async fn write(
+        &self,
+        envelope: Envelope<'_>,
+        write: &Write,
+    ) -> Result<OperationResult, Refusal> {
+        let operation = write.operation.clone().into();
+        Ok(self.client.requester_for(envelope).write(&operation, &write.identity).await?.into())
+    }
+
+    /// As [`Gateway::write`], with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_write(
+        &self,
+        envelope: Envelope<'_>,
+        write: &ringfort_request::Write,
+    ) -> Result<ringfort_request::OperationResult, Refusal> {
+        Ok(self.client.requester_for(envelope).write(&write.operation, &write.identity).await?)
+    }
+
+    /// Executes several operations.
+    pub async fn batch(
+        &self,
+        envelope: Envelope<'_>,
+        batch: &Batch,
+    ) -> Result<BatchResults, Refusal> {
+        let operations: Vec<_> = batch.operations.iter().cloned().map(Into::into).collect();
+        let requester = self.client.requester_for(envelope);
+        let results = Box::pin(requester.batch(&operations, batch.atomic, &batch.identity)).await?;
+        Ok(results.into_iter().map(|result| result.map(Into::into)).collect())
+    }
+
+    /// As [`Gateway::batch`], with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_batch(
+        &self,
+        envelope: Envelope<'_>,
+        batch: &ringfort_request::Batch,
+    ) -> Result<ringfort_request::BatchResults, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        let results =
+            Box::pin(requester.batch(&batch.operations, batch.atomic, &batch.identity)).await?;
+        Ok(results.into_iter().map(|result| result.map_err(Into::into)).collect())
+    }
+
+    /// Executes a transaction, with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_txn(
+        &self,
+        envelope: Envelope<'_>,
+        txn: &ringfort_request::Batch,
+    ) -> Result<ringfort_request::BatchResults, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        let results = Box::pin(requester.txn(&txn.operations, &txn.identity)).await?;
+        Ok(results.into_iter().map(Ok).collect())
+    }
+
+    /// Returns one page of a listing.
+    pub async fn list(&self, envelope: Envelope<'_>, list: &List) -> Result<Page, Refusal> {
+        let query = self.pages.query(list, false);
+        let (page, staleness_ms) = self.client.requester_for(envelope).list(&query).await?;
+        Ok(self.pages.cut(list, page, staleness_ms))
+    }
+
+    /// As [`Gateway::list`], with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_list(
+        &self,
+        envelope: Envelope<'_>,
+        list: ringfort_request::List,
+    ) -> Result<Page, Refusal> {
+        let envelope = envelope.with_max_staleness(list.max_staleness);
+        let (reverse, list) = (list.reverse, List::from(list));
+        if !reverse {
+            return self.list(envelope, &list).await;
+        }
+        let query = self.pages.query(&list, true);
+        let (page, staleness_ms) = self.client.requester_for(envelope).list_reverse(&query).await?;
+        Ok(self.pages.cut(&list, page, staleness_ms))
+    }
+
+    /// Deletes a part of a range, with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_delete_range(
+        &self,
+        envelope: Envelope<'_>,
+        delete: &ringfort_request::DeleteRange,
+    ) -> Result<DeletedPart, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        Ok(requester.delete_part(&RangeDelete::of(delete), None, &delete.identity).await?)
+    }
+
+    /// Opens a session for the caller's own use.
+    pub async fn open_session(&self, envelope: Envelope<'_>) -> Result<SessionId, Refusal> {
+        Ok(self.client.requester_for(envelope).open_session().await?)
+    }
+
+    /// Changes the cluster, as [`Client::change_cluster`] does.
+    pub async fn change_cluster(
+        &self,
+        envelope: Envelope<'_>,
+        change: &ClusterChange,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.change(envelope, changes::call_of(change, dry_run)).await
+    }
+
+    /// Changes settings.
+    ///
+    /// # Errors
+    /// As for [`Gateway::change_cluster`].
+    pub async fn change_settings(
+        &self,
+        envelope: Envelope<'_>,
+        update: &SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<ChangeOutcome, Refusal> {
+        self.change(envelope, changes::call_of_settings(update, dry_run)).await
+    }
+
+    async fn change(
+        &self,
+        envelope: Envelope<'_>,
+        mut call: crate::encoding::call::Call,
+    ) -> Result<ChangeOutcome, Refusal> {
+        let requester = self.client.requester_for(envelope);
+        call.headers
+            .extend(requester.call(call.method.clone(), String::new(), call.safety).headers);
+        let answer = self.client.execute_for(requester.bounds, None, &call, is_success).await?;
+        Ok(self.client.change_outcome(&call, &answer)?)
+    }
+
+    /// Sends any request to a healthy node, and returns the response whatever its status. GET and HEAD fail over to other nodes; other
+    /// methods only if nothing was applied. Headers of the envelope replace those of the request. Hop-by-hop headers are removed in both
+    /// directions.
+    pub async fn send(
+        &self,
+        envelope: Envelope<'_>,
+        request: http::Request<Bytes>,
+    ) -> Result<http::Response<Bytes>, Refusal> {
+        self.send_to(envelope, None, request).await
+    }
+
+    /// As [`Gateway::send`]. With the id of a node, the request goes only to that one, whatever its health.
+    ///
+    /// A [`Duration`] among its extensions replaces the query parameter `wait`, and is shortened for each further attempt.
+    pub async fn send_to(
+        &self,
+        envelope: Envelope<'_>,
+        node: Option<&str>,
+        request: http::Request<Bytes>,
+    ) -> Result<http::Response<Bytes>, Refusal> {
+        let (mut head, body) = request.into_parts();
+        let requester = Requester { credentials: None, ..self.client.requester_for(envelope) };
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
+        let safety =
+            if head.method.is_safe() { RetrySafety::Read } else { RetrySafety::NotIdempotent };
+        let call = requester.call(head.method, target, safety);
+        let mut call = Call { body, bounded: false, is_slow: true, is_raw: true, ..call };
+        remove_hop_by_hop(&mut head.headers);
+        for name in call.headers.iter().map(|(name, _)| name).chain(&[HOST, CONTENT_LENGTH]) {
+            head.headers.remove(name);
+        }
+        if let Some(wait) = head.extensions.get::<Duration>() {
+            let pairs = head
+                .uri
+                .query()
+                .unwrap_or_default()
+                .split('&')
+                .filter(|pair| !pair.starts_with("wait="));
+            call.target = format!("{}?{}", head.uri.path(), Vec::from_iter(pairs).join("&"));
+            (call.waits_until, call.bounded) = (Some(tokio::time::Instant::now() + *wait), true);
+        }
+        call.headers.extend(head.headers.iter().map(|(name, value)| (name.clone(), value.clone())));
+        let accepts = |status| status != StatusCode::SERVICE_UNAVAILABLE;
+        let answer = match node {
+            Some(node) => {
+                self.client.execute_on_node(requester.bounds, node, &call, |_| true).await?
+            }
+            None => self.client.execute_for(requester.bounds, None, &call, accepts).await?,
+        };
+        let mut response = http::Response::new(answer.body);
+        *response.status_mut() = answer.status;
+        *response.headers_mut() = answer.headers;
+        remove_hop_by_hop(response.headers_mut());
+        Ok(response)
+    }
+
+    /// The health of the nodes and the map. This sends no request.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.client.health()
+    }
+
+    /// The shard of a key. `None`: there is no map yet.
+    #[must_use]
+    pub fn shard_of(&self, key: &Key) -> Option<ShardId> {
+        self.client.routing.as_ref()?.shard_of(key)
+    }
+
+    /// The client, for calls in the gateway's own name.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+}
+
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let lists: Vec<_> = headers.get_all(CONNECTION).iter().cloned().collect();
+    let named = lists.iter().filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
+    for name in named.chain(HOP_BY_HOP) {
+        headers.remove(name.trim());
+    }
+}

@@ -1,0 +1,233 @@
+//! A pool of keep-alive connections to one endpoint. Those of HTTP/2 are in [`crate::transport::http2`]; the others carry one request at a time.
+//!
+//! ```text
+//!   take ──► idle connection that is still open ──┐
+//!        └─► connect ─────────────────────────────┴──► one request ──► response complete ──► give back
+//!                                                                 └──► otherwise ──────────► close
+//! ```
+//!
+//! Requests are not pipelined, so the failure of a connection affects only one request. Connections are replaced after a while, so
+//! that a restarted server behind a name or a load balancer gets its share again.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use tokio::time::Instant;
+
+use crate::encoding::call::Call;
+use crate::endpoint::Endpoint;
+use crate::error::ConnectError;
+use crate::security::{Credentials, Security};
+use crate::tls::Tls;
+use crate::transport::arrivals::{Arrivals, READ_BUFFER_BYTES};
+use crate::transport::http2::{self, Lease, Protocol};
+use crate::transport::pipe::Pipes;
+use crate::transport::stream::Stream;
+
+/// The maximum number of idle connections. Others are closed after their response.
+const IDLE_MAX: usize = 1024;
+/// The maximum idle time of a connection. Servers and proxies close idle connections after a minute or more, and a request that is sent at
+/// that moment is lost.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(50);
+/// The default of the maximum age of a connection.
+pub(crate) const AGE_DEFAULT: Duration = Duration::from_secs(60);
+
+/// A connection that can carry one request at a time.
+pub(crate) struct Connection {
+    pub(crate) sender: SendRequest<Full<Bytes>>,
+    lifetime: Lifetime,
+}
+
+/// When a connection is replaced.
+#[derive(Clone, Copy)]
+pub(crate) struct Lifetime {
+    /// It takes no request after this time.
+    expires: Instant,
+    /// The generation of the TLS settings that it was made with.
+    generation: u64,
+}
+
+/// The connections to one endpoint.
+pub(crate) struct Pool {
+    endpoint: Endpoint,
+    authority: http::HeaderValue,
+    shared: Arc<Shared>,
+    idle: Mutex<Vec<Idle>>,
+    pub(crate) http2: Arc<http2::Connections>,
+    pub(crate) pipes: Pipes,
+    /// Whether the server takes batches in protobuf. Only a gateway finds that out.
+    pub(crate) takes_protobuf: AtomicBool,
+}
+
+/// What all pools of a client share. Values are replaced as a whole, so a poisoned lock is usable.
+pub(crate) struct Shared {
+    tls: RwLock<Option<Tls>>,
+    /// How often the TLS settings were replaced.
+    generation: AtomicU64,
+    credentials: RwLock<Option<Credentials>>,
+    age_max: Duration,
+    pub(crate) protocol: Protocol,
+    /// Only a gateway may have this.
+    pub(crate) arrivals: Option<Arrivals>,
+}
+
+impl Shared {
+    pub(crate) fn new(security: Security, age_max: Duration) -> Self {
+        let (tls, credentials) = (RwLock::new(security.tls), RwLock::new(security.credentials));
+        let (generation, protocol) = (AtomicU64::new(0), Protocol::Http1);
+        Self { tls, generation, credentials, age_max, protocol, arrivals: None }
+    }
+
+    /// The lifetime of a new connection. This must be called before its TLS settings are read.
+    pub(crate) fn lifetime(&self) -> Lifetime {
+        // Connections that were made together do not end together. Without random bits, only this jitter is missing.
+        let fraction = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
+        let expires = Instant::now() + self.age_max.mul_f64(1.0 - fraction / 2.0);
+        Lifetime { expires, generation: self.generation.load(Ordering::Acquire) }
+    }
+
+    /// Whether a connection that was last used at `used` may take another request.
+    pub(crate) fn is_usable(&self, lifetime: Lifetime, used: Instant, now: Instant) -> bool {
+        now < lifetime.expires.min(used + IDLE_TIME_MAX)
+            && lifetime.generation == self.generation.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn tls(&self) -> Option<Tls> {
+        self.tls.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_tls(&self, tls: Tls) {
+        *self.tls.write().unwrap_or_else(PoisonError::into_inner) = Some(tls);
+        self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.credentials.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_credentials(&self, credentials: Option<Credentials>) {
+        *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;
+    }
+}
+
+/// A connection without a request.
+struct Idle {
+    connection: Connection,
+    since: Instant,
+}
+
+impl Pool {
+    /// Creates an empty pool.
+    ///
+    /// # Errors
+    /// The host name is not valid in a header.
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        shared: Arc<Shared>,
+    ) -> Result<Self, http::header::InvalidHeaderValue> {
+        Ok(Self {
+            authority: http::HeaderValue::try_from(endpoint.authority())?,
+            http2: http2::Connections::new(endpoint.clone(), Arc::clone(&shared)),
+            pipes: Pipes::new(endpoint.clone(), Arc::clone(&shared)),
+            endpoint,
+            shared,
+            idle: Mutex::default(),
+            takes_protobuf: AtomicBool::new(false),
+        })
+    }
+
+    /// Creates an empty pool of the same client. `None`: the host name is not valid in a header.
+    pub(crate) fn sibling(&self, endpoint: Endpoint) -> Option<Self> {
+        Self::new(endpoint, Arc::clone(&self.shared)).ok()
+    }
+
+    /// The current credentials of the client.
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.shared.credentials()
+    }
+
+    /// The limit for responses that arrive, if the client has one.
+    pub(crate) fn arrivals(&self) -> Option<&Arrivals> {
+        self.shared.arrivals.as_ref()
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// The value of the `Host` header.
+    pub(crate) fn authority(&self) -> http::HeaderValue {
+        self.authority.clone()
+    }
+
+    /// A place on an HTTP/2 connection, if the call should use one and it is free now.
+    pub(crate) fn lease(&self, call: &Call) -> Option<Lease<'_>> {
+        self.shared.protocol.prefers_http2(call).then(|| self.http2.lease())?
+    }
+
+    /// Returns the most recently used idle connection that is still open. The server may close it before the next request arrives.
+    pub(crate) async fn take_idle(&self) -> Option<Connection> {
+        loop {
+            let mut idle = self.lock().pop()?;
+            if !self.is_usable(&idle) {
+                self.close_expired();
+            } else if idle.connection.sender.ready().await.is_ok() {
+                return Some(idle.connection);
+            }
+        }
+    }
+
+    /// Closes the idle connections that will not be used again.
+    pub(crate) fn close_expired(&self) {
+        self.lock().retain(|idle| self.is_usable(idle));
+        self.http2.close_expired();
+        self.pipes.close_expired();
+    }
+
+    /// Closes all idle connections.
+    pub(crate) fn close_idle(&self) {
+        self.lock().clear();
+        self.http2.close_all();
+        self.pipes.close();
+    }
+
+    fn is_usable(&self, Idle { connection, since }: &Idle) -> bool {
+        self.shared.is_usable(connection.lifetime, *since, Instant::now())
+    }
+
+    /// Opens a new connection. Its driver runs as a task and ends with the connection.
+    pub(crate) async fn connect(&self) -> Result<Connection, ConnectError> {
+        let failed = |error: io::Error| ConnectError::new(self.endpoint.clone(), error);
+        let lifetime = self.shared.lifetime();
+        let stream =
+            Stream::connect(&self.endpoint, self.shared.tls().as_ref()).await.map_err(failed)?;
+        let mut builder = http1::Builder::new();
+        if self.arrivals().is_some() {
+            builder.max_buf_size(READ_BUFFER_BYTES);
+        }
+        let handshake = builder.handshake(TokioIo::new(stream)).await;
+        let (sender, driver) = handshake.map_err(|error| failed(io::Error::other(error)))?;
+        // The open request receives any error of the driver. Without a request, the error does not matter.
+        tokio::spawn(async move { driver.await.unwrap_or_default() });
+        Ok(Connection { sender, lifetime })
+    }
+
+    /// Returns a connection to the pool after its response was read completely.
+    pub(crate) fn give_back(&self, connection: Connection) {
+        let mut idle = self.lock();
+        if !connection.sender.is_closed() && idle.len() < IDLE_MAX {
+            idle.push(Idle { connection, since: Instant::now() });
+        }
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Idle>> {
+        // A panic cannot leave the list inconsistent, so a poisoned lock is usable.
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use crate::client::{Client, Options, REFRESH_INTERVAL};
+use crate::client::{Client, REFRESH_INTERVAL};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::gateway::Gateway;
 use crate::gateway::pages::Pages;
 use crate::gateway::scan;
+use crate::options::Options;
 use crate::routing::node_address::NodeAddress;
 use crate::routing::{Mode, Settings};
 use crate::security::Security;
 use crate::sessions::Sessions;
 use crate::transport::arrivals::Arrivals;
-use crate::transport::http2::Protocol;
-use crate::transport::pool::{AGE_DEFAULT, Shared};
+use crate::transport::protocol::Protocol;
+use crate::transport::shared::{AGE_DEFAULT, Shared};
 
 /// There are few gateways, and their readiness depends on the checks.
 const GATEWAY_INTERVAL: Duration = Duration::from_secs(1);

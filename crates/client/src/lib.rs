@@ -33,9 +33,24 @@
 
 #![warn(missing_docs)]
 
+// The layers, from the top. Each imports only from those below it.
+//
+//   store       the interface for applications
+//   builder     creates clients and gateways
+//   gateway     the calls of routers
+//   calls       the methods of `Client`, by topic
+//   client      what calls share, and the way that each call takes
+//   routing     the shard map and the health of nodes
+//   execution   attempts and retries
+//   encoding    requests and responses in HTTP, JSON, protobuf and pipes
+//   transport   connections
+//
+// The other modules, such as `error`, `endpoint`, `options` and `tls`, import none of these.
+
 mod builder;
 mod calls;
 mod client;
+mod clock;
 mod cluster;
 mod condition;
 mod encoding;
@@ -45,6 +60,7 @@ mod execution;
 mod gateway;
 mod generated;
 mod handshake;
+mod options;
 mod routing;
 mod security;
 mod sessions;
@@ -59,10 +75,10 @@ pub use calls::changes::{
     ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
     EngineTables,
 };
+pub use calls::envelope::Envelope;
 pub use calls::in_place::{Increment, Incremented, WriteOptions};
 pub use calls::keys::{
-    BatchResult, DeleteOptions, Deleted, ListPage, ListQuery, PutOptions, Written,
-    random_idempotency_key,
+    BatchResult, DeleteOptions, Deleted, PutOptions, Written, random_idempotency_key,
 };
 pub use calls::local_copy::LocalCopy;
 pub use calls::lock::{Lock, LockError, LockOptions};
@@ -77,20 +93,22 @@ pub use calls::txn::{Committed, Txn, TxnFault};
 pub use calls::watch::{Change, Event, Watch, WatchOptions};
 #[doc(hidden)]
 pub use calls::watch_lines::WatchLines;
-pub use client::{Client, Options};
+pub use client::Client;
 pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
 pub use condition::{NodeCondition, NodeProblem};
+pub use encoding::listing::{ListPage, ListQuery};
 pub use encoding::trace::TraceContext;
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Error, Failure, Rejection};
+pub use gateway::Gateway;
 pub use gateway::scan::GatewayScan;
-pub use gateway::{Envelope, Gateway};
+pub use options::Options;
 pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};
 pub use security::{Credentials, Security};
 pub use store::{Config, Entry, Listing, LockRequest, Request, Store, StoreTransaction, kind};
 pub use tls::Tls;
-pub use transport::http2::Protocol;
+pub use transport::protocol::Protocol;
 pub use transport::stream::Stream;
 
 /// All that most applications need: `use ringfort_client::prelude::*`.

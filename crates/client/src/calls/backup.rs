@@ -9,9 +9,10 @@ use ringfort_request::BACKUP_MEDIA_TYPE;
 use ringfort_retry::RetrySafety;
 
 use crate::client::{Client, is_success};
-use crate::encoding::call::{Bounds, Call};
+use crate::encoding::call::Call;
 use crate::encoding::wire;
 use crate::error::Error;
+use crate::options::Bounds;
 
 impl Client {
     /// Sends a call of `POST /v1/backup`, each of which can be repeated.

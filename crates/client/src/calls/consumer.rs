@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::calls::lock::clock;
 use crate::calls::messages::{Delivery, MessageStream};
+use crate::clock;
 use crate::error::Error;
 
 const WAIT: Duration = Duration::from_secs(30);

@@ -13,9 +13,10 @@ use serde::de::DeserializeOwned;
 
 use crate::calls::keys::identity;
 use crate::client::{Client, is_success};
-use crate::encoding::call::{Bounds, Call};
+use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
 use crate::error::Error;
+use crate::options::Bounds;
 
 /// A durable stream of messages; see [`Client::stream`].
 ///

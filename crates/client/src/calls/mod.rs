@@ -1,10 +1,15 @@
-//! The calls of a client.
+//! The methods of [`Client`](crate::Client), by topic, with their options and results.
+//!
+//! Calls for keys go through a [`Requester`](requests::Requester), which gives their requests one deadline and adds a session to
+//! [`writes`]. Locks, transactions, local copies and consumers are built from those calls.
 
 pub(crate) mod auth;
-pub(crate) mod backup;
+mod backup;
 pub(crate) mod batches;
 pub(crate) mod changes;
-pub(crate) mod consumer;
+mod cluster;
+mod consumer;
+pub(crate) mod envelope;
 pub(crate) mod in_place;
 pub(crate) mod keys;
 pub(crate) mod local_copy;
@@ -18,4 +23,4 @@ pub(crate) mod transaction;
 pub(crate) mod txn;
 pub(crate) mod watch;
 pub(crate) mod watch_lines;
-pub(crate) mod writes;
+mod writes;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use ringfort_types::request::Item;
 use serde::Deserialize;
 
-use crate::calls::keys::{ListPage, ListQuery};
-use crate::calls::requests::Form;
 use crate::client::Client;
+use crate::encoding::list_wire::Form;
+use crate::encoding::listing::{ListPage, ListQuery};
 use crate::encoding::wire::{self, ItemAnswer, PageAnswer};
 use crate::error::Error;
 

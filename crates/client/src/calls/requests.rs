@@ -11,25 +11,21 @@ use ringfort_types::request::{Consistency, Found, Got, Identity};
 use ringfort_types::{Key, SessionId};
 use tokio::time::Instant;
 
-use crate::calls::keys::{ListPage, ListQuery};
+use crate::calls::envelope::Envelope;
 use crate::client::{Client, is_success};
+use crate::encoding::answer::{Answer, Piped};
 use crate::encoding::batch_wire::BatchResults;
-use crate::encoding::call::{Answer, Bounds, Call};
-use crate::encoding::protobuf::{self, Unencoded};
+use crate::encoding::call::{Call, Single, Unencoded, with_limit};
+use crate::encoding::list_wire::{Form, list_target, page_of};
+use crate::encoding::listing::{ListPage, ListQuery};
+use crate::encoding::protobuf;
+use crate::encoding::single_wire::http_form;
 use crate::encoding::trace::TraceContext;
 use crate::encoding::{batch_wire, wire, write_wire};
 use crate::error::Error;
-use crate::gateway::Envelope;
+use crate::options::Bounds;
 use crate::security::Credentials;
-use crate::transport::http2::Protocol;
-use crate::transport::pipe::{Piped, Single};
-
-/// The parameters of a listing that [`ListQuery`] lacks.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Form<'a> {
-    pub(crate) delimiter: &'a [u8],
-    pub(crate) reverse: bool,
-}
+use crate::transport::protocol::Protocol;
 
 /// Sends the requests of one call, under one deadline.
 #[derive(Clone)]
@@ -39,6 +35,19 @@ pub(crate) struct Requester<'a> {
     pub(crate) bounds: Bounds,
     /// A session belongs to a user, so a client with sessions keeps the credentials throughout a call.
     pub(crate) credentials: Option<Credentials>,
+}
+
+impl Client {
+    pub(crate) fn requester(&self) -> Requester<'_> {
+        self.requester_for(Envelope::new(self.options.timeout))
+    }
+
+    pub(crate) fn requester_for<'a>(&'a self, envelope: Envelope<'a>) -> Requester<'a> {
+        let bounds = Bounds::new(self.options, envelope.timeout);
+        let keeps_credentials = self.sessions.is_some() && self.tokens.is_none();
+        let credentials = keeps_credentials.then(|| self.shared.credentials()).flatten();
+        Requester { client: self, envelope, bounds, credentials }
+    }
 }
 
 impl Requester<'_> {
@@ -272,82 +281,4 @@ impl Requester<'_> {
         }
         call
     }
-}
-
-/// Completes a call for one key as a request of HTTP.
-pub(crate) fn http_form(mut call: Call, single: &Single) -> Result<Call, Error> {
-    let Single { operation, identity, consistency } = single;
-    if let (Operation::Get { key }, RetrySafety::Read) = (operation, call.safety) {
-        call.target = wire::key_target("/v1/kv/", key);
-        if *consistency == Consistency::Stale {
-            call.target.push_str("?consistency=stale");
-        }
-        return Ok(with_limit(call));
-    }
-    (call.method, call.target) = write_wire::request_line(operation)?;
-    call.body = operation.value().cloned().unwrap_or_default();
-    write_wire::add_condition(&mut call, operation.condition())?;
-    write_wire::add_identity(&mut call, identity)?;
-    Ok(call)
-}
-
-/// Adds the limit of a stale read to its query.
-fn with_limit(mut call: Call) -> Call {
-    if let Some(limit) = call.max_staleness {
-        call.target =
-            format!("{}&max_staleness={}", call.target, ringfort_types::format_duration(limit));
-    }
-    call
-}
-
-/// Decodes a page, and the bound of its age if it is stale.
-pub(crate) fn page_of(answer: &Answer) -> Result<(ListPage, Option<u64>), String> {
-    let decode = if protobuf::is_chosen(answer) { protobuf::page } else { json_page };
-    Ok((decode(&answer.body)?, answer.number(&wire::STALENESS)))
-}
-
-fn json_page(body: &Bytes) -> Result<ListPage, String> {
-    let wire::PageAnswer { items, next_cursor, .. } = wire::json(body)?;
-    let items = items.into_iter().map(wire::ItemAnswer::into_item).collect::<Result<_, _>>()?;
-    Ok(ListPage { items, next_cursor })
-}
-
-/// The target of a request about a range.
-fn list_target(route: &str, query: &ListQuery, base64: bool, form: Form<'_>) -> String {
-    let mut pairs = Vec::new();
-    let mut pair = |name: &str, value: String| pairs.push(format!("{name}={value}"));
-    if !query.prefix.is_empty() {
-        pair("prefix", wire::encode_query(&query.prefix));
-    }
-    if !query.start.is_empty() {
-        pair("start", wire::encode_query(&query.start));
-    }
-    if let Some(end) = &query.end {
-        pair("end", wire::encode_query(end));
-    }
-    if !form.delimiter.is_empty() {
-        pair("delimiter", wire::encode_query(form.delimiter));
-    }
-    if form.reverse {
-        pair("reverse", "true".into());
-    }
-    if let Some(limit) = query.limit {
-        pair("limit", limit.to_string());
-    }
-    if query.keys_only {
-        pair("keys_only", "true".into());
-    }
-    if base64 {
-        pair("encoding", "base64".into());
-    }
-    if query.consistency == Consistency::Stale {
-        pair("consistency", "stale".into());
-    }
-    if let Some(cursor) = &query.cursor {
-        pair("cursor", wire::encode_query(cursor.as_bytes()));
-    }
-    if pairs.is_empty() {
-        return route.into();
-    }
-    format!("{route}?{}", pairs.join("&"))
 }

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 use ringfort_types::request::Item;
 
-use crate::calls::keys::{ListPage, ListQuery};
 use crate::client::Client;
+use crate::encoding::listing::{ListPage, ListQuery};
 use crate::error::Error;
 
 /// The default number of items on a page. A page also ends at 4 MiB.

@@ -9,9 +9,9 @@ use ringfort_request::{ChangeKind, FROM_STATE, Note, Selector, WatchBatch, Watch
 use ringfort_types::{Key, Version};
 use tokio::time::Instant;
 
-use crate::calls::lock::clock::jittered;
 use crate::calls::watch_lines::WatchLines;
 use crate::client::Client;
+use crate::clock::jittered;
 use crate::error::Error;
 
 /// The pause before a new connection doubles from the first of these to the second.

@@ -16,7 +16,6 @@ use crate::calls::requests::Requester;
 use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
 use crate::error::Error;
-use crate::gateway::{Envelope, Gateway};
 use crate::transport::events::Events;
 
 /// A server sends a line at least every 5 s.
@@ -61,21 +60,6 @@ struct Line {
     token: String,
 }
 
-impl Gateway {
-    /// Opens a watch at any node, with the router's own types. They may change.
-    #[doc(hidden)]
-    pub async fn forward_watch(
-        &self,
-        envelope: Envelope<'_>,
-        watch: &Watch,
-    ) -> Result<WatchLines, ringfort_types::Refusal> {
-        Ok(WatchLines {
-            is_relayed: true,
-            ..self.client.requester_for(envelope).watch(watch).await?
-        })
-    }
-}
-
 impl Requester<'_> {
     pub(crate) async fn watch(&self, watch: &Watch) -> Result<WatchLines, Error> {
         let selector = &watch.selector;
@@ -114,6 +98,11 @@ impl Requester<'_> {
 }
 
 impl WatchLines {
+    /// Marks the lines as those that a gateway passes on.
+    pub(crate) fn relayed(self) -> Self {
+        Self { is_relayed: true, ..self }
+    }
+
     /// The next lines. Whatever breaks the connection is an end. Nothing is lost if the future is dropped.
     pub async fn next(&mut self) -> WatchBatch {
         let Some(events) = &mut self.events else {

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::calls::requests::Requester;
 use crate::encoding::batch_wire::BatchResults;
-use crate::encoding::call::Bounds;
 use crate::error::{Error, Failure};
+use crate::options::Bounds;
 use crate::sessions::Ticket;
 
 /// How often a call replaces an expired session.

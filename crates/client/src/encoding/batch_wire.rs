@@ -5,14 +5,18 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
-use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
 use ringfort_request::{Condition, Done, Found, Operation, OperationResult, Step};
 use ringfort_types::{FeatureLevel, Outcome, Refusal, Version, format_duration};
 use serde::{Deserialize, Serialize};
 
-use crate::encoding::call::Answer;
+use crate::encoding::answer::Answer;
+use crate::encoding::call::{Call, Unencoded};
 use crate::encoding::protobuf;
-use crate::encoding::wire::{bytes_of, code_of_status, counter, json, outcome};
+use crate::encoding::wire::{
+    JSON, bytes_of, code_of_status, counter, json, outcome, version_asked,
+};
 use crate::generated;
 
 /// The results of a batch, in the order of its operations.
@@ -28,6 +32,17 @@ pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, St
     serde_json::to_vec(&BatchRequest { ops, atomic })
         .map(Bytes::from)
         .map_err(|error| error.to_string())
+}
+
+/// The call with a gateway's batch as its body, in protobuf or else in JSON.
+pub(crate) fn with_body(call: &Call, batch: &Unencoded, as_protobuf: bool) -> Result<Call, String> {
+    let (media_type, body) = if as_protobuf {
+        (protobuf::MEDIA_TYPE, protobuf::batch(&batch.operations, batch.atomic)?)
+    } else {
+        (JSON, encode(&batch.operations, batch.atomic)?)
+    };
+    let call = Call { body, batch: None, ..call.clone() };
+    Ok(call.header(CONTENT_TYPE, HeaderValue::from_static(media_type)))
 }
 
 pub(crate) fn encode_txn(checks: &[Operation], operations: &[Operation]) -> Result<Bytes, String> {
@@ -153,16 +168,6 @@ impl OperationRequest {
                 return Err("a batch cannot have this operation".into());
             }
         })
-    }
-}
-
-/// Converts a condition to `if_version`. 0: the key is absent.
-pub(crate) fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
-    match condition {
-        Condition::Always => Ok(None),
-        Condition::Absent => Ok(Some(0)),
-        Condition::VersionIn(versions) if versions.len() == 1 => Ok(Some(versions[0].0)),
-        _ => Err("an operation of a batch supports only one version as its condition".into()),
     }
 }
 

@@ -1,28 +1,20 @@
-//! Calls, and their execution without routing: attempts on one endpoint after the other.
+//! A call: a request in a form that each attempt can send.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use ringfort_retry::{RetryDecision, RetrySafety, RetryState};
+use http::{HeaderName, HeaderValue, Method};
+use ringfort_request::Operation;
+use ringfort_retry::RetrySafety;
+use ringfort_types::request::{Consistency, Identity};
 use tokio::time::Instant;
 
-use crate::client::Options;
-use crate::encoding::protobuf::Unencoded;
-use crate::encoding::wire;
-use crate::endpoint::Endpoint;
-use crate::error::{ConnectError, Error, Failure};
-use crate::execution::attempt::Attempt;
-use crate::execution::retry::{self, Retries};
-use crate::transport::events::Events;
-use crate::transport::pipe::{Piped, Single};
-use crate::transport::pool::Pool;
+use super::wire::version_asked;
+use crate::transport::protocol::Protocol;
 
 /// Attempts with a body of this size get all of the remaining time, and a connection of their own.
 const LARGE_BODY: usize = 64 << 10;
-/// How often each endpoint is tried.
-const ROUNDS: u32 = 2;
 
 /// A request, in a form that can be sent repeatedly.
 #[derive(Clone)]
@@ -96,122 +88,58 @@ impl Call {
     pub(crate) fn is_large(&self) -> bool {
         self.batch.as_ref().map_or(self.body.len(), |batch| batch.bytes) >= LARGE_BODY
     }
-}
 
-/// A complete response, or the beginning of a stream.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
-    /// Of a stream, the body is the first message without its length, and this has the others.
-    pub(crate) rest: Option<Box<Events>>,
-    /// The result, if a pipe has carried the call. It replaces the headers and the body.
-    pub(crate) piped: Option<Piped>,
-    /// An earlier attempt of the same call may have been applied.
-    pub(crate) may_be_repeated: bool,
-    /// The last server that gave no answer to an earlier attempt of a routing client, and when that attempt ended.
-    pub(crate) unanswered: Option<Box<(Endpoint, Instant)>>,
-    /// The endpoint that responded.
-    pub(crate) endpoint: Endpoint,
-}
-
-impl Answer {
-    /// The value of a header. `None` if it is absent or not plain text.
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name)?.to_str().ok()
+    pub(crate) fn prefers_http2(&self, protocol: Protocol) -> bool {
+        match protocol {
+            // What its reader leaves unread would wait in this process, and a node would close the connection of other calls.
+            _ if self.takes_stream => false,
+            // A large body would fill the server's window, which all streams of a connection share.
+            Protocol::Auto => self.has_many_keys && !self.is_large(),
+            Protocol::Http1 => false,
+            Protocol::PreferHttp2 => !self.is_large(),
+        }
     }
+}
 
-    /// The value of a header that is a number.
-    pub(crate) fn number(&self, name: &HeaderName) -> Option<u64> {
-        self.headers.get(name)?.to_str().ok()?.parse().ok()
+/// A call for one key.
+#[derive(Clone)]
+pub(crate) struct Single {
+    pub(crate) operation: Operation,
+    pub(crate) identity: Identity,
+    pub(crate) consistency: Consistency,
+}
+
+impl Single {
+    pub(crate) fn is_get(&self) -> bool {
+        matches!(self.operation, Operation::Get { .. })
     }
 }
 
-/// The limits of a call.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
-    pub(crate) timeout: Duration,
-    pub(crate) deadline: Instant,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) answer_bytes_max: usize,
+/// A batch that each attempt encodes for its node.
+pub(crate) struct Unencoded {
+    pub(super) operations: Vec<Operation>,
+    pub(super) atomic: bool,
+    /// The size of its keys and values.
+    pub(crate) bytes: usize,
 }
 
-impl Bounds {
-    /// The limits of a call that begins now.
-    pub(crate) fn new(options: Options, timeout: Duration) -> Self {
-        let Options { connect_timeout, answer_bytes_max, .. } = options;
-        Self { timeout, deadline: Instant::now() + timeout, connect_timeout, answer_bytes_max }
+impl Unencoded {
+    /// Fails if a condition is not supported in batches.
+    pub(crate) fn new(operations: &[Operation], atomic: bool) -> Result<Self, String> {
+        let mut bytes = 0;
+        for operation in operations {
+            bytes += operation.key().as_bytes().len() + operation.value_bytes();
+            version_asked(operation.condition())?;
+        }
+        Ok(Self { operations: operations.to_vec(), atomic, bytes })
     }
 }
 
-/// Executes a call on the given endpoints. A response whose status `accepts` refuses is an error.
-pub(crate) async fn execute(
-    pools: &[Arc<Pool>],
-    retries: &Retries,
-    bounds: Bounds,
-    call: &Call,
-    accepts: fn(StatusCode) -> bool,
-) -> Result<Answer, Error> {
-    let deadline = bounds.deadline;
-    let mut state = RetryState::new(call.safety, retries.handle_request(deadline));
-    let mut error = Error::invalid("no endpoint is given", call.safety.is_write());
-    let mut pause = Duration::ZERO;
-    let first = retries.endpoint();
-    let mut mismatches = 0;
-    for made in 0..ROUNDS as usize * pools.len() {
-        let turn = made % pools.len();
-        let endpoint = (first + turn) % pools.len();
-        // There is no pause between different endpoints.
-        if made > 0 && turn == 0 {
-            if error.is_not_primary() || pause >= deadline.saturating_duration_since(Instant::now())
-            {
-                break;
-            }
-            tokio::time::sleep(pause).await;
-        }
-        let pool = &pools[endpoint];
-        // An endpoint that hangs must leave time for the others.
-        let others = u32::try_from(pools.len() - turn).unwrap_or(u32::MAX);
-        let share = deadline.saturating_duration_since(Instant::now()) / others;
-        let bounds = Bounds { connect_timeout: bounds.connect_timeout.min(share), ..bounds };
-        let until =
-            if call.needs_all_time() { deadline } else { deadline.min(Instant::now() + share) };
-        let attempt = Attempt { until, ..Attempt::new(pool, call, bounds) };
-        let failure = match attempt.run(|_| false).await {
-            Ok(answer) if accepts(answer.status) => {
-                retries.handle_answer(endpoint);
-                let may_be_repeated = state.may_be_applied();
-                return Ok(Answer { may_be_repeated, ..answer });
-            }
-            Ok(answer) => wire::refused(&answer, call.safety, call.checks),
-            Err(failure) => failure,
-        };
-        if matches!(failure, Failure::TimedOut { .. }) {
-            retries.handle_silence(endpoint, pools.len());
-        }
-        let decision = retries.handle_failure(&mut state, &failure);
-        let retry_after = retry::retry_after(&failure);
-        let latest = Error {
-            endpoint: Some(pool.endpoint().clone()),
-            failure,
-            outcome: state.outcome(),
-            attempts: u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1),
-        };
-        // The refusal of a mirror says more than an endpoint that is down.
-        if error.is_not_primary() && latest.connect_error().is_some() {
-            continue;
-        }
-        error = latest;
-        let is_mismatch = error.connect_error().is_some_and(ConnectError::is_tls_mismatch);
-        mismatches = if is_mismatch { mismatches + 1 } else { 0 };
-        match decision {
-            // A further endpoint may belong to the primary. That knows nothing of earlier attempts.
-            _ if error.is_not_primary() && !state.may_be_applied() => {}
-            _ if mismatches == pools.len() => break,
-            RetryDecision::Retry { after } => pause = retry_after.unwrap_or(after),
-            RetryDecision::GiveUp => break,
-        }
+/// Adds the limit of a stale read to its query.
+pub(crate) fn with_limit(mut call: Call) -> Call {
+    if let Some(limit) = call.max_staleness {
+        call.target =
+            format!("{}&max_staleness={}", call.target, ringfort_types::format_duration(limit));
     }
-    Err(error)
+    call
 }

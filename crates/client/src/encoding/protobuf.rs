@@ -7,19 +7,19 @@
 
 use bytes::Bytes;
 use http::HeaderValue;
-use http::header::{ACCEPT, CONTENT_TYPE};
+use http::header::ACCEPT;
 use prost::Message;
 use ringfort_request::{Item, Operation};
 use ringfort_types::{Key, Version};
 
-use crate::calls::keys::ListPage;
-use crate::encoding::batch_wire::{self, version_asked};
-use crate::encoding::call::{Answer, Call};
-use crate::encoding::wire;
+use crate::encoding::answer::Answer;
+use crate::encoding::call::Call;
+use crate::encoding::listing::ListPage;
+use crate::encoding::wire::version_asked;
 use crate::generated::{self, operation::Op};
 use crate::transport::events;
 
-const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
+pub(super) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
 const OFFER: &str = "application/vnd.ringfort.gateway.v1+protobuf, */*";
 
 /// Asks for a response in protobuf, if the node knows it.
@@ -45,36 +45,10 @@ pub(crate) fn is_chosen(answer: &Answer) -> bool {
     answer.header("content-type") == Some(MEDIA_TYPE)
 }
 
-/// A batch that each attempt encodes for its node.
-pub(crate) struct Unencoded {
-    operations: Vec<Operation>,
-    atomic: bool,
-    /// The size of its keys and values.
-    pub(crate) bytes: usize,
-}
-
-impl Unencoded {
-    /// Fails if a condition is not supported in batches.
-    pub(crate) fn new(operations: &[Operation], atomic: bool) -> Result<Self, String> {
-        let mut bytes = 0;
-        for operation in operations {
-            bytes += operation.key().as_bytes().len() + operation.value_bytes();
-            version_asked(operation.condition())?;
-        }
-        Ok(Self { operations: operations.to_vec(), atomic, bytes })
-    }
-
-    /// The call with this batch as its body, in protobuf or else in JSON.
-    pub(crate) fn encode(&self, call: &Call, as_protobuf: bool) -> Result<Call, String> {
-        let (media_type, body) = if as_protobuf {
-            let ops = self.operations.iter().map(operation_of).collect::<Result<_, _>>()?;
-            (MEDIA_TYPE, generated::Batch { ops, atomic: self.atomic }.encode_to_vec().into())
-        } else {
-            (wire::JSON, batch_wire::encode(&self.operations, self.atomic)?)
-        };
-        let call = Call { body, batch: None, ..call.clone() };
-        Ok(call.header(CONTENT_TYPE, HeaderValue::from_static(media_type)))
-    }
+/// Encodes a batch.
+pub(super) fn batch(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
+    let ops = operations.iter().map(operation_of).collect::<Result<_, _>>()?;
+    Ok(generated::Batch { ops, atomic }.encode_to_vec().into())
 }
 
 /// Decodes the results of a batch. Values are slices of the body.

@@ -5,7 +5,6 @@ use std::panic::AssertUnwindSafe;
 use http::{HeaderName, HeaderValue};
 use ringfort_types::request::Trace;
 
-use crate::client::Client;
 use crate::encoding::wire;
 
 const STATE: HeaderName = HeaderName::from_static("tracestate");
@@ -40,23 +39,3 @@ impl TraceContext {
 /// Returns the context of the calling task.
 pub(crate) type CurrentTrace =
     AssertUnwindSafe<Box<dyn Fn() -> Option<TraceContext> + Send + Sync>>;
-
-impl Client {
-    /// Makes the servers' spans children of the caller's. `current` is called for each request for keys, in the task that makes the call.
-    ///
-    /// ```
-    /// use ringfort_client::{Client, Endpoint, TraceContext};
-    ///
-    /// # fn current_traceparent() -> Option<String> { None }
-    /// let client = Client::of(Endpoint::default())?.with_tracing(|| TraceContext::new(&current_traceparent()?));
-    /// # Ok::<(), ringfort_client::Error>(())
-    /// ```
-    #[must_use]
-    pub fn with_tracing(
-        mut self,
-        current: impl Fn() -> Option<TraceContext> + Send + Sync + 'static,
-    ) -> Self {
-        self.current_trace = Some(AssertUnwindSafe(Box::new(current)));
-        self
-    }
-}

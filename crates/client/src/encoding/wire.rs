@@ -7,11 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use ringfort_request::Condition;
 use ringfort_types::request::Item;
 use ringfort_types::{Code, Key, Outcome, Refusal, Version};
 use serde::Deserialize;
 
-use crate::encoding::call::Answer;
+use crate::encoding::answer::Answer;
 use crate::error::{Failure, Rejection};
 use ringfort_retry::RetrySafety;
 
@@ -222,6 +223,16 @@ pub(crate) fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
+    }
+}
+
+/// Converts a condition to `if_version`. 0: the key is absent.
+pub(crate) fn version_asked(condition: &Condition) -> Result<Option<u64>, String> {
+    match condition {
+        Condition::Always => Ok(None),
+        Condition::Absent => Ok(Some(0)),
+        Condition::VersionIn(versions) if versions.len() == 1 => Ok(Some(versions[0].0)),
+        _ => Err("an operation of a batch supports only one version as its condition".into()),
     }
 }
 

@@ -9,7 +9,8 @@ use ringfort_types::request::Identity;
 use ringfort_types::{Code, Version, format_duration};
 use serde::Deserialize;
 
-use crate::encoding::call::{Answer, Call};
+use crate::encoding::answer::Answer;
+use crate::encoding::call::Call;
 use crate::encoding::wire;
 use crate::error::{Error, Failure};
 

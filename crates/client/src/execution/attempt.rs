@@ -6,25 +6,25 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
 use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderValue, StatusCode};
 use http_body_util::{Full, Limited};
 use hyper::body::{Body, Incoming};
 use ringfort_request::{Done, pipe};
 use ringfort_types::Code;
-use ringfort_types::limits::TIMEOUT_MS_MAX;
 use tokio::time::Instant;
 
-use crate::calls::requests::http_form;
-use crate::encoding::call::{Answer, Bounds, Call};
-use crate::encoding::protobuf::Unencoded;
-use crate::encoding::wire;
+use crate::encoding::answer::{Answer, Piped};
+use crate::encoding::call::{Call, Single, Unencoded};
+use crate::encoding::single_wire::http_form;
+use crate::encoding::{batch_wire, wire};
 use crate::error::{ConnectError, Failure};
 use crate::handshake::Mismatch;
+use crate::options::{Bounds, timeout_ms};
 use crate::transport::arrivals;
 use crate::transport::events::{self, Events};
 use crate::transport::http2::{Lease, Sent};
-use crate::transport::pipe::{End, Piped, Place, Single};
+use crate::transport::pipe::{End, Place};
 use crate::transport::pool::{Connection, Pool};
 
 /// The server's deadline is earlier than the client's by this time, or by a tenth of the remaining time if that is less. Its response
@@ -69,7 +69,10 @@ impl<'a> Attempt<'a> {
         let (pipes, begun) = (&self.pool.pipes, Instant::now());
         let (mut now, due) = (begun, begun + server_share(self.server_time));
         for _ in 0..PIPES_MAX {
-            let Some(place) = pipes.enqueue(self.call, single, now, due) else { break };
+            let encode = |of_pipe: Option<&HeaderValue>| {
+                single.request(self.call, || self.pool.credentials(), of_pipe)
+            };
+            let Some(place) = pipes.enqueue(single.is_get(), now, due, encode) else { break };
             match self.await_end(place, now, &should_leave).await? {
                 End::Unprocessed => now = Instant::now(),
                 End::Lost(cause) => return Err(Failure::Lost(cause.to_string().into())),
@@ -176,7 +179,8 @@ impl<'a> Attempt<'a> {
     async fn send_batch(&self, batch: &Unencoded, progress: &Progress) -> Result<Answer, Failure> {
         let (begun, mut as_protobuf) = (Instant::now(), self.pool.takes_protobuf.load(Relaxed));
         loop {
-            let call = batch.encode(self.call, as_protobuf).map_err(Failure::Invalid)?;
+            let call =
+                batch_wire::with_body(self.call, batch, as_protobuf).map_err(Failure::Invalid)?;
             let server_time = self.server_time.saturating_sub(begun.elapsed());
             let answer = Attempt { call: &call, server_time, ..*self }.send(progress).await?;
             if !as_protobuf || answer.status != StatusCode::UNSUPPORTED_MEDIA_TYPE {
@@ -192,7 +196,9 @@ impl<'a> Attempt<'a> {
 
     async fn send(&self, progress: &Progress) -> Result<Answer, Failure> {
         let mut server_time = self.server_time;
-        if let Some(lease) = self.pool.lease(self.call) {
+        if self.call.prefers_http2(self.pool.protocol())
+            && let Some(lease) = self.pool.http2.lease()
+        {
             let begun = Instant::now();
             if let Some(answer) = Box::pin(self.exchange_over_http2(lease, progress)).await? {
                 return Ok(answer);
@@ -354,11 +360,6 @@ impl<'a> Attempt<'a> {
 /// The part of an attempt's time that the server gets.
 fn server_share(time: Duration) -> Duration {
     time - GRACE.min(time / 10)
-}
-
-/// A time as a timeout that servers accept.
-pub(crate) fn timeout_ms(time: Duration) -> u32 {
-    u32::try_from(time.as_millis().clamp(1, TIMEOUT_MS_MAX.into())).unwrap_or(u32::MAX)
 }
 
 fn hanging(is_sent: bool) -> Failure {

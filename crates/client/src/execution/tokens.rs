@@ -12,10 +12,11 @@ use ringfort_types::{Code, Outcome, Refusal};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::encoding::call::{Answer, Bounds};
+use crate::encoding::answer::Answer;
 use crate::error::{Error, Failure, Rejection};
+use crate::options::Bounds;
 use crate::security::Credentials;
-use crate::transport::pool::Shared;
+use crate::transport::shared::Shared;
 
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// A function that hangs is called anew after this time.

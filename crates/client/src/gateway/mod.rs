@@ -4,26 +4,26 @@ pub(crate) mod pages;
 pub(crate) mod scan;
 
 use std::panic::AssertUnwindSafe;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, StatusCode};
 use ringfort_retry::RetrySafety;
 use ringfort_types::request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Get, Got, List, OperationResult, Page,
-    SettingsUpdate, Trace, Write,
+    SettingsUpdate, Write,
 };
 use ringfort_types::{Key, Refusal, SessionId, ShardId};
 use tokio::sync::Semaphore;
 
 use crate::calls::changes;
+use crate::calls::envelope::Envelope;
 use crate::calls::range_delete::{DeletedPart, RangeDelete};
 use crate::calls::requests::Requester;
+use crate::calls::watch_lines::WatchLines;
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
-use crate::endpoint::Endpoint;
 use crate::gateway::pages::Pages;
 use crate::routing::Health;
 
@@ -39,64 +39,6 @@ const HOP_BY_HOP: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// Longer timeouts are reduced to this, so that a deadline can be computed.
-const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// What accompanies one call of a [`Gateway`].
-#[derive(Clone, Copy)]
-pub struct Envelope<'a> {
-    pub(crate) timeout: Duration,
-    pub(crate) trace: Option<&'a Trace>,
-    pub(crate) headers: &'a [(HeaderName, HeaderValue)],
-    pub(crate) scope: &'a str,
-    pub(crate) max_staleness: Option<Duration>,
-    pub(crate) unanswered: Option<&'a OnceLock<(Endpoint, Duration)>>,
-}
-
-impl<'a> Envelope<'a> {
-    /// An envelope for a call that must end within this time.
-    #[must_use]
-    pub fn new(timeout: Duration) -> Self {
-        Self {
-            timeout: timeout.min(TIMEOUT_MAX),
-            trace: None,
-            headers: &[],
-            scope: "",
-            max_staleness: None,
-            unanswered: None,
-        }
-    }
-
-    /// Passes on a trace context, unless it is empty.
-    #[must_use]
-    pub fn with_trace(self, trace: &'a Trace) -> Self {
-        Self { trace: (!trace.0.is_empty()).then_some(trace), ..self }
-    }
-
-    /// Adds headers to each request of the call, also to one that opens a session.
-    #[must_use]
-    pub fn with_headers(self, headers: &'a [(HeaderName, HeaderValue)]) -> Self {
-        Self { headers, ..self }
-    }
-
-    /// Names the user for whom the call is made. Only calls with the same scope share sessions.
-    #[must_use]
-    pub fn with_scope(self, scope: &'a str) -> Self {
-        Self { scope, ..self }
-    }
-
-    /// Limits the age of the answer to a stale get or page, as [`Client::get_within`] does.
-    #[must_use]
-    pub fn with_max_staleness(self, max_staleness: Option<Duration>) -> Self {
-        Self { max_staleness, ..self }
-    }
-
-    /// Has a call for keys note the last server that gave no answer to an attempt, and how long the call had taken by then.
-    #[must_use]
-    pub fn noting_unanswered(self, server: &'a OnceLock<(Endpoint, Duration)>) -> Self {
-        Self { unanswered: Some(server), ..self }
-    }
-}
 
 /// A client with the request types of a node; see [`Builder::build_gateway`](crate::Builder::build_gateway).
 ///
@@ -116,6 +58,16 @@ impl Gateway {
     /// Reads one key.
     pub async fn get(&self, envelope: Envelope<'_>, get: &Get) -> Result<Got, Refusal> {
         Ok(self.client.requester_for(envelope).get(&get.key, get.consistency).await?)
+    }
+
+    /// Opens a watch at any node, with the router's own types. They may change.
+    #[doc(hidden)]
+    pub async fn forward_watch(
+        &self,
+        envelope: Envelope<'_>,
+        watch: &ringfort_request::Watch,
+    ) -> Result<WatchLines, Refusal> {
+        Ok(self.client.requester_for(envelope).watch(watch).await?.relayed())
     }
 
     /// Writes one key.

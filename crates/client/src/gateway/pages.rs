@@ -9,7 +9,7 @@ use ringfort_types::Key;
 use ringfort_types::limits::LIST_PAGE_BYTES_MAX;
 use ringfort_types::request::{List, Page};
 
-use crate::calls::keys::{ListPage, ListQuery};
+use crate::encoding::listing::{ListPage, ListQuery};
 
 /// The maximum number of listings whose sizes are remembered.
 const HINTS_MAX: usize = 256;

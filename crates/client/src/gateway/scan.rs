@@ -15,15 +15,18 @@ use ringfort_types::{Code, Refusal};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use crate::calls::requests::{Requester, page_of};
+use crate::calls::envelope::Envelope;
+use crate::calls::requests::Requester;
 use crate::client::is_success;
-use crate::encoding::call::{Answer, Bounds};
+use crate::encoding::answer::Answer;
+use crate::encoding::list_wire::page_of;
 use crate::encoding::protobuf;
 use crate::endpoint::Endpoint;
 use crate::execution::attempt::CHECK_INTERVAL;
-use crate::gateway::{Envelope, Gateway};
+use crate::gateway::Gateway;
 use crate::generated::StreamEvent;
 use crate::generated::stream_event::Event;
+use crate::options::Bounds;
 use crate::transport::events::{self, Events};
 
 /// The most streams of a gateway, each with a connection of its own. Further scans read page by page.

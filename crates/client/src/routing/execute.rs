@@ -12,12 +12,14 @@ use super::map::Round;
 use super::node::Node;
 use super::refresh::FETCH_TIMEOUT;
 use super::state::{Mode, Routing};
-use crate::encoding::call::{Answer, Bounds, Call};
+use crate::encoding::answer::Answer;
+use crate::encoding::call::Call;
 use crate::encoding::wire;
 use crate::endpoint::Endpoint;
 use crate::error::{ConnectError, Error, Failure};
 use crate::execution::attempt::Attempt;
 use crate::execution::retry::{self, Retries};
+use crate::options::Bounds;
 
 /// An attempt gets half of the remaining time, if that is at least this long. The rest is for a retry if the connection is silently lost
 /// or the node is cut off from its peers. The server receives the shorter time, so a slow one still reports the outcome.

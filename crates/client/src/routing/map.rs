@@ -10,7 +10,7 @@ use ringfort_types::{
 };
 
 use super::node::{Node, Status};
-use super::primary::Standing;
+use super::standing::Standing;
 use crate::cluster::{Cluster, ReplicaStatus, ShardStatus};
 use crate::endpoint::Endpoint;
 use crate::routing::node_address::NodeAddress;

@@ -14,6 +14,8 @@ mod node;
 pub(crate) mod node_address;
 mod primary;
 mod refresh;
+mod schedule;
+mod standing;
 mod state;
 
 pub use health::{Health, NodeHealth};

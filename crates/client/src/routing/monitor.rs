@@ -1,22 +1,22 @@
 //! The background task of a client. It refreshes the map, and runs a task with health checks for each node.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use http::{Method, StatusCode};
 use ringfort_retry::RetrySafety;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::node::{Check, Node};
 use super::refresh::FETCH_TIMEOUT;
-use super::state::{Mode, Routing};
-use crate::encoding::call::{Bounds, Call};
+use super::state::{Mode, Monitor, Routing, Task};
+use crate::encoding::call::Call;
 use crate::encoding::protobuf;
 use crate::error::Failure;
 use crate::execution::attempt::Attempt;
+use crate::options::Bounds;
 
 /// A node that answers neither a check nor a call within this time is down. Its shards elect new leaders after about the same time.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,23 +24,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const CHECK_PAUSE_MIN: Duration = Duration::from_millis(50);
 /// A check is repeated at once if its connection breaks, up to this many attempts.
 const CHECK_ATTEMPTS: usize = 8;
-
-#[derive(Default)]
-pub(super) struct Monitor {
-    /// Tells the task that a refresh is due earlier.
-    pub(super) wake: Notify,
-    is_running: AtomicBool,
-    task: Mutex<Option<Task>>,
-}
-
-/// A task that ends when this is dropped.
-struct Task(JoinHandle<()>);
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
 
 /// A client can outlive the runtime of its task. The next call then starts another one.
 struct Running(Arc<Routing>);

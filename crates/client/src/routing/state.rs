@@ -1,19 +1,21 @@
 //! What the calls of a routing client share, and how their attempts change it.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringfort_types::{Code, Key, Monotonic, ShardId};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::map::{Map, Round};
-use super::monitor::Monitor;
 use super::node::{Check, Node};
-use super::refresh::Schedule;
-use crate::client::Options;
+use super::schedule::Schedule;
 use crate::endpoint::Endpoint;
 use crate::error::Failure;
 use crate::execution::attempt::CHECK_INTERVAL;
+use crate::options::Options;
 use crate::routing::node_address::NodeAddress;
 use crate::transport::pool::{Connection, Pool};
 
@@ -53,6 +55,24 @@ pub(crate) struct Routing {
 pub(super) struct State {
     pub(super) map: Map,
     pub(super) schedule: Schedule,
+}
+
+/// The handle of the [background task](super::monitor).
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// Tells the task that a refresh is due earlier.
+    pub(super) wake: Notify,
+    pub(super) is_running: AtomicBool,
+    pub(super) task: Mutex<Option<Task>>,
+}
+
+/// A task that ends when this is dropped.
+pub(super) struct Task(pub(super) JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 impl Routing {

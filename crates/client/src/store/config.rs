@@ -25,6 +25,18 @@ pub struct Config {
     trace: Option<Box<dyn Fn() -> Option<TraceContext> + Send + Sync>>,
 }
 
+impl Store {
+    /// Creates a client; see [`Config::from_url`]. It does not connect yet.
+    pub fn from_url(url: &str) -> Result<Self, Error> {
+        Config::from_url(url)?.build()
+    }
+
+    /// Creates a client; see [`Config::from_env`]. It does not connect yet.
+    pub fn from_env() -> Result<Self, Error> {
+        Config::from_env()?.build()
+    }
+}
+
 impl Config {
     /// Reads a URL such as `https://ada:secret@db1,db2:7410?ca=ca.pem&timeout=10s`. Its other parameters are `cert`, `key`, `password_file`
     /// and `token_file`.

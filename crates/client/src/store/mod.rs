@@ -43,16 +43,6 @@ type Pending<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub struct Store(Arc<Client>);
 
 impl Store {
-    /// Creates a client; see [`Config::from_url`]. It does not connect yet.
-    pub fn from_url(url: &str) -> Result<Self, Error> {
-        Config::from_url(url)?.build()
-    }
-
-    /// Creates a client; see [`Config::from_env`]. It does not connect yet.
-    pub fn from_env() -> Result<Self, Error> {
-        Config::from_env()?.build()
-    }
-
     /// The client below it, which also administers the cluster.
     #[must_use]
     pub fn client(&self) -> &Arc<Client> {

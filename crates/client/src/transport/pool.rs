@@ -10,9 +10,8 @@
 //! that a restarted server behind a name or a load balancer gets its share again.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -20,37 +19,23 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 
-use crate::encoding::call::Call;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
-use crate::security::{Credentials, Security};
-use crate::tls::Tls;
+use crate::security::Credentials;
 use crate::transport::arrivals::{Arrivals, READ_BUFFER_BYTES};
-use crate::transport::http2::{self, Lease, Protocol};
+use crate::transport::http2;
 use crate::transport::pipe::Pipes;
+use crate::transport::protocol::Protocol;
+use crate::transport::shared::{Lifetime, Shared};
 use crate::transport::stream::Stream;
 
 /// The maximum number of idle connections. Others are closed after their response.
 const IDLE_MAX: usize = 1024;
-/// The maximum idle time of a connection. Servers and proxies close idle connections after a minute or more, and a request that is sent at
-/// that moment is lost.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(50);
-/// The default of the maximum age of a connection.
-pub(crate) const AGE_DEFAULT: Duration = Duration::from_secs(60);
 
 /// A connection that can carry one request at a time.
 pub(crate) struct Connection {
     pub(crate) sender: SendRequest<Full<Bytes>>,
     lifetime: Lifetime,
-}
-
-/// When a connection is replaced.
-#[derive(Clone, Copy)]
-pub(crate) struct Lifetime {
-    /// It takes no request after this time.
-    expires: Instant,
-    /// The generation of the TLS settings that it was made with.
-    generation: u64,
 }
 
 /// The connections to one endpoint.
@@ -63,57 +48,6 @@ pub(crate) struct Pool {
     pub(crate) pipes: Pipes,
     /// Whether the server takes batches in protobuf. Only a gateway finds that out.
     pub(crate) takes_protobuf: AtomicBool,
-}
-
-/// What all pools of a client share. Values are replaced as a whole, so a poisoned lock is usable.
-pub(crate) struct Shared {
-    tls: RwLock<Option<Tls>>,
-    /// How often the TLS settings were replaced.
-    generation: AtomicU64,
-    credentials: RwLock<Option<Credentials>>,
-    age_max: Duration,
-    pub(crate) protocol: Protocol,
-    /// Only a gateway may have this.
-    pub(crate) arrivals: Option<Arrivals>,
-}
-
-impl Shared {
-    pub(crate) fn new(security: Security, age_max: Duration) -> Self {
-        let (tls, credentials) = (RwLock::new(security.tls), RwLock::new(security.credentials));
-        let (generation, protocol) = (AtomicU64::new(0), Protocol::Http1);
-        Self { tls, generation, credentials, age_max, protocol, arrivals: None }
-    }
-
-    /// The lifetime of a new connection. This must be called before its TLS settings are read.
-    pub(crate) fn lifetime(&self) -> Lifetime {
-        // Connections that were made together do not end together. Without random bits, only this jitter is missing.
-        let fraction = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
-        let expires = Instant::now() + self.age_max.mul_f64(1.0 - fraction / 2.0);
-        Lifetime { expires, generation: self.generation.load(Ordering::Acquire) }
-    }
-
-    /// Whether a connection that was last used at `used` may take another request.
-    pub(crate) fn is_usable(&self, lifetime: Lifetime, used: Instant, now: Instant) -> bool {
-        now < lifetime.expires.min(used + IDLE_TIME_MAX)
-            && lifetime.generation == self.generation.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn tls(&self) -> Option<Tls> {
-        self.tls.read().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(crate) fn set_tls(&self, tls: Tls) {
-        *self.tls.write().unwrap_or_else(PoisonError::into_inner) = Some(tls);
-        self.generation.fetch_add(1, Ordering::Release);
-    }
-
-    pub(crate) fn credentials(&self) -> Option<Credentials> {
-        self.credentials.read().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(crate) fn set_credentials(&self, credentials: Option<Credentials>) {
-        *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;
-    }
 }
 
 /// A connection without a request.
@@ -166,9 +100,8 @@ impl Pool {
         self.authority.clone()
     }
 
-    /// A place on an HTTP/2 connection, if the call should use one and it is free now.
-    pub(crate) fn lease(&self, call: &Call) -> Option<Lease<'_>> {
-        self.shared.protocol.prefers_http2(call).then(|| self.http2.lease())?
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.shared.protocol
     }
 
     /// Returns the most recently used idle connection that is still open. The server may close it before the next request arrives.

@@ -8,9 +8,10 @@ use ringfort_types::request::Consistency;
 use ringfort_types::{Key, Outcome, Version};
 
 use super::holder::{Holder, Tenure, is_conflict};
-use super::{LockError, LockOptions, clock, eviction};
+use super::{LockError, LockOptions, eviction};
 use crate::calls::watch::{Event, WatchOptions};
 use crate::client::Client;
+use crate::clock;
 use crate::error::Error;
 
 /// The pause between two attempts doubles from the first of these to the second.

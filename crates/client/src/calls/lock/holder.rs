@@ -9,12 +9,13 @@ use ringfort_types::request::{Consistency, Identity};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::sync::watch;
 
-use super::{LockError, clock, eviction};
+use super::{LockError, eviction};
+use crate::calls::envelope::Envelope;
 use crate::calls::keys::random_idempotency_key;
 use crate::calls::requests::Requester;
 use crate::client::Client;
+use crate::clock;
 use crate::error::Error;
-use crate::gateway::Envelope;
 
 /// The longest pause after a failed renewal.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);

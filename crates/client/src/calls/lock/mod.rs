@@ -13,10 +13,10 @@
 //! - **Only the own key changes.** Every renewal and release requires a version at which the key had the holder's id.
 
 mod acquire;
-pub(crate) mod clock;
 mod error;
 mod eviction;
 mod holder;
+mod options;
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,36 +30,12 @@ use tokio::task::JoinHandle;
 pub use self::error::LockError;
 pub(crate) use self::holder::candidate_of;
 use self::holder::{Holder, Tenure};
+pub use self::options::LockOptions;
 use crate::client::Client;
+use crate::clock;
 
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Options of [`Client::lock`].
-#[derive(Clone, Copy, Debug)]
-#[must_use]
-pub struct LockOptions {
-    ttl: Duration,
-    wait: Option<Duration>,
-}
-
-impl Default for LockOptions {
-    fn default() -> Self {
-        Self { ttl: Duration::from_secs(30), wait: None }
-    }
-}
-
-impl LockOptions {
-    /// How long the lock outlives a holder that dies: 1 s to 1 day. It is renewed after a third of this time. Default: 30 s.
-    pub fn ttl(self, ttl: Duration) -> Self {
-        Self { ttl, ..self }
-    }
-
-    /// How long to wait for a lock that is held. Zero: not at all. Default: `None`, without a limit.
-    pub fn wait(self, wait: Option<Duration>) -> Self {
-        Self { wait, ..self }
-    }
-}
 
 impl Client {
     /// Acquires a lock, and renews it in a task of the current runtime. This needs `read` and `write` on the key.

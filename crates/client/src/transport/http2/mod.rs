@@ -17,8 +17,6 @@
 
 mod connection;
 mod pool;
-mod protocol;
 
 pub(crate) use connection::{Sent, WINDOW_BYTES};
 pub(crate) use pool::{Connections, Lease};
-pub use protocol::Protocol;

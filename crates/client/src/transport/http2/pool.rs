@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::connection::{Connection, Sent, WIDE_WINDOW_BYTES, WINDOW_BYTES};
 use crate::endpoint::Endpoint;
-use crate::transport::pool::{Lifetime, Shared};
+use crate::transport::shared::{Lifetime, Shared};
 use crate::transport::stream::Stream;
 
 /// The maximum number of connections that take calls.

@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 use super::connection;
-use super::messages::Single;
 use super::table::{Pipe, Place, Queued, Usability};
-use crate::encoding::call::Call;
 use crate::endpoint::Endpoint;
+use crate::generated::v1::PipeRequest;
 use crate::security::Credentials;
-use crate::transport::pool::{Lifetime, Shared};
+use crate::transport::shared::{Lifetime, Shared};
 
 /// The pipes to one endpoint. One takes calls; earlier ones finish theirs.
 pub(crate) struct Pipes {
@@ -43,14 +42,16 @@ impl Pipes {
     }
 
     /// Queues a request that the server has to answer by `due`. `None`: it has to go another way.
+    ///
+    /// `encode` receives the credentials with which the pipe was opened, and returns the request if that pipe can carry it.
     pub(crate) fn enqueue(
         &self,
-        call: &Call,
-        single: &Single,
+        is_get: bool,
         now: Instant,
         due: Instant,
+        encode: impl FnOnce(Option<&http::HeaderValue>) -> Option<PipeRequest>,
     ) -> Option<Place> {
-        if single.is_get() && self.has_large_values.load(Relaxed) {
+        if is_get && self.has_large_values.load(Relaxed) {
             return None;
         }
         let mut current = self.lock();
@@ -61,7 +62,7 @@ impl Pipes {
             Usability::Over => *current = Some(self.open(now)),
         }
         let Current { pipe, authorization, .. } = current.as_ref()?;
-        let request = single.request(call, || self.shared.credentials(), authorization.as_ref())?;
+        let request = encode(authorization.as_ref())?;
         pipe.enqueue(Queued { request, due }, now)
     }
 

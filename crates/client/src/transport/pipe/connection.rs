@@ -15,11 +15,11 @@ use prost::encoding::message;
 use ringfort_request::pipe::{MESSAGE_REQUESTS_MAX, PATH};
 use tokio::time::{Instant, timeout};
 
-use super::messages::{is_unprocessed, is_unsupported};
+use super::status::{is_unprocessed, is_unsupported};
 use super::table::{Driver, End, PATIENCE};
 use crate::endpoint::Endpoint;
-use crate::execution::attempt::timeout_ms;
 use crate::generated::v1::PipeResponses;
+use crate::options::timeout_ms;
 use crate::tls::Tls;
 use crate::transport::stream::Stream;
 

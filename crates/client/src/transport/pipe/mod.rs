@@ -15,9 +15,9 @@
 
 mod choice;
 mod connection;
-mod messages;
+mod status;
 mod table;
 
 pub(crate) use choice::Pipes;
-pub(crate) use messages::{Piped, Single};
+pub(crate) use status::metadata_of;
 pub(crate) use table::{End, Place};

@@ -1,49 +1,31 @@
 //! Calls for single keys as requests of a pipe, and the meaning of their answers.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue};
-use prost::Message;
+use http::HeaderValue;
+use http::header::AUTHORIZATION;
 use ringfort_request::{Condition, Done, Found, Operation, Step};
 use ringfort_retry::RetrySafety;
 use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, VERSION_MAX};
 use ringfort_types::request::{Consistency, Identity};
 use ringfort_types::{Code, Outcome, Refusal, Version};
 
-use crate::encoding::batch_wire::version_asked;
-use crate::encoding::call::Call;
+use crate::encoding::answer::Piped;
+use crate::encoding::call::{Call, Single};
+use crate::encoding::wire::version_asked;
 use crate::error::{Failure, Rejection};
 use crate::generated::rpc::Status;
 use crate::generated::v1::operation::{self, Op};
 use crate::generated::v1::operation_result::Response;
 use crate::generated::v1::{self, PipeRequest, PipeResponse};
 use crate::security::Credentials;
+use crate::transport::pipe::metadata_of;
 
 /// Larger values gain little from a pipe, and would fill its window.
 const VALUE_BYTES_MAX: usize = 16 << 10;
 /// Longer headers would not fit into a message.
 const HEADER_BYTES_MAX: usize = 16 << 10;
-
-/// A call for one key.
-#[derive(Clone)]
-pub(crate) struct Single {
-    pub(crate) operation: Operation,
-    pub(crate) identity: Identity,
-    pub(crate) consistency: Consistency,
-}
-
-/// The result of a call in a pipe.
-#[derive(Debug)]
-pub(crate) struct Piped {
-    pub(crate) done: Done,
-    pub(crate) replayed: bool,
-    pub(crate) staleness_ms: Option<u64>,
-}
 
 impl Single {
     /// False if it is large or unusual, or if HTTP would refuse it or read it differently.
@@ -72,12 +54,8 @@ impl Single {
             && operation.value().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
     }
 
-    pub(crate) fn is_get(&self) -> bool {
-        matches!(self.operation, Operation::Get { .. })
-    }
-
     /// The request, without id and timeout, for a pipe that was opened with `of_pipe`. `None`: the pipe cannot carry it.
-    pub(super) fn request(
+    pub(crate) fn request(
         &self,
         call: &Call,
         credentials: impl FnOnce() -> Option<Credentials>,
@@ -195,18 +173,6 @@ fn millis(time: prost_types::Duration) -> u64 {
     Duration::try_from(time).map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
-/// The part of `google.rpc.ErrorInfo` that is needed here.
-#[derive(Message)]
-struct ErrorInfo {
-    #[prost(map = "string, string", tag = "3")]
-    metadata: HashMap<String, String>,
-}
-
-fn metadata_of(status: &Status) -> HashMap<String, String> {
-    let detail = status.details.iter().find(|any| any.type_url.ends_with("/google.rpc.ErrorInfo"));
-    detail.and_then(|any| ErrorInfo::decode(&any.value[..]).ok()).unwrap_or_default().metadata
-}
-
 /// The failure that the same refusal would be over HTTP.
 fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
     let metadata = metadata_of(&status);
@@ -231,25 +197,4 @@ fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
         request_id: Some(request_id),
         retry_after,
     }))
-}
-
-/// Whether the head of a response shows a server without pipes, a proxy without gRPC, or credentials that open none.
-pub(super) fn is_unsupported(headers: &HeaderMap) -> bool {
-    /// `PERMISSION_DENIED`, `UNIMPLEMENTED` and `UNAUTHENTICATED`.
-    const LASTING: [&str; 3] = ["7", "12", "16"];
-    headers.get(CONTENT_TYPE).is_none_or(|kind| !kind.as_bytes().starts_with(b"application/grpc"))
-        || headers
-            .get("grpc-status")
-            .is_some_and(|status| LASTING.iter().any(|lasting| status == lasting))
-}
-
-/// Whether the server declares with these trailers that it has executed no request without an answer.
-pub(super) fn is_unprocessed(trailers: &HeaderMap) -> bool {
-    let status = trailers.get("grpc-status-details-bin").and_then(|details| {
-        let bytes = STANDARD_NO_PAD.decode(details.to_str().ok()?.trim_end_matches('=')).ok()?;
-        Status::decode(&bytes[..]).ok()
-    });
-    status.is_some_and(|status| {
-        metadata_of(&status).get("outcome").is_some_and(|it| it == "not_applied")
-    })
 }

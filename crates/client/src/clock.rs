@@ -7,7 +7,7 @@ const NAP: Duration = Duration::from_millis(250);
 
 /// The time since an arbitrary moment.
 #[cfg(target_os = "linux")]
-pub(super) fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     // The time since the boot is not negative.
     Duration::try_from(time).unwrap_or_default()
@@ -16,7 +16,7 @@ pub(super) fn now() -> Duration {
 /// The time since an arbitrary moment. Of the two portable clocks, one may stand still and the other may be set back, so each step is the
 /// larger of theirs.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     use std::sync::{Mutex, PoisonError};
     use std::time::{Instant, SystemTime};
 
@@ -34,7 +34,7 @@ pub(crate) async fn sleep(time: Duration) {
     sleep_until(now().saturating_add(time)).await;
 }
 
-pub(super) async fn sleep_until(end: Duration) {
+pub(crate) async fn sleep_until(end: Duration) {
     while let Some(left) = end.checked_sub(now()).filter(|left| !left.is_zero()) {
         tokio::time::sleep(left.min(NAP)).await;
     }

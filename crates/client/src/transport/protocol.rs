@@ -1,6 +1,4 @@
-//! Which calls use HTTP/2.
-
-use crate::encoding::call::Call;
+//! The versions of HTTP that a client may use.
 
 /// The versions of HTTP that a client uses; see [`Builder::protocol`](crate::Builder::protocol).
 ///
@@ -16,17 +14,4 @@ pub enum Protocol {
     Http1,
     /// HTTP/2 for all calls, each as a request of its own.
     PreferHttp2,
-}
-
-impl Protocol {
-    pub(crate) fn prefers_http2(self, call: &Call) -> bool {
-        match self {
-            // What its reader leaves unread would wait in this process, and a node would close the connection of other calls.
-            _ if call.takes_stream => false,
-            // A large body would fill the server's window, which all streams of a connection share.
-            Self::Auto => call.has_many_keys && !call.is_large(),
-            Self::Http1 => false,
-            Self::PreferHttp2 => !call.is_large(),
-        }
-    }
 }

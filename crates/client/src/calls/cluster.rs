@@ -1,0 +1,168 @@
+//! Calls about the cluster and its nodes: their state, readiness and metrics, formation, draining and removal.
+
+use http::{HeaderValue, Method, StatusCode};
+use ringfort_retry::RetrySafety;
+
+use crate::client::{Client, is_success};
+use crate::cluster::{Cluster, Readiness, Route};
+use crate::encoding::call::Call;
+use crate::encoding::wire;
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::security::Security;
+
+impl Client {
+    /// Returns the state of the cluster, as the responding node knows it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn cluster(&self) -> Result<Cluster, Error> {
+        Ok(self.cluster_from().await?.0)
+    }
+
+    /// Returns the state of the cluster, and the endpoint of the node that responded.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn cluster_from(&self) -> Result<(Cluster, Endpoint), Error> {
+        let call = Call::new(Method::GET, "/v1/cluster".into(), RetrySafety::Read);
+        let answer = self.execute(&call, is_success).await?;
+        let cluster = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
+        Ok((cluster, answer.endpoint))
+    }
+
+    /// Returns the nodes and shards of the cluster. Unlike [`Client::cluster`], this needs no permission; other fields may be empty.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn nodes_and_shards(&self) -> Result<Cluster, Error> {
+        let Cluster { nodes, .. } = self.read_json("/v1/cluster/nodes".into()).await?;
+        Ok(Cluster { nodes, ..self.read_json("/v1/cluster/shards".into()).await? })
+    }
+
+    /// Returns the response to a GET request as JSON. `target` is an encoded path with a query.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn json(&self, target: &str) -> Result<serde_json::Value, Error> {
+        self.read_json(target.into()).await
+    }
+
+    /// As [`Client::json`], read into a type of the caller.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn document<T: serde::de::DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
+        self.read_json(target.into()).await
+    }
+
+    /// Returns all shards, or those of one node, as JSON.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn shards(&self, node: Option<&str>) -> Result<serde_json::Value, Error> {
+        let query = node.map(|node| format!("?node={}", wire::encode_query(node.as_bytes())));
+        self.read_json(format!("/v1/cluster/shards{}", query.unwrap_or_default())).await
+    }
+
+    /// Returns the token, shard, replicas and leader of a key.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn route(&self, key: &[u8]) -> Result<Route, Error> {
+        self.read_json(format!("/v1/cluster/route?key={}", wire::encode_query(key))).await
+    }
+
+    /// Returns whether the node can serve, with the individual checks. A node that is not ready is not an error.
+    ///
+    /// # Errors
+    /// No node responds.
+    pub async fn ready(&self) -> Result<Readiness, Error> {
+        self.readiness("/readyz").await
+    }
+
+    /// As [`Client::ready`], but the node's own replicas must be up to date too. A rolling restart waits for this.
+    ///
+    /// # Errors
+    /// No node responds, or it runs version 0.1.0.
+    pub async fn caught_up(&self) -> Result<Readiness, Error> {
+        self.readiness("/readyz?caught_up=true").await
+    }
+
+    async fn readiness(&self, target: &str) -> Result<Readiness, Error> {
+        let call = Call::new(Method::GET, target.into(), RetrySafety::Read);
+        let accepts = |status| matches!(status, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE);
+        let answer = self.execute_on_endpoints(&call, accepts).await?;
+        Ok(Readiness::parse(answer.status == StatusCode::OK, &answer.body))
+    }
+
+    /// As [`Client::ready`], for the node at this endpoint.
+    ///
+    /// # Errors
+    /// The node does not respond.
+    pub async fn ready_at(&self, endpoint: &Endpoint) -> Result<Readiness, Error> {
+        // The route needs no credentials, so an arbitrary endpoint does not receive them.
+        let security = Security { tls: self.shared.tls(), credentials: None };
+        let endpoint =
+            endpoint.clone().with_tls(endpoint.is_tls() || self.endpoints().any(Endpoint::is_tls));
+        Self::with_security(&[endpoint], self.options, security)?.ready().await
+    }
+
+    /// Returns the metrics of the node, in the Prometheus text format.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn metrics(&self) -> Result<String, Error> {
+        let call = Call::new(Method::GET, "/metrics".into(), RetrySafety::Read);
+        let answer = self.execute_on_endpoints(&call, is_success).await?;
+        Ok(String::from_utf8_lossy(&answer.body).into_owned())
+    }
+
+    /// Starts to move all replicas away from a node. Returns the server's response about the progress.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn drain_node(&self, node: &str) -> Result<serde_json::Value, Error> {
+        let target = format!("/v1/cluster/nodes/{}/drain", wire::encode_segment(node.as_bytes()));
+        let mut call = Call::new(Method::POST, target, RetrySafety::NotIdempotent)
+            .header(http::header::CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+        call.body = bytes::Bytes::from_static(b"{}");
+        self.change(&call).await
+    }
+
+    /// Starts the removal of a node. Returns the server's response about the progress.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn remove_node(&self, node: &str) -> Result<serde_json::Value, Error> {
+        let target = format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_bytes()));
+        self.change(&Call::new(Method::DELETE, target, RetrySafety::NotIdempotent)).await
+    }
+
+    /// Forms a cluster from the node at the endpoint and the other nodes that it knows and that wait for a cluster. Returns the id of the
+    /// cluster. Use a client with one endpoint: of several, the first one that responds receives the request.
+    ///
+    /// # Errors
+    /// See [`Error`]. The node already has a cluster, or too few nodes agreed before the deadline. In this case they may still form it.
+    pub async fn init_cluster(&self) -> Result<String, Error> {
+        #[derive(serde::Deserialize)]
+        struct Formed {
+            cluster_id: String,
+        }
+
+        let mut call =
+            Call::new(Method::POST, "/v1/cluster/init".into(), RetrySafety::NotIdempotent)
+                .header(http::header::CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+        // Founders may take long to agree, so the node must know the deadline.
+        call.bounded = true;
+        call.body = bytes::Bytes::from_static(b"{}");
+        let answer = self.execute_on_endpoints(&call, is_success).await?;
+        let formed: Formed = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
+        Ok(formed.cluster_id)
+    }
+
+    async fn change(&self, call: &Call) -> Result<serde_json::Value, Error> {
+        let answer = self.execute(call, is_success).await?;
+        Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
+    }
+}

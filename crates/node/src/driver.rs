@@ -26,12 +26,11 @@ use crate::coordinator::{
     Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage,
     StreamInput, StreamStats, Wait, WaitId, WaitResult, Waiter, WatchId,
 };
-use crate::measurement::{AdmissionReport, Measurement};
 use crate::member::{Member, MemberEffect};
 use crate::member_input::MemberInput;
 use crate::outbox::Untaken;
-use crate::room::room_of;
 use crate::view::WorkerView;
+use crate::worker::admission::{AdmissionReport, Measurement, room_of};
 use crate::worker::{PeerAccess, Worker, WorkerError};
 
 mod member_tick;

@@ -16,8 +16,7 @@ use std::time::Duration;
 use ringfort_replica::EvictionPlace;
 use ringfort_types::{GroupId, Monotonic};
 
-use crate::memory::Memory;
-use crate::space::Space;
+use crate::worker::admission::{Memory, Space};
 
 /// What a key with a deadline takes besides its own bytes and its value, roughly.
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 128;

@@ -136,7 +136,6 @@ mod coordinator;
 mod driver;
 mod eviction;
 mod forward;
-mod fullness;
 mod guard;
 mod heartbeats;
 mod laggards;
@@ -145,22 +144,17 @@ mod limits;
 pub mod lineage;
 mod listing;
 mod long_log;
-mod measurement;
 mod member;
 mod member_input;
-mod memory;
 mod open;
 mod outbox;
 mod page_shape;
-mod peer_space;
 mod pending;
 mod readiness;
 mod reclaim;
 pub mod recovery;
 mod resend;
-mod room;
 mod snapshot_rate;
-mod space;
 mod view;
 mod worker;
 
@@ -175,14 +169,11 @@ pub use coordinator::{
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
-pub use fullness::{Fullness, FullnessMonitor};
 pub use guard::{NodeGuard, NodeGuards};
 pub use laggards::Laggards;
 pub use limits::{WORKERS_MAX, WorkerLimits};
-pub use measurement::{AdmissionReport, Measurement};
 pub use member::{Member, MemberEffect};
 pub use member_input::MemberInput;
-pub use memory::{Memory, MemoryReport, MemoryShare, memory_remedy};
 pub use open::{
     CREATION_SOURCE, OpenError, OpenOptions, Opened, WorkerPart, creation_submission,
     expected_groups, open, split_by_worker,
@@ -192,9 +183,11 @@ pub use readiness::Routes;
 pub use ringfort_proto::StreamId;
 pub use ringfort_request::Stages;
 pub use ringfort_retry::NO_LEADER;
-pub use room::room_of;
-pub use space::{Holdings, Space, log_takes, log_target};
 pub use view::WorkerView;
+pub use worker::admission::{
+    AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,
+    MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
+};
 pub use worker::{
     HistoryLimits, LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig,
     WorkerError, WorkerStats,

@@ -6,7 +6,7 @@ use ringfort_raft::{Configuration, Status};
 use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use crate::forward::ForwardStats;
-use crate::space::Holdings;
+use crate::worker::admission::Holdings;
 use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards, replica_of};
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.

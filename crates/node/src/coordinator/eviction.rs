@@ -14,8 +14,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::layout::Layout;
 use crate::eviction::{Candidates, EvictionState, EvictionSurvey, Evictor, Room};
-use crate::measurement::Measurement;
-use crate::space::{Holdings, Space};
+use crate::worker::admission::{Holdings, Measurement, Space};
 
 /// Pause between two passes while there is much room.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -205,7 +204,7 @@ mod tests {
 
     use super::*;
     use crate::eviction::Candidate;
-    use crate::memory::MemoryShare;
+    use crate::worker::admission::MemoryShare;
 
     const NOW: Monotonic = Monotonic(1);
 

@@ -63,9 +63,8 @@ pub use watches::{WatchId, WatchStats};
 
 use crate::eviction::{Candidates, EvictionSurvey};
 use crate::guard::NodeGuard;
-use crate::measurement::Measurement;
 use crate::member::Member;
-use crate::space::Holdings;
+use crate::worker::admission::{Holdings, Measurement};
 use crate::worker::{TxnAccess, Worker, WorkerConfig};
 
 /// A message between the coordinators of a node. Hosts only pass it on.

@@ -12,12 +12,12 @@ use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replic
 use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Version};
 
+use super::admission::room_for;
 use super::large::Command;
 use super::replicas::{Quiet, Slot};
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
-use crate::room::room_for;
 
 /// Time limit of a proposal to the catalog.
 const PROPOSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

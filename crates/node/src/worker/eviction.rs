@@ -13,8 +13,7 @@ use ringfort_replica::EvictionPlace;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::Worker;
-use super::admission::Full;
-use super::memory::FullMemory;
+use super::admission::{Full, FullMemory};
 use super::replicas::OpenReplica;
 use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
 

@@ -12,7 +12,7 @@ use ringfort_request::{
 use ringfort_retry::NO_LEADER;
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
 
-use super::admission::Full;
+use super::admission::{Full, growth};
 use super::large::Command;
 use super::replicas::Replicas;
 use super::request_table::Wanted;
@@ -20,7 +20,6 @@ use super::stale::is_recent;
 use super::{TxnAccess, Waiter, Worker, follows};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
-use crate::space::growth;
 
 /// Where a request for a shard is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

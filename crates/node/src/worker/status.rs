@@ -4,9 +4,9 @@ use ringfort_engine::{EngineStats, StoreSize};
 use ringfort_replica::Replica;
 use ringfort_types::{Applied, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
+use super::admission::Holdings;
 use super::replicas::Slot;
 use super::{ShardSummary, Worker, WorkerStats};
-use crate::space::Holdings;
 
 /// Counts shards by whether they can be read and written, on this node or another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

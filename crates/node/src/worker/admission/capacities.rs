@@ -6,12 +6,12 @@ use ringfort_cluster::NodeRoom;
 use ringfort_proto::peer;
 use ringfort_types::{GroupId, NodeNumber};
 
-use super::Worker;
 use crate::guard::NodeGuard;
+use crate::worker::Worker;
 
 /// What a worker knows about the room of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Rooms {
+pub(in crate::worker) struct Rooms {
     /// The host's last measurement.
     measured: Option<NodeRoom>,
     /// Bytes of snapshots that this worker has accepted for moves since then.
@@ -25,17 +25,21 @@ pub(super) struct Rooms {
 
 impl Rooms {
     /// The room of another node, if it is known.
-    pub(super) fn of(&self, node: NodeNumber) -> Option<&NodeRoom> {
+    pub(in crate::worker) fn of(&self, node: NodeNumber) -> Option<&NodeRoom> {
         self.peers.get(&node)
     }
 
     /// Whether another node refuses even deletes.
-    pub(super) fn has_full_log(&self, node: NodeNumber) -> bool {
+    pub(in crate::worker) fn has_full_log(&self, node: NodeNumber) -> bool {
         self.full_logs.contains(&node)
     }
 
     /// Handles an announcement. Only the first worker of a node announces its room.
-    pub(super) fn handle_announced(&mut self, from: NodeNumber, space: &peer::DiskSpace) {
+    pub(in crate::worker) fn handle_announced(
+        &mut self,
+        from: NodeNumber,
+        space: &peer::DiskSpace,
+    ) {
         if space.log_is_full {
             self.full_logs.insert(from);
         } else {
@@ -51,7 +55,7 @@ impl Rooms {
     }
 
     /// Forgets all other nodes than these.
-    pub(super) fn retain(&mut self, nodes: &BTreeSet<NodeNumber>) {
+    pub(in crate::worker) fn retain(&mut self, nodes: &BTreeSet<NodeNumber>) {
         self.peers.retain(|node, _| nodes.contains(node));
         self.full_logs.retain(|node| nodes.contains(node));
     }
@@ -84,7 +88,7 @@ impl<W> Worker<W> {
     }
 
     /// The room of this node, as other nodes learn it.
-    pub(super) fn own_room(&self) -> Option<NodeRoom> {
+    pub(in crate::worker) fn own_room(&self) -> Option<NodeRoom> {
         let Rooms { measured, evictable, .. } = self.disk.rooms;
         let room = measured?.with_evictable(if self.disk.eviction.is_on() { evictable } else { 0 });
         // The free space does not show a quota.
@@ -92,7 +96,7 @@ impl<W> Worker<W> {
     }
 
     /// Whether this node accepts a part of a snapshot. Only those of moves are limited: a voter may need its snapshot to learn of deletes.
-    pub(super) fn has_room_for_snapshot(&mut self, group: GroupId, bytes: u64) -> bool {
+    pub(in crate::worker) fn has_room_for_snapshot(&mut self, group: GroupId, bytes: u64) -> bool {
         let placed = self.placement.map().and_then(|map| map.shard(group.shard()?));
         let is_move = placed
             .is_some_and(|placed| placed.voters().all(|voter| voter.id.node() != self.config.node));

@@ -3,8 +3,8 @@
 use ringfort_cluster::{NodeRoom, Supply};
 use ringfort_engine::StoreSize;
 
-use crate::memory::Memory;
-use crate::space::Space;
+use super::disk_budget::Space;
+use super::memory_budget::Memory;
 
 /// What a key takes in a store besides its own bytes and its value, roughly.
 const RECORD_OVERHEAD_BYTES: u64 = 64;

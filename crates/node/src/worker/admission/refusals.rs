@@ -3,10 +3,10 @@
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{GroupId, NodeNumber, ReplicaId, join_names};
 
-use super::Worker;
-use super::admission::Full;
+use super::disk::Full;
 use super::memory::FullMemory;
 use crate::pending::Kind;
+use crate::worker::Worker;
 
 const REMEDY: &str = "free space there, or delete keys; deletes and reads go on";
 /// The remedy if no majority of the logs takes entries.
@@ -14,7 +14,12 @@ const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are
 
 impl<W> Worker<W> {
     /// Why a group may not grow by `growth` bytes, and what helps.
-    pub(super) fn explain_full(&self, full: Full, group: GroupId, growth: u64) -> String {
+    pub(in crate::worker) fn explain_full(
+        &self,
+        full: Full,
+        group: GroupId,
+        growth: u64,
+    ) -> String {
         let own = self.node_name(self.config.node);
         match full {
             Full::OwnDisk => format!(
@@ -34,7 +39,7 @@ impl<W> Worker<W> {
     }
 
     /// The refusal of a command for which the log has no space until it gets another segment.
-    pub(super) fn exhausted(&self, kind: Kind) -> Refusal {
+    pub(in crate::worker) fn exhausted(&self, kind: Kind) -> Refusal {
         let node = self.node_name(self.config.node);
         let detail = format!(
             "the log of node {node} is full, and the disk gives it no further segment; free space there"

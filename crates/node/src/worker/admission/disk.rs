@@ -11,18 +11,18 @@ use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_request::Code;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
-use super::Worker;
-use super::eviction::Eviction;
+use super::capacities::Rooms;
 use super::memory::{FullMemory, MemoryAdmission};
-use super::room::Rooms;
-use crate::peer_space::PeerDiskSpace;
+use super::peer_budgets::PeerDiskSpace;
+use crate::worker::Worker;
+use crate::worker::eviction::Eviction;
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 
 /// What refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Full {
+pub(in crate::worker) enum Full {
     /// This node's disk.
     OwnDisk,
     /// The disks of other replicas: without them the shard has no quorum.
@@ -33,18 +33,18 @@ pub(super) enum Full {
 
 /// What a worker knows about disks. All figures are bytes.
 #[derive(Debug)]
-pub(super) struct DiskAdmission {
+pub(in crate::worker) struct DiskAdmission {
     /// How much this worker's shards may grow until the host measures the disk again.
     growth_max: u64,
     /// Free space at the host's last measurement, including the reserve.
-    pub(super) free: u64,
+    pub(in crate::worker) free: u64,
     headroom: Headroom,
     /// This node's disk refused a put since the host's last measurement.
     refused: bool,
-    pub(super) peers: PeerDiskSpace,
-    pub(super) memory: MemoryAdmission,
-    pub(super) eviction: Eviction,
-    pub(super) rooms: Rooms,
+    pub(in crate::worker) peers: PeerDiskSpace,
+    pub(in crate::worker) memory: MemoryAdmission,
+    pub(in crate::worker) eviction: Eviction,
+    pub(in crate::worker) rooms: Rooms,
     /// When the free space is announced next.
     announce_due: Monotonic,
     /// The node is stopping.
@@ -70,22 +70,22 @@ impl Default for DiskAdmission {
 
 impl DiskAdmission {
     /// How much more the log can be written.
-    pub(super) fn headroom(&self) -> Headroom {
+    pub(in crate::worker) fn headroom(&self) -> Headroom {
         self.headroom
     }
 
     /// Whether the log takes no more entries.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(in crate::worker) fn is_exhausted(&self) -> bool {
         self.headroom == Headroom::Exhausted
     }
 
     /// Whether a growth has to wait for the log's next segment. The catalog is exempt, as from a full disk.
-    pub(super) fn awaits_segment(&self, group: GroupId, growth: u64) -> bool {
+    pub(in crate::worker) fn awaits_segment(&self, group: GroupId, growth: u64) -> bool {
         self.headroom == Headroom::Pending && growth > 0 && group != GroupId::CATALOG
     }
 
     /// Makes the next tick announce the free space.
-    pub(super) fn announce_soon(&mut self) {
+    pub(in crate::worker) fn announce_soon(&mut self) {
         self.announce_due = Monotonic::default();
     }
 
@@ -106,19 +106,19 @@ impl DiskAdmission {
     }
 
     /// The same for a change of the memory.
-    pub(super) fn change_memory(&mut self, change: impl FnOnce(&mut MemoryAdmission)) {
+    pub(in crate::worker) fn change_memory(&mut self, change: impl FnOnce(&mut MemoryAdmission)) {
         self.change(|disk| change(&mut disk.memory));
     }
 
     /// Counts an admitted growth.
-    pub(super) fn admit(&mut self, growth: u64) {
+    pub(in crate::worker) fn admit(&mut self, growth: u64) {
         self.growth_max = self.growth_max.saturating_sub(growth);
         self.peers.admit(growth);
         self.memory.admit(growth);
     }
 
     /// Records a refused put.
-    pub(super) fn refuse(&mut self, now: Monotonic, growth: u64, full: Full) {
+    pub(in crate::worker) fn refuse(&mut self, now: Monotonic, growth: u64, full: Full) {
         match full {
             Full::Memory(full) => self.memory.refuse(now, growth, full),
             Full::OwnDisk | Full::QuorumOfDisks => self.peers.refuse(now, growth),
@@ -127,7 +127,7 @@ impl DiskAdmission {
     }
 
     /// The code of the refusal.
-    pub(super) fn code(&self, full: Full) -> Code {
+    pub(in crate::worker) fn code(&self, full: Full) -> Code {
         match full {
             Full::OwnDisk | Full::QuorumOfDisks => Code::StorageFull,
             Full::Memory(full) => self.memory.code(full),
@@ -135,7 +135,7 @@ impl DiskAdmission {
     }
 
     /// What keeps a group from growing by `growth` bytes; `None` if it may grow.
-    pub(super) fn full_for<'a>(
+    pub(in crate::worker) fn full_for<'a>(
         &self,
         node: NodeNumber,
         group: GroupId,
@@ -148,7 +148,7 @@ impl DiskAdmission {
 
     /// Whether a group cannot store so many bytes more until something is removed. Unlike [`Self::full_for`], this leaves out what ends by
     /// itself: nodes that are silent or have not measured lately, and memory that changes take on their way to the disk.
-    pub(super) fn lacks_room<'a>(
+    pub(in crate::worker) fn lacks_room<'a>(
         &self,
         node: NodeNumber,
         group: GroupId,
@@ -201,7 +201,7 @@ impl DiskAdmission {
 
     /// Whether the disk has space for a flush of this store. A flush that does not fit would fail, and meanwhile take the space that the
     /// log needs for its next segment. A flush that just fits is allowed: removing the old snapshot and the log behind it then frees space.
-    pub(super) fn fits(&self, engine: &dyn StorageEngine, group: GroupId) -> bool {
+    pub(in crate::worker) fn fits(&self, engine: &dyn StorageEngine, group: GroupId) -> bool {
         engine.flush_bytes(group) <= self.free
     }
 
@@ -262,13 +262,13 @@ impl<W> Worker<W> {
 
     /// Announces at once that this node is stopping, so that other nodes transfer no leadership to it while it answers the requests in
     /// flight.
-    pub(super) fn announce_stop(&mut self, now: Monotonic) {
+    pub(in crate::worker) fn announce_stop(&mut self, now: Monotonic) {
         self.disk.stops = true;
         self.disk.announce_soon();
         self.tick_disk(now);
     }
 
-    pub(super) fn tick_disk(&mut self, now: Monotonic) {
+    pub(in crate::worker) fn tick_disk(&mut self, now: Monotonic) {
         let nodes = self.placement.nodes();
         let Some(announced) = self.disk.announcement(now, nodes) else { return };
         let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
@@ -281,7 +281,7 @@ impl<W> Worker<W> {
     }
 
     /// Handles another node's announcement of its free space.
-    pub(super) fn handle_peer_space(
+    pub(in crate::worker) fn handle_peer_space(
         &mut self,
         now: Monotonic,
         from: NodeNumber,
@@ -325,7 +325,7 @@ mod tests {
     use ringfort_types::ReplicaId;
 
     use super::*;
-    use crate::memory::Memory;
+    use crate::worker::admission::Memory;
 
     const MIB: u64 = 1 << 20;
     const OTHERS: [NodeNumber; 2] = [NodeNumber(1), NodeNumber(2)];

@@ -11,16 +11,16 @@ use ringfort_replica::command::{Action, Command, CommandOperation, MessageAction
 use ringfort_request::Code;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
-use super::Worker;
-use crate::memory::{Memory, MemoryReport, MemoryShare, memory_remedy};
-use crate::peer_space::PeerDiskSpace;
+use super::memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
+use super::peer_budgets::PeerDiskSpace;
+use crate::worker::Worker;
 
 /// The log of one group may need this fraction of the memory at a start.
 const LOG_SHARE: u64 = 16;
 
 /// Whose memory refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FullMemory {
+pub(in crate::worker) enum FullMemory {
     /// This node's.
     Own,
     /// That of another node with a replica of the shard.
@@ -32,62 +32,62 @@ pub(super) enum FullMemory {
 
 /// What a worker knows about memory.
 #[derive(Debug, Default)]
-pub(super) struct MemoryAdmission {
+pub(in crate::worker) struct MemoryAdmission {
     share: MemoryShare,
     /// By how much this worker's shards might grow after the host's last measurement.
     measured: u64,
     /// What was refused since the host's last measurement.
     report: MemoryReport,
-    pub(super) peers: PeerDiskSpace,
+    pub(in crate::worker) peers: PeerDiskSpace,
     /// How much other nodes may use, as far as they have announced it.
     limits: BTreeMap<NodeNumber, u64>,
 }
 
 impl MemoryAdmission {
-    pub(super) fn measure(&mut self, share: MemoryShare) {
+    pub(in crate::worker) fn measure(&mut self, share: MemoryShare) {
         (self.share, self.measured) = (share, share.growth_max);
     }
 
     /// By how much this worker's shards may grow.
-    pub(super) fn own(&self) -> u64 {
+    pub(in crate::worker) fn own(&self) -> u64 {
         self.share.growth_max
     }
 
     /// Whether all data is in memory.
-    pub(super) fn holds_data(&self) -> bool {
+    pub(in crate::worker) fn holds_data(&self) -> bool {
         self.share.memory.holds_data
     }
 
     /// What other nodes are told of it. Without the data, memory is soon free again: this node accepts entries a little later then, and its
     /// leaders need not refuse puts.
-    pub(super) fn announced(&self) -> u64 {
+    pub(in crate::worker) fn announced(&self) -> u64 {
         if self.share.memory.holds_data { self.share.growth_max } else { u64::MAX }
     }
 
     /// How much this node may use. 0: unknown.
-    pub(super) fn limit(&self) -> u64 {
+    pub(in crate::worker) fn limit(&self) -> u64 {
         let limit = self.share.memory.limit;
         if limit == u64::MAX { 0 } else { limit }
     }
 
     /// Notes how much another node may use. 0: unknown.
-    pub(super) fn handle_limit(&mut self, node: NodeNumber, bytes: u64) {
+    pub(in crate::worker) fn handle_limit(&mut self, node: NodeNumber, bytes: u64) {
         self.limits.insert(node, bytes);
     }
 
     /// Advances the time. Only these nodes are in the cluster.
-    pub(super) fn handle_tick(&mut self, now: Monotonic, nodes: &BTreeSet<NodeNumber>) {
+    pub(in crate::worker) fn handle_tick(&mut self, now: Monotonic, nodes: &BTreeSet<NodeNumber>) {
         self.limits.retain(|node, _| nodes.contains(node));
         self.peers.handle_tick(now, nodes);
     }
 
     /// Whether a group's log is so long that a start could lack memory for it. The start needs all of it at once.
-    pub(super) fn is_long(&self, log_bytes: u64) -> bool {
+    pub(in crate::worker) fn is_long(&self, log_bytes: u64) -> bool {
         log_bytes > self.share.memory.limit / LOG_SHARE
     }
 
     /// Counts an admitted growth.
-    pub(super) fn admit(&mut self, growth: u64) {
+    pub(in crate::worker) fn admit(&mut self, growth: u64) {
         let share = &mut self.share;
         share.memory.used = share.memory.used.saturating_add(growth);
         for left in [&mut share.growth_max, &mut share.intake_max] {
@@ -97,7 +97,7 @@ impl MemoryAdmission {
     }
 
     /// Records a refused put.
-    pub(super) fn refuse(&mut self, now: Monotonic, growth: u64, full: FullMemory) {
+    pub(in crate::worker) fn refuse(&mut self, now: Monotonic, growth: u64, full: FullMemory) {
         if full == FullMemory::Unmeasured {
             return;
         }
@@ -107,7 +107,7 @@ impl MemoryAdmission {
     }
 
     /// Whose memory keeps a group from growing by `growth` bytes; `None` if it may grow.
-    pub(super) fn full_for<'a>(
+    pub(in crate::worker) fn full_for<'a>(
         &self,
         node: NodeNumber,
         group: GroupId,
@@ -125,7 +125,7 @@ impl MemoryAdmission {
     }
 
     /// The same without this node's memory.
-    pub(super) fn full_peer_for<'a>(
+    pub(in crate::worker) fn full_peer_for<'a>(
         &self,
         node: NodeNumber,
         group: GroupId,
@@ -148,7 +148,7 @@ impl MemoryAdmission {
     }
 
     /// The code of a refusal: whether memory is free again without a deletion.
-    pub(super) fn code(&self, full: FullMemory) -> Code {
+    pub(in crate::worker) fn code(&self, full: FullMemory) -> Code {
         match full {
             FullMemory::Unmeasured => Code::Overloaded,
             FullMemory::Own if !self.share.memory.holds_data => Code::Overloaded,
@@ -157,7 +157,7 @@ impl MemoryAdmission {
     }
 
     /// The explanation in a refusal, with the figures and the remedy. `name` is that of the node whose memory is full.
-    pub(super) fn detail(&self, full: FullMemory, name: &str) -> String {
+    pub(in crate::worker) fn detail(&self, full: FullMemory, name: &str) -> String {
         let Memory { limit, used, holds_data, .. } = self.share.memory;
         let reserve = self.share.memory.reserve();
         let [limit, used, reserve] = [limit, used, reserve].map(|bytes| bytes >> 20);
@@ -262,7 +262,11 @@ impl<W> Worker<W> {
 
     /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
     /// the message. The catalog is exempt.
-    pub(super) fn fit_into_memory(&mut self, group: GroupId, message: &mut Message) -> bool {
+    pub(in crate::worker) fn fit_into_memory(
+        &mut self,
+        group: GroupId,
+        message: &mut Message,
+    ) -> bool {
         if let Body::Snapshot { data, .. } = &message.body
             && !self.has_room_for_snapshot(group, data.len() as u64)
         {

@@ -1,7 +1,7 @@
 //! What a host measures of the disk and the memory, and what a worker reports in return.
 
-use crate::memory::{MemoryReport, MemoryShare};
-use crate::space::Space;
+use super::disk_budget::Space;
+use super::memory_budget::{MemoryReport, MemoryShare};
 
 /// A measurement of the node's disk and memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,39 @@
+//! Admission control: is there enough memory and disk space for a write, or for a replica that moves here?
+//!
+//! ```text
+//!   the host measures ─────▶ disk_budget, memory_budget ──┐                   ┌──▶ the put is admitted
+//!                                                         ├──▶ disk, memory ──┤
+//!   other nodes announce ──▶ peer_budgets ────────────────┘                   └──▶ refusals
+//! ```
+//!
+//! | question | modules |
+//! | --- | --- |
+//! | By how many bytes may this node grow? | [`disk_budget`] and [`memory_budget`] are pure functions of what the host has measured. A [`measurement`] carries the result to each worker. |
+//! | By how many bytes may other nodes grow? | [`peer_budgets`] keeps what they have announced. |
+//! | May this shard grow now? | [`disk`] needs space on the leader and on a quorum. [`memory`] needs memory on every replica's node. Both subtract what they admit until the next measurement. |
+//! | What is a refused client told? | [`refusals`] names the node that is full, and the remedy. |
+//! | May a replica move to a node? | [`own_capacity`] computes what this node can take, and [`capacities`] keeps that figure for all nodes. |
+//! | What are operators told? | [`fullness`] turns the workers' changing answers into one steady state. |
+//!
+//! Admission frees nothing. That is the job of [eviction](crate::eviction) and of [compactions](crate::reclaim).
+
+mod capacities;
+mod disk;
+mod disk_budget;
+mod fullness;
+mod measurement;
+mod memory;
+mod memory_budget;
+mod own_capacity;
+mod peer_budgets;
+mod refusals;
+
+pub(super) use disk::{DiskAdmission, Full};
+pub(crate) use disk_budget::growth;
+pub use disk_budget::{Holdings, Space, log_takes, log_target};
+pub use fullness::{Fullness, FullnessMonitor};
+pub use measurement::{AdmissionReport, Measurement};
+pub(super) use memory::FullMemory;
+pub use memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
+pub(crate) use own_capacity::room_for;
+pub use own_capacity::room_of;

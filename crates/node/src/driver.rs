@@ -67,7 +67,7 @@ pub enum Input {
     FromWorker(WorkerMessage),
     /// The response to a part of a request that this worker has split.
     PartResult(PartId, RequestResult),
-    /// Credit for a stream that was opened with [`Driver::open_stream`], or its cancellation.
+    /// Credit for a scan that was opened with [`Driver::open_stream`], or its cancellation.
     Stream(StreamId, StreamInput),
     /// Something for the node's member of the catalog.
     Member(MemberInput),
@@ -153,7 +153,7 @@ pub enum Output<W> {
         /// How long it spent in each stage.
         stages: Stages,
     },
-    /// Pass this to the reader of a stream. Nothing follows the last item or an end.
+    /// Pass this to the reader of a scan. Nothing follows the last item or an end.
     Stream(StreamId, Box<StreamEvent>),
     /// Call [`Driver::pull_watch`] again.
     Watch(WatchId),
@@ -282,7 +282,7 @@ impl<W: Waiter> Driver<W> {
         self.coordinator.request(now, &mut self.worker, context, request, waiter)
     }
 
-    /// Opens a stream on any driver. It sends [`Output::Stream`] while it has credit from [`Input::Stream`]: each item within the time
+    /// Opens a scan on any driver. It sends [`Output::Stream`] while it has credit from [`Input::Stream`]: each item within the time
     /// that the context gives a request.
     ///
     /// # Errors
@@ -297,7 +297,7 @@ impl<W: Waiter> Driver<W> {
         self.coordinator.open_stream(now, context, scan)
     }
 
-    /// The state of the worker's streams, and their counters.
+    /// The state of the worker's scans, and their counters.
     #[must_use]
     pub fn stream_stats(&self) -> StreamStats {
         self.coordinator.stream_stats()

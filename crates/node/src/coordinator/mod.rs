@@ -3,7 +3,7 @@
 //! | operation | runs on | state |
 //! | --- | --- | --- |
 //! | a batch or a listing | the worker that took the request | [`parts`] |
-//! | a stream | the same; its producers also on other nodes | [`streams`] |
+//! | a scan | the same; its producers also on other nodes | [`scans`] |
 //! | a watch | the worker of the client's connection | [`watches`] |
 //! | a transaction | the worker that leads its home | [`transactions`] |
 //! | the delete of a range | the same | [`range_deletes`] |
@@ -19,7 +19,7 @@
 //! ends as a whole, so no operation survives it, and none has to be resumed. Messages to the own worker do not leave the driver.
 //!
 //! # Left out
-//! Other nodes, except for streams: a worker forwards its part to the leaders of its shards. A request for one shard passes through without an allocation.
+//! Other nodes, except for scans: a worker forwards its part to the leaders of its shards. A request for one shard passes through without an allocation.
 
 mod cuts;
 mod eviction;
@@ -27,9 +27,9 @@ mod layout;
 mod levels;
 mod parts;
 mod range_deletes;
+mod scanning;
+mod scans;
 mod sessions;
-mod streaming;
-mod streams;
 mod transactions;
 mod waits;
 mod watches;
@@ -52,8 +52,8 @@ use levels::{Held, LevelGate, LevelReport, LevelState};
 pub use parts::{Part, PartId, Waiter};
 use parts::{Split, SplitRequests};
 use range_deletes::{RangeDeletes, Step};
-use streams::{Leaders, PageRead, Streams};
-pub use streams::{StreamInput, StreamStats};
+use scans::{Leaders, PageRead, Streams};
+pub use scans::{StreamInput, StreamStats};
 pub use transactions::TxnStats;
 use transactions::{Sent, Transactions};
 use waits::Waits;
@@ -86,7 +86,7 @@ enum Message {
     },
     Found(Candidates),
     Orders(Orders),
-    /// A worker asks which nodes should produce a stream.
+    /// A worker asks which nodes should produce a scan.
     Locate {
         stream: StreamId,
         prefix: Bytes,

@@ -1,4 +1,4 @@
-//! The streams of two nodes, with one shard each. The first node has the readers.
+//! The scans of two nodes, with one shard each. The first node has the readers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One stream that a client reads: merges its sources in the order of the keys, while the host gives credit.
+//! One scan that a client reads: merges its sources in the order of the keys, while the host gives credit.
 //!
 //! ```text
 //!   resting ── credit ──▶ locating ── all workers have named the leaders ──▶ merging ── last item, end or cancel ──▶ closed
@@ -31,7 +31,7 @@ const GRACE: Duration = Duration::from_millis(50);
 /// Each source has room for this many of its items: one is merged while the next is read.
 const WINDOW_ITEMS: u64 = 2;
 
-/// A stream with its position.
+/// A scan with its position.
 #[derive(Debug)]
 pub(super) struct Reader {
     principal: Principal,
@@ -177,7 +177,7 @@ impl Reader {
         }
     }
 
-    /// Ends the stream before it is complete.
+    /// Ends the scan before it is complete.
     pub(super) fn end(&mut self, refusal: Refusal, shared: &mut Shared) {
         self.close(shared);
         self.emit(StreamEvent::End { position: self.scan.list.after.clone(), refusal }, shared);
@@ -223,7 +223,7 @@ impl Reader {
         }
     }
 
-    /// Opens one of `count` sources at the position of the stream. They share the size of an item.
+    /// Opens one of `count` sources at the position of the scan. They share the size of an item.
     fn open_source(
         &mut self,
         now: Monotonic,

@@ -1,16 +1,16 @@
-//! Connects the [`streams`](super::streams) of a worker with its host, its listings and other nodes.
+//! Connects the [`scans`](super::scans) of a worker with its host, its listings and other nodes.
 
 use ringfort_proto::{StreamId, peer};
 use ringfort_request::{Code, Context, List, Refusal, Scan};
 use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
 
 use super::parts::{Split, Waiter};
-use super::streams::{Action, PageRead, StreamInput, StreamStats};
+use super::scans::{Action, PageRead, StreamInput, StreamStats};
 use super::{Coordinator, Effect, Message, Purpose};
 use crate::worker::{PeerAccess, Worker};
 
 impl<W: Waiter> Coordinator<W> {
-    /// Opens a stream, as [`Driver::open_stream`](crate::Driver::open_stream) describes.
+    /// Opens a scan, as [`Driver::open_stream`](crate::Driver::open_stream) describes.
     pub(crate) fn open_stream(
         &mut self,
         now: Monotonic,
@@ -24,7 +24,7 @@ impl<W: Waiter> Coordinator<W> {
         self.streams.handle_input(now, id, input);
     }
 
-    /// Handles the messages of streams in a frame. Returns how many were malformed.
+    /// Handles the messages of scans in a frame. Returns how many were malformed.
     pub(crate) fn handle_stream_messages(
         &mut self,
         now: Monotonic,

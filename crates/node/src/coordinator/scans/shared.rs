@@ -30,12 +30,12 @@ impl PageRead {
     }
 }
 
-/// The streams of a worker.
+/// The scans of a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamStats {
     /// Streams that clients read.
     pub readers: u64,
-    /// Parts of streams that this worker produces.
+    /// Parts of scans that this worker produces.
     pub producers: u64,
     /// Bytes that were read ahead.
     pub bytes: u64,
@@ -43,7 +43,7 @@ pub struct StreamStats {
     pub items_received: u64,
     /// Parts that another node did not continue, and that were opened again here.
     pub taken_over: u64,
-    /// How often a stream has given up what it had read ahead.
+    /// How often a scan has given up what it had read ahead.
     pub rests: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The streams of one worker: those that its clients read, and those that it produces for a reader on any node.
+//! The scans of one worker: those that its clients read, and those that it produces for a reader on any node.
 //!
 //! ```text
 //!   host ── credit ──▶ Reader ─┬─ Source ── credit ──▶ Producer on this worker ─── pages of the shards that this node leads
@@ -31,16 +31,16 @@ pub(super) use shared::{Action, Leaders, PageRead};
 
 use crate::worker::WorkerConfig;
 
-/// What the host says about a stream that it reads.
+/// What the host says about a scan that it reads.
 #[derive(Clone, Copy, Debug)]
 pub enum StreamInput {
-    /// The stream may send this many more bytes, as [`Credit::cost`](ringfort_request::Credit::cost) counts them.
+    /// The scan may send this many more bytes, as [`Credit::cost`](ringfort_request::Credit::cost) counts them.
     Credit(u64),
     /// The reader is gone.
     Cancel,
 }
 
-/// The streams of one worker.
+/// The scans of one worker.
 #[derive(Debug)]
 pub(super) struct Streams {
     shared: Shared,
@@ -56,7 +56,7 @@ impl Streams {
     pub(super) fn new(config: &WorkerConfig) -> Self {
         let (node, workers, guards) = (config.node, config.workers.into(), config.guards);
         let (stats, actions) = (StreamStats::default(), VecDeque::new());
-        // Other nodes may still produce streams for an earlier process.
+        // Other nodes may still produce scans for an earlier process.
         let counter = u64::try_from(config.boot.0 % u128::from(StreamId::COUNTER_MAX));
         Self {
             shared: Shared { node, workers, guards, stats, actions },
@@ -68,7 +68,7 @@ impl Streams {
         }
     }
 
-    /// Opens a stream without credit. Each item has as much time as the context gives its request.
+    /// Opens a scan without credit. Each item has as much time as the context gives its request.
     pub(super) fn open(
         &mut self,
         now: Monotonic,
@@ -83,7 +83,7 @@ impl Streams {
         Ok(self.last)
     }
 
-    /// Handles an input of the host. The stream may have ended.
+    /// Handles an input of the host. The scan may have ended.
     pub(super) fn handle_input(&mut self, now: Monotonic, id: StreamId, input: StreamInput) {
         self.update(now, id, |reader, shared| match input {
             StreamInput::Credit(bytes) => reader.handle_credit(now, bytes, shared),
@@ -162,7 +162,7 @@ impl Streams {
         StreamStats { readers, producers, ..self.shared.stats }
     }
 
-    /// Handles that an item of a stream has exceeded the limit of bytes. Slow readers give way first. The largest stream does not count,
+    /// Handles that an item of a scan has exceeded the limit of bytes. Slow readers give way first. The largest scan does not count,
     /// so that any value passes.
     fn keep_limit(&mut self, now: Monotonic, id: StreamId) {
         self.update_all(now, Reader::rest_without_credit);

@@ -23,8 +23,8 @@ use ringfort_request::{Context, Refusal, RequestResult, Scan, Stages, StreamEven
 use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use crate::coordinator::{
-    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, Shortage,
-    StreamInput, StreamStats, Wait, WaitId, WaitResult, Waiter, WatchId,
+    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, ScanInput,
+    ScanStats, Shortage, Wait, WaitId, WaitResult, Waiter, WatchId,
 };
 use crate::member::{Member, MemberEffect};
 use crate::member_input::MemberInput;
@@ -67,8 +67,8 @@ pub enum Input {
     FromWorker(WorkerMessage),
     /// The response to a part of a request that this worker has split.
     PartResult(PartId, RequestResult),
-    /// Credit for a scan that was opened with [`Driver::open_stream`], or its cancellation.
-    Stream(StreamId, StreamInput),
+    /// Credit for a scan that was opened with [`Driver::open_scan`], or its cancellation.
+    Scan(StreamId, ScanInput),
     /// Something for the node's member of the catalog.
     Member(MemberInput),
     /// The wall clock, in milliseconds of Unix time. The lag of a mirror is measured by it.
@@ -154,7 +154,7 @@ pub enum Output<W> {
         stages: Stages,
     },
     /// Pass this to the reader of a scan. Nothing follows the last item or an end.
-    Stream(StreamId, Box<StreamEvent>),
+    Scan(StreamId, Box<StreamEvent>),
     /// Call [`Driver::pull_watch`] again.
     Watch(WatchId),
     /// Pass this to a worker of this node, which may be this one, as [`Input::FromWorker`].
@@ -194,7 +194,7 @@ impl<W> From<Effect<W>> for Output<W> {
             Effect::ToWorker(worker, message) => {
                 Self::ToWorker(worker, WorkerMessage::Coordinator(message))
             }
-            Effect::Stream(id, event) => Self::Stream(id, event),
+            Effect::Scan(id, event) => Self::Scan(id, event),
             Effect::Watch(id) => Self::Watch(id),
             Effect::Measure => Self::MeasureForEviction,
             Effect::Evicting(shortage) => Self::Evicting(shortage),
@@ -282,25 +282,25 @@ impl<W: Waiter> Driver<W> {
         self.coordinator.request(now, &mut self.worker, context, request, waiter)
     }
 
-    /// Opens a scan on any driver. It sends [`Output::Stream`] while it has credit from [`Input::Stream`]: each item within the time
+    /// Opens a scan on any driver. It sends [`Output::Scan`] while it has credit from [`Input::Scan`]: each item within the time
     /// that the context gives a request.
     ///
     /// # Errors
     /// Too many streams are open.
-    pub fn open_stream(
+    pub fn open_scan(
         &mut self,
         now: Monotonic,
         context: &Context,
         scan: Scan,
     ) -> Result<StreamId, Refusal> {
         self.meter.handle_request();
-        self.coordinator.open_stream(now, context, scan)
+        self.coordinator.open_scan(now, context, scan)
     }
 
     /// The state of the worker's scans, and their counters.
     #[must_use]
-    pub fn stream_stats(&self) -> StreamStats {
-        self.coordinator.stream_stats()
+    pub fn scan_stats(&self) -> ScanStats {
+        self.coordinator.scan_stats()
     }
 
     /// Handles the [`Output::Part`] of another worker. The result comes as [`Output::Response`].
@@ -338,7 +338,7 @@ impl<W: Waiter> Driver<W> {
                     worker.note_malformed(malformed);
                 }
                 let streams = std::mem::take(&mut frame.streams);
-                worker.note_malformed(self.coordinator.handle_stream_messages(now, from, streams));
+                worker.note_malformed(self.coordinator.handle_scan_messages(now, from, streams));
                 worker.handle_frame(now, from, *frame);
             }
             Input::Unsent { to, channel, frame, why } => {
@@ -364,7 +364,7 @@ impl<W: Waiter> Driver<W> {
             Input::Job(done) => worker.handle_job(done)?,
             Input::FromWorker(message) => self.handle_worker_message(now, message),
             Input::PartResult(id, result) => self.coordinator.handle_part_result(now, id, result),
-            Input::Stream(id, input) => self.coordinator.handle_stream_input(now, id, input),
+            Input::Scan(id, input) => self.coordinator.handle_scan_input(now, id, input),
             Input::Member(input) => {
                 if let Some(member) = &mut self.member {
                     input.pass_to(now, member);

@@ -82,7 +82,7 @@
 //!             Output::Disk(owner, request) => host.execute(owner, request),
 //!             Output::Job(job) => host.run(job),
 //!             Output::Response { waiter, result, stages } => host.answer(waiter, result, stages),
-//!             Output::Stream(stream, event) => host.deliver(stream, *event),
+//!             Output::Scan(stream, event) => host.deliver(stream, *event),
 //!             Output::Watch(watch) => host.pull(watch),
 //!             Output::ToWorker(worker, message) => host.tell(worker, message),
 //!             Output::Part(worker, part) => host.pass(worker, part),
@@ -163,8 +163,8 @@ pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
 pub use coordinator::{
-    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats,
-    TxnStats, Wait, WaitId, WaitResult, Waited, Waiter, WatchId, WatchStats,
+    CoordinatorMessage, KeyRequest, Layout, Part, PartId, ScanInput, ScanStats, Shortage, TxnStats,
+    Wait, WaitId, WaitResult, Waited, Waiter, WatchId, WatchStats,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};

@@ -52,8 +52,8 @@ use levels::{Held, LevelGate, LevelReport, LevelState};
 pub use parts::{Part, PartId, Waiter};
 use parts::{Split, SplitRequests};
 use range_deletes::{RangeDeletes, Step};
-use scans::{Leaders, PageRead, Streams};
-pub use scans::{StreamInput, StreamStats};
+use scans::{Leaders, PageRead, Scans};
+pub use scans::{ScanInput, ScanStats};
 pub use transactions::TxnStats;
 use transactions::{Sent, Transactions};
 use waits::Waits;
@@ -104,14 +104,14 @@ pub(crate) enum Effect<W> {
     Measure,
     Evicting(Box<Shortage>),
     WaitEnded(WaitId, WaitResult),
-    Stream(StreamId, Box<StreamEvent>),
+    Scan(StreamId, Box<StreamEvent>),
     Watch(WatchId),
 }
 
 /// What the coordinator has made a request for.
 #[derive(Debug)]
 enum Purpose {
-    Stream(PageRead),
+    Scan(PageRead),
     RangeDelete(Step),
     Txn(Sent),
     Watch(watches::Sent),
@@ -124,7 +124,7 @@ pub(crate) struct Coordinator<W> {
     number: usize,
     layout: Layout,
     split: SplitRequests<W>,
-    streams: Streams,
+    scans: Scans,
     range_deletes: RangeDeletes<W>,
     transactions: Transactions,
     cuts: Cuts<W>,
@@ -152,7 +152,7 @@ impl<W: Waiter> Coordinator<W> {
             number,
             layout,
             split: SplitRequests::new(number),
-            streams: Streams::new(config),
+            scans: Scans::new(config),
             range_deletes: RangeDeletes::new(layout),
             transactions: Transactions::new(layout, config),
             cuts: Cuts::new(config),
@@ -199,8 +199,8 @@ impl<W: Waiter> Coordinator<W> {
     pub(crate) fn handle_part_result(&mut self, now: Monotonic, id: PartId, result: RequestResult) {
         let Some((waiter, result)) = self.split.handle_result(id, result) else { return };
         match self.purposes.remove(&id.request()) {
-            Some(Purpose::Stream(read)) => {
-                self.streams.handle_page(now, read, result.and_then(Response::into_page));
+            Some(Purpose::Scan(read)) => {
+                self.scans.handle_page(now, read, result.and_then(Response::into_page));
             }
             Some(Purpose::Txn(sent)) => self.transactions.handle_result(sent, result),
             Some(Purpose::Watch(sent)) => self.hub.handle_result(now, sent, result),
@@ -263,7 +263,7 @@ impl<W: Waiter> Coordinator<W> {
     pub(crate) fn has_work(&self) -> bool {
         self.is_due
             || !self.effects.is_empty()
-            || self.streams.has_work()
+            || self.scans.has_work()
             || self.range_deletes.has_requests()
             || self.transactions.has_work()
             || self.hub.has_work()
@@ -285,8 +285,8 @@ impl<W: Waiter> Coordinator<W> {
         }
         self.continue_pass(|passes| passes.poll(now));
         self.handle_own(now, worker, member);
-        while let Some(action) = self.streams.poll_action() {
-            self.act_for_stream(now, worker, action);
+        while let Some(action) = self.scans.poll_action() {
+            self.act_for_scan(now, worker, action);
             self.handle_own(now, worker, member);
         }
         while let Some((step, context, request)) = self.range_deletes.poll_request() {
@@ -434,7 +434,7 @@ impl<W: Waiter> Coordinator<W> {
                     self.locate(worker, stream, &prefix, is_stale);
                 }
                 Message::Located(stream, leaders) => {
-                    self.streams.handle_leaders(now, stream, leaders);
+                    self.scans.handle_leaders(now, stream, leaders);
                 }
             }
         }

@@ -5,27 +5,27 @@ use ringfort_request::{Code, Context, List, Refusal, Scan};
 use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
 
 use super::parts::{Split, Waiter};
-use super::scans::{Action, PageRead, StreamInput, StreamStats};
+use super::scans::{Action, PageRead, ScanInput, ScanStats};
 use super::{Coordinator, Effect, Message, Purpose};
 use crate::worker::{PeerAccess, Worker};
 
 impl<W: Waiter> Coordinator<W> {
-    /// Opens a scan, as [`Driver::open_stream`](crate::Driver::open_stream) describes.
-    pub(crate) fn open_stream(
+    /// Opens a scan, as [`Driver::open_scan`](crate::Driver::open_scan) describes.
+    pub(crate) fn open_scan(
         &mut self,
         now: Monotonic,
         context: &Context,
         scan: Scan,
     ) -> Result<StreamId, Refusal> {
-        self.streams.open(now, context, scan)
+        self.scans.open(now, context, scan)
     }
 
-    pub(crate) fn handle_stream_input(&mut self, now: Monotonic, id: StreamId, input: StreamInput) {
-        self.streams.handle_input(now, id, input);
+    pub(crate) fn handle_scan_input(&mut self, now: Monotonic, id: StreamId, input: ScanInput) {
+        self.scans.handle_input(now, id, input);
     }
 
     /// Handles the messages of scans in a frame. Returns how many were malformed.
-    pub(crate) fn handle_stream_messages(
+    pub(crate) fn handle_scan_messages(
         &mut self,
         now: Monotonic,
         from: NodeNumber,
@@ -34,7 +34,7 @@ impl<W: Waiter> Coordinator<W> {
         let mut malformed = 0;
         for wire in messages {
             match wire.try_into() {
-                Ok((id, message)) => self.streams.handle_message(now, from, id, message),
+                Ok((id, message)) => self.scans.handle_message(now, from, id, message),
                 Err(_) => malformed += 1,
             }
         }
@@ -43,27 +43,22 @@ impl<W: Waiter> Coordinator<W> {
 
     /// Handles that messages to a node may have been lost.
     pub(crate) fn handle_loss(&mut self, now: Monotonic, node: NodeNumber) {
-        self.streams.handle_loss(now, node);
+        self.scans.handle_loss(now, node);
     }
 
     pub(crate) fn handle_tick(&mut self, now: Monotonic) {
-        self.streams.handle_tick(now);
+        self.scans.handle_tick(now);
         self.hub.handle_tick(now);
     }
 
-    pub(crate) fn stream_stats(&self) -> StreamStats {
-        self.streams.stats()
+    pub(crate) fn scan_stats(&self) -> ScanStats {
+        self.scans.stats()
     }
 
-    pub(super) fn act_for_stream(
-        &mut self,
-        now: Monotonic,
-        worker: &mut Worker<W>,
-        action: Action,
-    ) {
+    pub(super) fn act_for_scan(&mut self, now: Monotonic, worker: &mut Worker<W>, action: Action) {
         match action {
             Action::Send(to, id, message) if to == worker.config.node => {
-                self.streams.handle_message(now, to, id, message);
+                self.scans.handle_message(now, to, id, message);
             }
             Action::Send(to, id, message) => PeerAccess(worker).send(to, id, message),
             Action::Locate { stream, prefix, is_stale } => {
@@ -72,7 +67,7 @@ impl<W: Waiter> Coordinator<W> {
                 }
             }
             Action::Read(read) => self.read_page(now, worker, *read),
-            Action::Event(id, event) => self.effects.push_back(Effect::Stream(id, Box::new(event))),
+            Action::Event(id, event) => self.effects.push_back(Effect::Scan(id, Box::new(event))),
         }
     }
 
@@ -88,11 +83,11 @@ impl<W: Waiter> Coordinator<W> {
             worker.refuse_anonymous(&context).filter(|_| read.reader() != worker.config.node)
         };
         if let Some(refusal) = refusal {
-            return self.streams.handle_page(now, read, Err(refusal));
+            return self.scans.handle_page(now, read, Err(refusal));
         }
         let split = Split::of_shards(self.layout, &list, shards);
         self.scatter(now, worker, &context, split, W::internal());
-        self.purposes.insert(self.split.last(), Purpose::Stream(read));
+        self.purposes.insert(self.split.last(), Purpose::Scan(read));
     }
 
     /// Answers which node should produce each shard of the worker that may have keys with a prefix: its leader, or else this node.

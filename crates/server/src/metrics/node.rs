@@ -11,7 +11,7 @@ use ringfort_listener::metrics::process::ProcessMetrics;
 use ringfort_listener::metrics::requests::RequestMetrics;
 use ringfort_listener::metrics::traces::TraceMetrics;
 use ringfort_node::host::{LogStats, Status};
-use ringfort_node::{ForwardStats, ShardSummary, StreamStats, TxnStats, WorkerStats};
+use ringfort_node::{ForwardStats, ScanStats, ShardSummary, TxnStats, WorkerStats};
 
 use super::engine::EngineMetrics;
 use super::gossip::GossipMetrics;
@@ -26,7 +26,7 @@ use crate::storage::memory::MemoryFigures;
 /// Streams, transactions and watches, by worker, and the locks of all.
 #[derive(Debug, Default)]
 pub(crate) struct CoordinatorMetrics {
-    pub(crate) streams: Vec<StreamStats>,
+    pub(crate) streams: Vec<ScanStats>,
     pub(crate) transactions: Vec<TxnStats>,
     pub(crate) watches: Vec<watches::WatchMetrics>,
     pub(crate) locks: ringfort_api::diagnostics::LocksView,

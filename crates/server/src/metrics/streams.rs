@@ -2,9 +2,9 @@
 
 use prometheus_client::encoding::DescriptorEncoder;
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
-use ringfort_node::StreamStats;
+use ringfort_node::ScanStats;
 
-type Of = fn(&StreamStats) -> u64;
+type Of = fn(&ScanStats) -> u64;
 
 const GAUGES: [(&str, &str, Of); 3] = [
     ("ringfort_stream_readers", "Streams that clients read from this node", |s| s.readers),
@@ -25,7 +25,7 @@ const COUNTERS: [(&str, &str, Of); 3] = [
 ];
 
 /// The sums of all workers.
-pub(super) fn encode(workers: &[StreamStats], encoder: &mut DescriptorEncoder<'_>) -> Encoded {
+pub(super) fn encode(workers: &[ScanStats], encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     let sum = |of: Of| workers.iter().map(of).sum::<u64>();
     for (name, help, of) in GAUGES {
         gauge(encoder, name, help, sum(of))?;

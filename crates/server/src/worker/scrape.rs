@@ -7,7 +7,7 @@ use ringfort_listener::clock;
 use ringfort_listener::metrics::credentials::CredentialMetrics;
 use ringfort_listener::metrics::traces::TraceMetrics;
 use ringfort_node::host::EngineStats;
-use ringfort_node::{ForwardStats, StreamStats, TxnStats, WorkerStats};
+use ringfort_node::{ForwardStats, ScanStats, TxnStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::cluster::{recovery, view};
@@ -30,7 +30,7 @@ struct WorkerMetrics {
     stats: WorkerStats,
     engine: EngineStats,
     forwards: ForwardStats,
-    streams: StreamStats,
+    streams: ScanStats,
     transactions: TxnStats,
     watches: WatchMetrics,
     peers: PeerStats,
@@ -51,7 +51,7 @@ impl WorkerMetrics {
             stats,
             engine,
             forwards,
-            streams: host.with_driver(|driver| driver.stream_stats()),
+            streams: host.with_driver(|driver| driver.scan_stats()),
             transactions: host.with_driver(|driver| driver.txn_stats()),
             watches: WatchMetrics {
                 watchers: host.connections.watchers() as u64,

@@ -2,7 +2,7 @@
 
 use ringfort_api::{LocalFuture, Stream};
 use ringfort_listener::clock;
-use ringfort_node::{Input, StreamId, StreamInput};
+use ringfort_node::{Input, ScanInput, StreamId};
 use ringfort_request::{Code, Context, Credit, Page, Refusal, Scan, aged};
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -33,7 +33,7 @@ impl<'a> NodeStream<'a> {
 
     fn open(&self, context: &Context) -> Result<Open<'a>, Refusal> {
         let (host, scan) = (self.host, self.scan.clone());
-        let id = host.with_driver(|driver| driver.open_stream(clock::now(), context, scan))?;
+        let id = host.with_driver(|driver| driver.open_scan(clock::now(), context, scan))?;
         let queue = host.streams.open(id);
         Ok(Open { host, id, queue, credit: self.scan.list.bytes_max as u64 })
     }
@@ -46,7 +46,7 @@ impl Stream for NodeStream<'_> {
             let continues = |open: &Open<'_>| !open.queue.is_closed() || open.queue.len() > 1;
             let mut open =
                 self.open.take().filter(continues).map_or_else(|| self.open(context), Ok)?;
-            self.host.handle(Input::Stream(open.id, StreamInput::Credit(open.credit)));
+            self.host.handle(Input::Scan(open.id, ScanInput::Credit(open.credit)));
             let stopped = || Err(Refusal::new(Code::Unavailable, "the server is stopping"));
             let arrived = open.queue.recv().await.unwrap_or_else(stopped);
             let (mut page, _, at) =
@@ -63,6 +63,6 @@ impl Stream for NodeStream<'_> {
 impl Drop for Open<'_> {
     fn drop(&mut self) {
         self.host.streams.close(self.id);
-        self.host.inbox().push(WorkerInput::Driver(Input::Stream(self.id, StreamInput::Cancel)));
+        self.host.inbox().push(WorkerInput::Driver(Input::Scan(self.id, ScanInput::Cancel)));
     }
 }

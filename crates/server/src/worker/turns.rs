@@ -249,7 +249,7 @@ impl Turns {
                     None => {}
                 }
             }
-            Output::Stream(id, event) => host.streams.deliver(&host.inflight, id, *event),
+            Output::Scan(id, event) => host.streams.deliver(&host.inflight, id, *event),
             Output::Watch(id) => {
                 host.watches.borrow_mut().remove(&id).into_iter().for_each(std::task::Waker::wake);
             }

@@ -467,7 +467,7 @@ impl Totals {
         self.add(Count::BlockedReads, process.blocked_reads());
         self.add(Count::MapsSpread, process.maps_spread);
         self.add(Count::CatalogsSaved, process.catalog_files());
-        for stats in process.stream_stats() {
+        for stats in process.scan_stats() {
             self.add(Count::StreamItems, stats.items_received);
             self.add(Count::StreamTakeovers, stats.taken_over);
             self.add(Count::StreamRests, stats.rests);

@@ -1,6 +1,6 @@
 //! Scripted streams over all shards, while the nodes of their producers and readers fail.
 
-use ringfort_node::StreamStats;
+use ringfort_node::ScanStats;
 
 use super::Run;
 use super::calls;
@@ -36,8 +36,8 @@ fn with_stream() -> Run {
     run
 }
 
-fn stats(run: &Run, node: usize) -> StreamStats {
-    run.machines[node].process.as_ref().unwrap().stream_stats().next().unwrap()
+fn stats(run: &Run, node: usize) -> ScanStats {
+    run.machines[node].process.as_ref().unwrap().scan_stats().next().unwrap()
 }
 
 #[test]

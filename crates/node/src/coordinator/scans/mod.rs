@@ -25,15 +25,15 @@ use reader::Reader;
 use ringfort_proto::{ProducerId, StreamId, StreamMessage};
 use ringfort_request::{Code, Context, Page, Refusal, Scan};
 use ringfort_types::{Monotonic, NodeNumber};
+pub use shared::ScanStats;
 use shared::Shared;
-pub use shared::StreamStats;
 pub(super) use shared::{Action, Leaders, PageRead};
 
 use crate::worker::WorkerConfig;
 
 /// What the host says about a scan that it reads.
 #[derive(Clone, Copy, Debug)]
-pub enum StreamInput {
+pub enum ScanInput {
     /// The scan may send this many more bytes, as [`Credit::cost`](ringfort_request::Credit::cost) counts them.
     Credit(u64),
     /// The reader is gone.
@@ -42,7 +42,7 @@ pub enum StreamInput {
 
 /// The scans of one worker.
 #[derive(Debug)]
-pub(super) struct Streams {
+pub(super) struct Scans {
     shared: Shared,
     /// The limit of readers, and of producers for other nodes.
     count_max: usize,
@@ -52,10 +52,10 @@ pub(super) struct Streams {
     producers: Producers,
 }
 
-impl Streams {
+impl Scans {
     pub(super) fn new(config: &WorkerConfig) -> Self {
         let (node, workers, guards) = (config.node, config.workers.into(), config.guards);
-        let (stats, actions) = (StreamStats::default(), VecDeque::new());
+        let (stats, actions) = (ScanStats::default(), VecDeque::new());
         // Other nodes may still produce scans for an earlier process.
         let counter = u64::try_from(config.boot.0 % u128::from(StreamId::COUNTER_MAX));
         Self {
@@ -84,10 +84,10 @@ impl Streams {
     }
 
     /// Handles an input of the host. The scan may have ended.
-    pub(super) fn handle_input(&mut self, now: Monotonic, id: StreamId, input: StreamInput) {
+    pub(super) fn handle_input(&mut self, now: Monotonic, id: StreamId, input: ScanInput) {
         self.update(now, id, |reader, shared| match input {
-            StreamInput::Credit(bytes) => reader.handle_credit(now, bytes, shared),
-            StreamInput::Cancel => reader.close(shared),
+            ScanInput::Credit(bytes) => reader.handle_credit(now, bytes, shared),
+            ScanInput::Cancel => reader.close(shared),
         });
     }
 
@@ -157,9 +157,9 @@ impl Streams {
         self.shared.actions.pop_front()
     }
 
-    pub(super) fn stats(&self) -> StreamStats {
+    pub(super) fn stats(&self) -> ScanStats {
         let (readers, producers) = (self.readers.len() as u64, self.producers.len() as u64);
-        StreamStats { readers, producers, ..self.shared.stats }
+        ScanStats { readers, producers, ..self.shared.stats }
     }
 
     /// Handles that an item of a scan has exceeded the limit of bytes. Slow readers give way first. The largest scan does not count,

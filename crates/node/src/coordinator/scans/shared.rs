@@ -32,8 +32,8 @@ impl PageRead {
 
 /// The scans of a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamStats {
-    /// Streams that clients read.
+pub struct ScanStats {
+    /// Scans that clients read.
     pub readers: u64,
     /// Parts of scans that this worker produces.
     pub producers: u64,
@@ -50,11 +50,11 @@ pub struct StreamStats {
 /// What the coordinator has to do.
 #[derive(Debug)]
 pub(in crate::coordinator) enum Action {
-    /// Send a message to another node, or pass it to [`Streams::handle_message`](super::Streams::handle_message).
+    /// Send a message to another node, or pass it to [`Scans::handle_message`](super::Scans::handle_message).
     Send(NodeNumber, ProducerId, StreamMessage),
     /// Ask all workers for the leaders of the shards that may have keys with a prefix.
     Locate { stream: StreamId, prefix: Bytes, is_stale: bool },
-    /// Read a page, and pass it to [`Streams::handle_page`](super::Streams::handle_page).
+    /// Read a page, and pass it to [`Scans::handle_page`](super::Scans::handle_page).
     Read(Box<(PageRead, Context, List, Vec<ShardId>)>),
     /// Pass this to the host.
     Event(StreamId, StreamEvent),
@@ -66,6 +66,6 @@ pub(super) struct Shared {
     pub(super) node: NodeNumber,
     pub(super) workers: usize,
     pub(super) guards: NodeGuards,
-    pub(super) stats: StreamStats,
+    pub(super) stats: ScanStats,
     pub(super) actions: VecDeque<Action>,
 }

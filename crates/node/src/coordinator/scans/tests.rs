@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 type PageToRead = Box<(PageRead, Context, List, Vec<ShardId>)>;
 
 struct Pair {
-    nodes: [Streams; 2],
+    nodes: [Scans; 2],
     now: Monotonic,
     /// Messages between the nodes, with their receivers.
     wire: VecDeque<(NodeNumber, ProducerId, StreamMessage)>,
@@ -49,12 +49,12 @@ fn page(list: &List, shards: &[ShardId]) -> Page {
 
 impl Pair {
     fn new(bytes_max: u64) -> Self {
-        let streams = |node| Streams {
+        let scans = |node| Scans {
             shared: Shared {
                 node,
                 workers: 1,
                 guards: NodeGuards::default(),
-                stats: StreamStats::default(),
+                stats: ScanStats::default(),
                 actions: VecDeque::new(),
             },
             count_max: 3,
@@ -63,7 +63,7 @@ impl Pair {
             readers: BTreeMap::new(),
             producers: Producers::default(),
         };
-        let (nodes, now, wire) = ([HERE, THERE].map(streams), Monotonic(0), VecDeque::new());
+        let (nodes, now, wire) = ([HERE, THERE].map(scans), Monotonic(0), VecDeque::new());
         Self {
             nodes,
             now,
@@ -103,7 +103,7 @@ impl Pair {
     }
 
     fn grant(&mut self, id: StreamId, bytes: u64) {
-        self.nodes[0].handle_input(self.now, id, StreamInput::Credit(bytes));
+        self.nodes[0].handle_input(self.now, id, ScanInput::Credit(bytes));
         self.act();
     }
 
@@ -184,12 +184,12 @@ impl Pair {
 
     /// Readers, producers and bytes of both nodes.
     fn held(&self) -> [(u64, u64, u64); 2] {
-        self.nodes.each_ref().map(Streams::stats).map(|of| (of.readers, of.producers, of.bytes))
+        self.nodes.each_ref().map(Scans::stats).map(|of| (of.readers, of.producers, of.bytes))
     }
 }
 
 #[test]
-fn a_stream_merges_its_producers_up_to_its_limit_and_leaves_nothing() {
+fn a_scan_merges_its_producers_up_to_its_limit_and_leaves_nothing() {
     for (keys_max, keys) in [(u64::MAX, KEYS), (1, 1), (77, 77)] {
         let mut pair = Pair::new(u64::MAX);
         let id = pair.open(Consistency::Linearizable, keys_max).unwrap();
@@ -303,7 +303,7 @@ fn producers_end_with_their_reader_also_if_they_are_not_told() {
         let mut pair = Pair::new(u64::MAX);
         let id = pair.open_with(1);
         pair.deliver_all();
-        pair.nodes[0].handle_input(pair.now, id, StreamInput::Cancel);
+        pair.nodes[0].handle_input(pair.now, id, ScanInput::Cancel);
         pair.act();
         if is_told {
             pair.deliver_all();
@@ -315,7 +315,7 @@ fn producers_end_with_their_reader_also_if_they_are_not_told() {
 }
 
 #[test]
-fn a_refusal_ends_the_stream_behind_the_keys_that_were_read() {
+fn a_refusal_ends_the_scan_behind_the_keys_that_were_read() {
     let mut pair = Pair::new(u64::MAX);
     pair.refuses_after = Some(key(100));
     let id = pair.open_with(u64::MAX);
@@ -326,7 +326,7 @@ fn a_refusal_ends_the_stream_behind_the_keys_that_were_read() {
 }
 
 #[test]
-fn an_item_that_is_late_ends_the_stream() {
+fn an_item_that_is_late_ends_the_scan() {
     let mut pair = Pair::new(u64::MAX);
     let id = pair.open_with(1);
     pair.pass(TIMEOUT + Duration::from_millis(50));
@@ -334,7 +334,7 @@ fn an_item_that_is_late_ends_the_stream() {
 }
 
 #[test]
-fn slow_readers_give_way_first_and_the_largest_stream_always_fits() {
+fn slow_readers_give_way_first_and_the_largest_scan_always_fits() {
     let mut pair = Pair::new(1);
     let [first, second] = [u64::MAX; 2].map(|credit| pair.open_with(credit));
     pair.deliver_all();
@@ -354,7 +354,7 @@ fn slow_readers_give_way_first_and_the_largest_stream_always_fits() {
 }
 
 #[test]
-fn the_number_of_streams_is_limited() {
+fn the_number_of_scans_is_limited() {
     let mut pair = Pair::new(u64::MAX);
     let opened = [(); 4].map(|()| pair.open(Consistency::Stale, 1).err().map(|why| why.code));
     assert_eq!(opened, [None, None, None, Some(Code::Overloaded)]);

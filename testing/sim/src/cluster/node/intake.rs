@@ -69,7 +69,7 @@ impl Sourced for WorkerInput {
                 | Input::Connection(..)
                 | Input::Backlog(..),
             ) => Source::Peers,
-            Self::Request(..) | Self::NextItem(_) | Self::Driver(Input::Stream(..)) => {
+            Self::Request(..) | Self::NextItem(_) | Self::Driver(Input::Scan(..)) => {
                 Source::Clients
             }
             Self::Part(_)

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ringfort_node::{Input, StreamId, StreamInput, StreamStats};
+use ringfort_node::{Input, ScanInput, ScanStats, StreamId};
 use ringfort_request::{Context, Credit, List, Scan, StreamEvent};
 use ringfort_types::{Key, Monotonic};
 
@@ -39,8 +39,8 @@ pub(super) struct ClientStream {
 
 impl ClusterNode {
     /// The streams of each worker.
-    pub(in crate::cluster) fn stream_stats(&self) -> impl Iterator<Item = StreamStats> {
-        self.drivers.iter().map(ringfort_node::Driver::stream_stats)
+    pub(in crate::cluster) fn scan_stats(&self) -> impl Iterator<Item = ScanStats> {
+        self.drivers.iter().map(ringfort_node::Driver::scan_stats)
     }
 
     pub(super) fn handle_next_item(
@@ -57,11 +57,11 @@ impl ClusterNode {
             Some(stream) if continues(&stream) => stream,
             other => {
                 if let Some(stream) = other {
-                    self.tell(now, &stream, StreamInput::Cancel);
+                    self.tell(now, &stream, ScanInput::Cancel);
                 }
                 let (position, to_grant) = (list.after.clone(), list.bytes_max as u64);
                 let scan = Scan { list, keys_max: u64::MAX };
-                let id = match self.drivers[worker].open_stream(now, &context, scan) {
+                let id = match self.drivers[worker].open_scan(now, &context, scan) {
                     Ok(id) => id,
                     Err(refusal) => return out.replies.push((client, request, refused(refusal))),
                 };
@@ -83,7 +83,7 @@ impl ClusterNode {
         };
         stream.request = Some(request);
         stream.credit.grant(stream.to_grant);
-        self.tell(now, &stream, StreamInput::Credit(stream.to_grant));
+        self.tell(now, &stream, ScanInput::Credit(stream.to_grant));
         self.streams.insert(client, stream);
         self.answer_stream(client, out);
     }
@@ -139,8 +139,8 @@ impl ClusterNode {
         out.replies.push((client, request, reply));
     }
 
-    fn tell(&mut self, now: Monotonic, stream: &ClientStream, input: StreamInput) {
-        let input = Input::Stream(stream.id, input);
+    fn tell(&mut self, now: Monotonic, stream: &ClientStream, input: ScanInput) {
+        let input = Input::Scan(stream.id, input);
         self.drivers[stream.worker].handle(now, input).expect("only a disk can fail");
     }
 }

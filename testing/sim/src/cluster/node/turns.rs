@@ -127,7 +127,7 @@ impl ClusterNode {
                     self.inboxes[worker].push(WorkerInput::Driver(Input::FromWorker(message)));
                 }
                 Output::Part(worker, part) => self.inboxes[worker].push(WorkerInput::Part(part)),
-                Output::Stream(id, event) => self.handle_stream_event(id, *event, out),
+                Output::Scan(id, event) => self.handle_stream_event(id, *event, out),
                 Output::Watch(id) => _ = self.woken.insert((number, id)),
                 Output::MeasureForEviction => out.wants_measurement = true,
                 Output::Evicting(shortage) => out.messages.push(format!("evicts: {shortage:?}")),

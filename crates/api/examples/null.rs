@@ -30,8 +30,8 @@ use ringfort_api::{
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token, Trust};
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Done, Found,
-    Get, Got, Limits, List, Operation, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal,
-    SettingsUpdate, Write,
+    Get, GetResult, Limits, List, Operation, OperationResult, Page, RangeDeleted, ReadyCheck,
+    Refusal, SettingsUpdate, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, SessionId, ShardId, Version};
 use tokio::net::{TcpListener, TcpStream};
@@ -60,14 +60,14 @@ impl Null {
 }
 
 impl Keys for Null {
-    async fn get(&self, _: &Context, get: Get) -> Result<Got, Refusal> {
+    async fn get(&self, _: &Context, get: Get) -> Result<GetResult, Refusal> {
         let values = self.values.borrow();
         let found = values.get(&get.key).map(|(version, value)| Found {
             version: *version,
             value: value.clone(),
             ttl_ms: None,
         });
-        Ok(Got { found, staleness_ms: None })
+        Ok(GetResult { found, staleness_ms: None })
     }
 
     async fn write(&self, _: &Context, write: Write) -> Result<OperationResult, Refusal> {

@@ -14,7 +14,7 @@ use http::HeaderValue;
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
 use ringfort_request::{
-    Batch, BatchResults, Code, Consistency, Context, DeleteRange, Get, Got, List, Operation,
+    Batch, BatchResults, Code, Consistency, Context, DeleteRange, Get, GetResult, List, Operation,
     OperationResult, Page, Principal, RangeDeleted, Refusal, Trace, Write,
 };
 use ringfort_types::{Key, Monotonic, Outcome};
@@ -248,7 +248,7 @@ impl<'a> Access<'a> {
         backend: &B,
         context: &Context,
         get: Get,
-    ) -> Result<Got, Refusal> {
+    ) -> Result<GetResult, Refusal> {
         self.note_subject(Subject::Key(get.key.clone()));
         if backend.upstream().is_some() {
             let call = async |context: &Context| {

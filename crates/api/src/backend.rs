@@ -7,8 +7,8 @@ use bytes::Bytes;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get,
-    Got, Limits, List, Messages, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan,
-    SettingsUpdate, Stages, StreamRead, Watch, WatchBatch, Write,
+    GetResult, Limits, List, Messages, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal,
+    Scan, SettingsUpdate, Stages, StreamRead, Watch, WatchBatch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -144,7 +144,7 @@ impl<B: Keys + Administration> Backend for B {}
 /// The requests of applications: reading and writing keys.
 pub trait Keys: Serving {
     /// Reads one key.
-    fn get(&self, context: &Context, get: Get) -> impl Future<Output = Result<Got, Refusal>>;
+    fn get(&self, context: &Context, get: Get) -> impl Future<Output = Result<GetResult, Refusal>>;
 
     /// Writes one key.
     fn write(

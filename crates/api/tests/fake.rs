@@ -17,8 +17,9 @@ use ringfort_auth::{
 };
 use ringfort_request::{
     Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, DeleteRange, Done,
-    Found, Get, Got, Identity, Item, Limits, List, Messages, Note, Operation, OperationResult,
-    Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate, StreamRead, Watch, WatchBatch, Write,
+    Found, Get, GetResult, Identity, Item, Limits, List, Messages, Note, Operation,
+    OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate, StreamRead, Watch,
+    WatchBatch, Write,
 };
 use ringfort_types::{
     ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, Version, shard_of_token,
@@ -167,7 +168,7 @@ impl Fake {
             false => Err(Refusal::precondition(current)),
         };
         Ok(match operation {
-            Operation::Get { .. } => Done::Got(all.get(&key).map(Self::found)),
+            Operation::Get { .. } => Done::Read(all.get(&key).map(Self::found)),
             Operation::Put { value, ttl, condition, .. } => {
                 check(condition)?;
                 let version = self.next_version();
@@ -286,11 +287,11 @@ impl Keys for Fake {
         Ok(Messages { first_id: 1, ..Messages::default() })
     }
 
-    async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
+    async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {
         self.begin(context).await?;
         let found = self.stored.borrow().get(get.key.as_bytes()).map(Self::found);
         let stale = get.consistency == ringfort_request::Consistency::Stale;
-        Ok(Got { found, staleness_ms: stale.then_some(7) })
+        Ok(GetResult { found, staleness_ms: stale.then_some(7) })
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {

@@ -1,7 +1,7 @@
 //! Responses to forwarded requests.
 
 use ringfort_request::{
-    BatchResults, Done, Found, Got, OperationResult, RangeDeleted, Refusal, Response,
+    BatchResults, Done, Found, GetResult, OperationResult, RangeDeleted, Refusal, Response,
 };
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{Epoch, ReplicaId, ShardId, Term, Version};
@@ -93,7 +93,7 @@ impl TryFrom<peer::Response> for ForwardedResponse {
         let result = match wire.what.ok_or(DecodeError::missing("response.what"))? {
             What::Read(wire) => {
                 let (found, staleness_ms) = (wire.found.map(Into::into), wire.staleness_ms);
-                Response::Read(Got { found, staleness_ms }).into()
+                Response::Read(GetResult { found, staleness_ms }).into()
             }
             What::Operation(wire) => Response::Operation(wire.try_into()?).into(),
             What::Batch(wire) => Response::Batch(batch_results_of_wire(wire)?).into(),
@@ -147,8 +147,8 @@ impl From<OperationResult> for peer::OperationResult {
     fn from(result: OperationResult) -> Self {
         use peer::operation_result::Done as Wire;
         let done = match result.done {
-            Done::Got(Some(found)) => Wire::Found(found.into()),
-            Done::Got(None) => Wire::Missing(peer::Missing {}),
+            Done::Read(Some(found)) => Wire::Found(found.into()),
+            Done::Read(None) => Wire::Missing(peer::Missing {}),
             Done::Put(version) => Wire::Put(version.0),
             Done::Deleted(Some(revision)) => Wire::Deleted(revision.0),
             Done::Incremented { value, version } => {
@@ -168,8 +168,8 @@ impl TryFrom<peer::OperationResult> for OperationResult {
     fn try_from(wire: peer::OperationResult) -> Result<Self, DecodeError> {
         use peer::operation_result::Done as Wire;
         let done = match wire.done.ok_or(DecodeError::missing("operation_result.done"))? {
-            Wire::Found(found) => Done::Got(Some(found.into())),
-            Wire::Missing(peer::Missing {}) => Done::Got(None),
+            Wire::Found(found) => Done::Read(Some(found.into())),
+            Wire::Missing(peer::Missing {}) => Done::Read(None),
             Wire::Appended(id) => Done::Appended(id),
             Wire::Encoded(bytes) => Done::Encoded(bytes),
             Wire::Put(version) => Done::Put(Version(version)),

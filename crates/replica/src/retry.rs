@@ -125,8 +125,8 @@ fn put_done(out: &mut BytesMut, done: &Done) {
             out.put_u32_le(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
             out.put_slice(bytes);
         }
-        Done::Got(None) => out.put_u8(7),
-        Done::Got(Some(found)) => {
+        Done::Read(None) => out.put_u8(7),
+        Done::Read(Some(found)) => {
             out.put_u8(4);
             out.put_u64_le(found.version.0);
             out.put_u64_le(found.ttl_ms.map_or(0, |ms| ms + 1));
@@ -194,9 +194,9 @@ fn get_done(rest: &mut Bytes) -> Option<Done> {
             let ttl_ms = rest.try_get_u64_le().ok()?.checked_sub(1);
             let len = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;
             let value = (len <= rest.len()).then(|| rest.split_to(len))?;
-            Done::Got(Some(Found { version, value, ttl_ms }))
+            Done::Read(Some(Found { version, value, ttl_ms }))
         }
-        7 => Done::Got(None),
+        7 => Done::Read(None),
         12 => Done::Appended(rest.try_get_u64_le().ok()?),
         13 => {
             let len = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;

@@ -60,8 +60,8 @@ pub use restore::{
     FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RESTORING, RestoreClaim, RestoreState, RestoreStep,
 };
 pub use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got, Identity, Item,
-    Limits, Principal, ReadyCheck, SettingsUpdate,
+    ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got as GetResult,
+    Identity, Item, Limits, Principal, ReadyCheck, SettingsUpdate,
 };
 pub use stages::{Stage, Stages};
 pub use stream::{Credit, Scan, StreamEvent};

@@ -328,7 +328,7 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     /// A get. `None` if the key is absent.
-    Got(Option<Found>),
+    Read(Option<Found>),
     /// A put or a change of the time to live, with the new version.
     Put(Version),
     /// A delete, with the shard's revision. `None` if the key was absent.
@@ -370,9 +370,9 @@ impl OperationResult {
     #[must_use]
     pub fn read_bytes(&self) -> usize {
         match &self.done {
-            Done::Got(Some(found)) => found.value.len(),
+            Done::Read(Some(found)) => found.value.len(),
             Done::Encoded(bytes) => bytes.len(),
-            Done::Got(None)
+            Done::Read(None)
             | Done::Put(_)
             | Done::Appended(_)
             | Done::Deleted(_)

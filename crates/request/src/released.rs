@@ -84,7 +84,7 @@ impl From<released::Condition> for Condition {
 impl From<OperationResult> for released::OperationResult {
     fn from(OperationResult { done, replayed }: OperationResult) -> Self {
         let done = match done {
-            Done::Got(found) => released::Done::Got(found),
+            Done::Read(found) => released::Done::Got(found),
             Done::Put(version) | Done::Incremented { version, .. } => released::Done::Put(version),
             Done::Deleted(version) => released::Done::Deleted(version),
             Done::Appended(_) | Done::Encoded(_) => {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::{Code, Done, Got, Item, OperationResult, RangeDeleted, Refusal};
+use crate::{Code, Done, GetResult, Item, OperationResult, RangeDeleted, Refusal};
 
 /// The response to a request that was served. Otherwise the result is a [`Refusal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The result of a read of one key.
-    Read(Got),
+    Read(GetResult),
     /// The result of a write of one key, or of one operation.
     Operation(OperationResult),
     Batch(BatchResults),
@@ -78,11 +78,11 @@ impl Response {
     ///
     /// # Errors
     /// The response belongs to another kind of request.
-    pub fn into_read(self) -> Result<Got, Refusal> {
+    pub fn into_read(self) -> Result<GetResult, Refusal> {
         match self {
             Self::Read(got) => Ok(got),
-            Self::Operation(OperationResult { done: Done::Got(found), .. }) => {
-                Ok(Got { found, staleness_ms: None })
+            Self::Operation(OperationResult { done: Done::Read(found), .. }) => {
+                Ok(GetResult { found, staleness_ms: None })
             }
             Self::Operation(_) | Self::Batch(_) | Self::Page(_) | Self::RangeDeleted(_) => {
                 Err(Refusal { outcome: None, ..mismatch() })
@@ -97,7 +97,7 @@ impl Response {
     pub fn into_operation(self) -> Result<OperationResult, Refusal> {
         match self {
             Self::Operation(result) => Ok(result),
-            Self::Read(got) => Ok(OperationResult { done: Done::Got(got.found), replayed: false }),
+            Self::Read(got) => Ok(OperationResult { done: Done::Read(got.found), replayed: false }),
             Self::Batch(_) | Self::Page(_) | Self::RangeDeleted(_) => Err(mismatch()),
         }
     }
@@ -196,16 +196,16 @@ mod tests {
 
     #[test]
     fn a_read_is_one_whichever_way_it_went() {
-        let got = Got { found: found("v"), staleness_ms: None };
+        let got = GetResult { found: found("v"), staleness_ms: None };
         assert_eq!(Response::Read(got.clone()).into_read(), Ok(got.clone()));
-        assert_eq!(Response::done(Done::Got(found("v"))).into_read(), Ok(got));
+        assert_eq!(Response::done(Done::Read(found("v"))).into_read(), Ok(got));
         assert!(Response::done(Done::Put(Version(1))).into_read().is_err());
     }
 
     #[test]
     fn values_without_room_are_refused_and_writes_stay() {
         let full = Refusal::not_applied(Code::Overloaded, "full");
-        let results = [Done::Put(Version(2)), Done::Got(found("value")), Done::Got(None)];
+        let results = [Done::Put(Version(2)), Done::Read(found("value")), Done::Read(None)];
         let results = results.map(|done| Ok(OperationResult { done, replayed: false }));
         let batch = Response::Batch(results.to_vec());
         assert_eq!(batch.read_bytes(), 5);
@@ -213,7 +213,7 @@ mod tests {
         assert_eq!((&left[0], &left[2]), (&results[0], &results[2]));
         let refusal = left[1].as_ref().unwrap_err();
         assert_eq!((refusal.code, refusal.outcome), (Code::Overloaded, None));
-        let read = Response::Read(Got { found: found("value"), staleness_ms: None });
+        let read = Response::Read(GetResult { found: found("value"), staleness_ms: None });
         assert!(read.limit_values(4, &full).is_err());
     }
 }

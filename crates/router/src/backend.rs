@@ -19,7 +19,7 @@ use ringfort_listener::clock;
 use ringfort_listener::inflight::BytesInFlight;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, GetResult,
     Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan, SettingsUpdate,
     Stage, Stages, Watch, WatchBatch, Write,
 };
@@ -116,7 +116,7 @@ impl RouterBackend {
 }
 
 impl Keys for RouterBackend {
-    async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
+    async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {
         let call = async |nodes: &Gateway, envelope: Envelope<'_>| {
             nodes.get(envelope.with_max_staleness(get.max_staleness), &get.into()).await
         };

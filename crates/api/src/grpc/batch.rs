@@ -108,7 +108,7 @@ pub(super) fn result_of(result: Result<OperationResult, Refusal>) -> v1::Operati
         Some(match done {
             Done::Appended(id) => Response::Append(v1::AppendResponse { id, replayed }),
             Done::Encoded(_) => return None,
-            Done::Got(found) => Response::Get(fields::got(found)),
+            Done::Read(found) => Response::Get(fields::got(found)),
             Done::Put(version) => Response::Put(v1::PutResponse { version: version.0, replayed }),
             Done::Deleted(version) => Response::Delete(fields::deleted(version, replayed)),
             Done::Incremented { value, version } => {

@@ -107,8 +107,8 @@ fn result_of(result: Result<OperationResult, Refusal>) -> gateway::OperationResu
     };
     let mut result = gateway::OperationResult { status: 200, replayed, ..Default::default() };
     match done {
-        Done::Got(None) => result.status = Code::KeyNotFound.status().into(),
-        Done::Got(Some(found)) => {
+        Done::Read(None) => result.status = Code::KeyNotFound.status().into(),
+        Done::Read(Some(found)) => {
             (result.version, result.value, result.ttl_ms) =
                 (Some(found.version.0), Some(found.value), found.ttl_ms);
         }

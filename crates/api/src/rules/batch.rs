@@ -80,7 +80,7 @@ pub(crate) fn admit_values<B: Serving>(
 /// The size of the value in a result.
 pub(crate) fn value_bytes(result: &Result<OperationResult, Refusal>) -> usize {
     match result {
-        Ok(OperationResult { done: Done::Got(Some(found)), .. }) => found.value.len(),
+        Ok(OperationResult { done: Done::Read(Some(found)), .. }) => found.value.len(),
         _ => 0,
     }
 }

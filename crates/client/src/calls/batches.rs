@@ -117,7 +117,7 @@ impl Client {
 
 pub(crate) fn effect_of(done: Done) -> Effect {
     match done {
-        Done::Got(found) => Effect::Got(found),
+        Done::Read(found) => Effect::Got(found),
         Done::Put(version) => Effect::Written(version),
         Done::Appended(id) => Effect::Appended(id),
         Done::Encoded(_) => unreachable!("no answer is read as this"),

@@ -57,7 +57,7 @@ impl Requester<'_> {
             self.call_for_one(Single { operation, identity, consistency }, RetrySafety::Read)?;
         let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
         let answer = self.execute(Some(key), &call, accepts).await?;
-        if let Some(Piped { done: Done::Got(found), staleness_ms, .. }) = answer.piped {
+        if let Some(Piped { done: Done::Read(found), staleness_ms, .. }) = answer.piped {
             return Ok(Got { found, staleness_ms });
         }
         self.client.decode(&call, &answer, |answer| {

@@ -233,7 +233,7 @@ impl generated::OperationResult {
     ) -> Result<Result<Done, Refusal>, String> {
         let absent = self.status == 404 && !operation.is_write();
         if absent {
-            return Ok(Ok(Done::Got(None)));
+            return Ok(Ok(Done::Read(None)));
         }
         if !(200..300).contains(&self.status) {
             return Ok(Err(self.into_refusal(operation.is_write(), may_be_repeated)));
@@ -257,7 +257,7 @@ impl generated::OperationResult {
             Operation::Delete { .. } | Operation::DeleteListed { .. } => {
                 Done::Deleted(Some(needed()?))
             }
-            Operation::Get { .. } => Done::Got(Some(Found {
+            Operation::Get { .. } => Done::Read(Some(Found {
                 version: needed()?,
                 value: self.value.ok_or("a result has no value")?,
                 ttl_ms: self.ttl_ms,

@@ -140,7 +140,7 @@ impl Single {
                     value: got.value,
                     ttl_ms: got.ttl.map(millis),
                 };
-                (Done::Got((got.version > 0).then_some(found)), false)
+                (Done::Read((got.version > 0).then_some(found)), false)
             }
             (
                 Some(Response::Put(put)),

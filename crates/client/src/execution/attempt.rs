@@ -116,7 +116,7 @@ impl<'a> Attempt<'a> {
     fn answer_of_pipe(&self, result: Result<Piped, Failure>) -> Result<Answer, Failure> {
         self.pool.pipes.answered.fetch_add(1, Relaxed);
         let piped = result?;
-        if let Done::Got(Some(found)) = &piped.done
+        if let Done::Read(Some(found)) = &piped.done
             && found.value.len() > self.bounds.answer_bytes_max
         {
             return Err(Failure::Lost("length limit exceeded".into()));

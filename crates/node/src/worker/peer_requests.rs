@@ -3,7 +3,7 @@
 use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
 use ringfort_request::{
-    Code, Consistency, Context, Done, Got, Operation, OperationResult, Refusal, Request,
+    Code, Consistency, Context, Done, GetResult, Operation, OperationResult, Refusal, Request,
     RequestResult, Response, Stages, TxnStep,
 };
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
@@ -269,8 +269,8 @@ impl<W> Worker<W> {
     ) {
         let result = match result {
             // A read that had to go through the log is still answered as a read.
-            Ok(Response::Operation(OperationResult { done: Done::Got(found), .. })) => {
-                Response::Read(Got { found, staleness_ms: None }).into()
+            Ok(Response::Operation(OperationResult { done: Done::Read(found), .. })) => {
+                Response::Read(GetResult { found, staleness_ms: None }).into()
             }
             Ok(response) => ForwardResult::Served { response, shards },
             Err(refusal) => ForwardResult::Refused(refusal),

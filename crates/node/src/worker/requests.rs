@@ -6,7 +6,7 @@ use ringfort_log::Headroom;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{ReadResult, Replica, Submitted};
 use ringfort_request::{
-    Code, Consistency, Context, Got, MARKS_STREAM, MirrorShard, Operation, Refusal, Request,
+    Code, Consistency, Context, GetResult, MARKS_STREAM, MirrorShard, Operation, Refusal, Request,
     RequestResult, Response, RestoreClaim, Step, TxnStep, Write,
 };
 use ringfort_retry::NO_LEADER;
@@ -175,7 +175,7 @@ impl<W> Worker<W> {
         let group = GroupId::of_shard(shard);
         match open.replica.get(self.replicas.engine.as_ref(), now, key) {
             Ok(ReadResult::Found(found)) => {
-                Some(Ok(Response::Read(Got { found, staleness_ms: None })))
+                Some(Ok(Response::Read(GetResult { found, staleness_ms: None })))
             }
             // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => {

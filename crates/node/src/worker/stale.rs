@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_replica::{ProbeOutcome, Replica};
-use ringfort_request::{Code, Context, Got, Refusal, RequestResult, Response};
+use ringfort_request::{Code, Context, GetResult, Refusal, RequestResult, Response};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::{Waiter, Worker};
@@ -104,7 +104,12 @@ impl<W> Worker<W> {
         None
     }
 
-    fn read_stale(&mut self, now: Monotonic, group: GroupId, key: &Key) -> Result<Got, Refusal> {
+    fn read_stale(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        key: &Key,
+    ) -> Result<GetResult, Refusal> {
         let open = self.replicas.get(group)?;
         if open.replica.is_key_restoring(key) {
             return Err(ringfort_request::RestoreClaim::refusal());
@@ -112,7 +117,7 @@ impl<W> Worker<W> {
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
         let bound = bound.max(self.stale.lag(now, &open.replica)?);
         match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
-            Ok(found) => Ok(Got { found, staleness_ms: Some(milliseconds(bound)) }),
+            Ok(found) => Ok(GetResult { found, staleness_ms: Some(milliseconds(bound)) }),
             Err(error) => Err(self.close(group, &error)),
         }
     }

@@ -6,7 +6,7 @@ use ringfort_engine::{Job, JobDone};
 use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Reply, Submitted, Ticket};
-use ringfort_request::{Got, Operation, Refusal, RequestResult, Response, Stage, Stages};
+use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::flush::Record;
@@ -319,7 +319,7 @@ impl<W> Worker<W> {
         };
         match reading {
             Ok(ReadResult::Found(found)) => {
-                self.respond(ticket, Ok(Response::Read(Got { found, staleness_ms: None })));
+                self.respond(ticket, Ok(Response::Read(GetResult { found, staleness_ms: None })));
             }
             // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => self.get_through_log(now, group, ticket, key),

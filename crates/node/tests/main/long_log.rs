@@ -50,7 +50,7 @@ fn a_log_that_is_read_in_parts_gives_the_same_state() {
         assert_eq!(node.findings, [""; 0]);
         write(&mut node, Operation::Get { key: key(1) }, 0);
         let (_, answer) = node.answers.pop().unwrap();
-        let Ok(Response::Operation(OperationResult { done: Done::Got(Some(read)), .. })) = answer
+        let Ok(Response::Operation(OperationResult { done: Done::Read(Some(read)), .. })) = answer
         else {
             panic!("{answer:?}")
         };

@@ -9,7 +9,7 @@ use ringfort_node::{Untaken, WorkerLimits};
 use ringfort_proto::peer::{CoalescedHeartbeat, CoalescedHeartbeatAck, Frame};
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId};
 use ringfort_request::{
-    Code, Condition, Consistency, Done, Get, Got, Identity, Operation, Principal, Request,
+    Code, Condition, Consistency, Done, Get, GetResult, Identity, Operation, Principal, Request,
     RequestResult, Response, Trace, Write,
 };
 use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
@@ -133,8 +133,9 @@ fn responses_wait_for_a_full_connection() {
             max_staleness: None,
         })
     };
-    let got =
-        |result: &RequestResult| matches!(result, Ok(Response::Read(Got { found: Some(_), .. })));
+    let got = |result: &RequestResult| {
+        matches!(result, Ok(Response::Read(GetResult { found: Some(_), .. })))
+    };
     ask(&mut node, shard, std::iter::repeat_with(get).take(8));
     for _ in 0..8 {
         let answers = take_answers(&mut node, 1);

@@ -22,8 +22,8 @@ use ringfort_raft::{
     Body, Configuration, Message, Position, ReadId, ReportedLoss, Round, SnapshotId, SnapshotMeta,
 };
 use ringfort_request::{
-    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, Operation,
-    OperationResult, Page, Principal, Refusal, Request, Response, Scan, Trace, Write,
+    Batch, Code, Condition, Consistency, Done, Found, Get, GetResult, Identity, Item, List,
+    Operation, OperationResult, Page, Principal, Refusal, Request, Response, Scan, Trace, Write,
 };
 use ringfort_types::{
     Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
@@ -146,8 +146,8 @@ fn results() -> Vec<ForwardResult> {
     };
     let done = |done| Ok(OperationResult { done, replayed: true });
     let all = vec![
-        done(Done::Got(Some(found()))),
-        done(Done::Got(None)),
+        done(Done::Read(Some(found()))),
+        done(Done::Read(None)),
         done(Done::Put(Version(4))),
         done(Done::Deleted(Some(Version(5)))),
         done(Done::Deleted(None)),
@@ -160,7 +160,7 @@ fn results() -> Vec<ForwardResult> {
         ttl_ms: Some(2),
     };
     vec![
-        Response::Read(Got { found: Some(found()), staleness_ms: Some(3) }).into(),
+        Response::Read(GetResult { found: Some(found()), staleness_ms: Some(3) }).into(),
         Response::done(Done::Put(Version(1))).into(),
         Response::Batch(all).into(),
         ForwardResult::Served {

@@ -14,9 +14,9 @@ use ringfort_raft::{
     SnapshotMeta,
 };
 use ringfort_request::{
-    Batch, Code, Condition, Consistency, Done, Found, Get, Got, Identity, Item, List, ListedKeys,
-    Operation, OperationResult, Page, Principal, RangeDeleted, Refusal, Request, Response, Step,
-    Trace, Write,
+    Batch, Code, Condition, Consistency, Done, Found, Get, GetResult, Identity, Item, List,
+    ListedKeys, Operation, OperationResult, Page, Principal, RangeDeleted, Refusal, Request,
+    Response, Step, Trace, Write,
 };
 use ringfort_types::{
     Entry, Epoch, GroupId, Index, Key, Outcome, ReplicaId, SessionId, ShardId, Term, Version,
@@ -262,7 +262,7 @@ fn found() -> BoxedStrategy<Found> {
 fn answered() -> BoxedStrategy<OperationResult> {
     let version = || number().prop_map(Version);
     let done = prop_oneof![
-        option::of(found()).prop_map(Done::Got),
+        option::of(found()).prop_map(Done::Read),
         version().prop_map(Done::Put),
         (any::<i64>(), version()).prop_map(|(value, version)| Done::Incremented { value, version }),
         option::of(version()).prop_map(Done::Deleted),
@@ -302,7 +302,7 @@ fn page() -> BoxedStrategy<Page> {
 
 pub(crate) fn reply() -> BoxedStrategy<ForwardedResponse> {
     let got = (option::of(found()), option::of(number()))
-        .prop_map(|(found, staleness_ms)| Got { found, staleness_ms });
+        .prop_map(|(found, staleness_ms)| GetResult { found, staleness_ms });
     let result = prop_oneof![answered().prop_map(Ok), refusal().prop_map(Err)];
     let not_leader = (any::<u32>(), option::of(1..=u64::MAX), number(), number());
     let served = prop_oneof![

@@ -110,7 +110,7 @@ impl Machine {
         let old_due = before.as_ref().map(|before| before.head.due);
         let unsuitable = |why| Ok(Err(Rejection::Unsuitable(why, current)));
         Ok(Ok(match action {
-            Action::Get => Done::Got(before.map(|before| before.found(at.stamp))),
+            Action::Get => Done::Read(before.map(|before| before.found(at.stamp))),
             Action::Put { ttl_ms, value } => {
                 Done::Put(self.put(data_key, value, deadline(at, ttl_ms), before.as_ref()))
             }

@@ -89,7 +89,7 @@ impl Replica {
             if !has_value || !each.condition().holds(current) {
                 return Ok(Reply::PreconditionFailed { current, operation });
             }
-            results.push(if is_get { Done::Got(found) } else { Done::Put(current) });
+            results.push(if is_get { Done::Read(found) } else { Done::Put(current) });
         }
         results.extend([self.machine.revision(), removal].map(Done::Put));
         Ok(Reply::All(results))

@@ -39,7 +39,7 @@ fn unsuitable(why: Unsuitable, current: u64, operation: Option<usize>) -> Reply 
 }
 
 fn ttl_ms(bench: &mut Bench, name: &str) -> Option<u64> {
-    let Reply::Done(Done::Got(Some(found))) = bench.run(get(name)) else { panic!("it is absent") };
+    let Reply::Done(Done::Read(Some(found))) = bench.run(get(name)) else { panic!("it is absent") };
     found.ttl_ms
 }
 

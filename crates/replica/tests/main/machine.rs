@@ -88,11 +88,11 @@ fn operations_of_one_entry_see_each_other() {
     let replies: Vec<_> = answers.into_iter().map(|answer| answer.reply).collect();
     assert_eq!(replies[..2], [done_put(1), done_put(2)]);
     assert!(
-        matches!(&replies[2], Reply::Done(Done::Got(Some(found))) if found.value == "2" && found.version == Version(2))
+        matches!(&replies[2], Reply::Done(Done::Read(Some(found))) if found.value == "2" && found.version == Version(2))
     );
     assert_eq!(
         replies[3..],
-        [Reply::Done(Done::Deleted(Some(Version(3)))), Reply::Done(Done::Got(None))]
+        [Reply::Done(Done::Deleted(Some(Version(3)))), Reply::Done(Done::Read(None))]
     );
 }
 
@@ -116,7 +116,9 @@ fn a_failed_atomic_batch_changes_nothing() {
         answers[1].reply,
         Reply::PreconditionFailed { current: Version(0), operation: Some(3) }
     );
-    assert!(matches!(&answers[2].reply, Reply::Done(Done::Got(Some(found))) if found.value == "2"));
+    assert!(
+        matches!(&answers[2].reply, Reply::Done(Done::Read(Some(found))) if found.value == "2")
+    );
     assert_eq!(bench.value("{t}b"), None);
     assert_eq!(bench.run(put("{t}d", "4")), done_put(3), "the batch used no version");
 }
@@ -132,7 +134,7 @@ fn an_atomic_batch_takes_effect_as_a_whole() {
         (&all[0], &all[2], &all[3]),
         (&Done::Put(Version(1)), &Done::Put(Version(2)), &Done::Deleted(Some(Version(3))))
     );
-    assert!(matches!(&all[1], Done::Got(Some(found)) if found.value == "1"));
+    assert!(matches!(&all[1], Done::Read(Some(found)) if found.value == "1"));
     assert_eq!(
         (bench.value("{t}a"), bench.value("{t}b").map(|(_, value)| value)),
         (None, Some(Bytes::from_static(b"2")))
@@ -351,7 +353,7 @@ fn repeated_answers_share_their_memory() {
     });
     let place = |answer: &Answer| match &answer.reply {
         Reply::All(all) => match &all[..] {
-            [Done::Got(Some(found))] => (answer.replayed, found.value.as_ptr(), found.value.len()),
+            [Done::Read(Some(found))] => (answer.replayed, found.value.as_ptr(), found.value.len()),
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),

@@ -213,7 +213,7 @@ fn many_large_gets_in_one_turn_are_all_answered() {
     host.settle();
     assert_eq!(host.entries.len(), before + 2);
     for (_, answer) in &host.answers[1..] {
-        let Reply::Done(Done::Got(Some(found))) = &answer.reply else {
+        let Reply::Done(Done::Read(Some(found))) = &answer.reply else {
             panic!("it is refused: {:?}", answer.reply)
         };
         assert_eq!(found.value.len(), VALUE_BYTES);

@@ -78,7 +78,7 @@ impl Bench {
 
     pub(crate) fn value(&mut self, key: &str) -> Option<(Version, Bytes)> {
         match self.run(Operation::Get { key: self::key(key) }) {
-            Reply::Done(Done::Got(found)) => found.map(|found| (found.version, found.value)),
+            Reply::Done(Done::Read(found)) => found.map(|found| (found.version, found.value)),
             other => panic!("{other:?}"),
         }
     }

@@ -241,7 +241,7 @@ fn a_lease_that_a_transaction_has_checked_is_not_seen_to_expire_before_the_decis
     assert!(host.replica.is_range_locked(host.now, host.now, &everything()));
     assert_eq!(host.ask(3, None, &[get("lease")]), None);
     host.ask(4, Some(&resolve(1, None)), &[]);
-    assert_eq!(host.answer(3), Some(Reply::Done(Done::Got(None))));
+    assert_eq!(host.answer(3), Some(Reply::Done(Done::Read(None))));
 }
 
 #[test]

@@ -30,7 +30,7 @@ use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
 use ringfort_listener::{clock, limits};
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, Got,
+    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, GetResult,
     Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate, Write,
 };
 use ringfort_tls::Acceptor;
@@ -219,7 +219,7 @@ impl StartingBackend {
 }
 
 impl Keys for StartingBackend {
-    async fn get(&self, _: &Context, _: Get) -> Result<Got, Refusal> {
+    async fn get(&self, _: &Context, _: Get) -> Result<GetResult, Refusal> {
         Err(self.not_yet())
     }
 

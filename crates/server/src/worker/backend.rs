@@ -16,9 +16,9 @@ use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
-    Followed, Get, Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted,
-    ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, Stages, StreamRead, Watch,
-    Write,
+    Followed, Get, GetResult, Limits, List, Messages, Operation, OperationResult, Page,
+    RangeDeleted, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, Stages,
+    StreamRead, Watch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -85,7 +85,7 @@ impl NodeBackend {
 }
 
 impl Keys for NodeBackend {
-    async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
+    async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {
         let shard = self.host.shard_of(&get.key);
         let got = self.execute(self.worker_of(shard), context, KeyRequest::Get(get)).await;
         got.and_then(Response::into_read).map_err(|refusal| explained(&self.host, shard, refusal))

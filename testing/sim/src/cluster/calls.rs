@@ -349,10 +349,10 @@ fn one(
                 Outcome::Found { value: value.to_string(), version: version.0 }
             }
             Done::Deleted(None) if !read => Outcome::Absent,
-            Done::Got(Some(found)) if read => {
+            Done::Read(Some(found)) if read => {
                 Outcome::Found { value: name_of(&found.value), version: found.version.0 }
             }
-            Done::Got(None) if read => Outcome::Absent,
+            Done::Read(None) if read => Outcome::Absent,
             _ => return Err(no_answer(format!("{operation:?} was answered with {done:?}"))),
         },
         Err(refusal) => match (refusal.code, refusal.current_version, refusal.outcome) {

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
 use ringfort_request::pipe::{PATH, VALUE_BYTES_MAX};
 use ringfort_request::{
-    Code, Consistency, Context, Get, Got, Identity, Limits, Operation, Refusal, Write, aged_within,
+    Code, Consistency, Context, Get, GetResult, Identity, Limits, Operation, Refusal, Write,
+    aged_within,
 };
 use ringfort_types::Monotonic;
 
@@ -137,7 +138,7 @@ async fn read<B: Backend>(
 ) -> Result<(v1::OperationResult, Hold<B::Admission>), Refusal> {
     let (backend, mut share) = (&*pipe.api.backend, None);
     loop {
-        let Got { found, staleness_ms } = access.get(backend, &context, get.clone()).await?;
+        let GetResult { found, staleness_ms } = access.get(backend, &context, get.clone()).await?;
         let bytes = check_size(found.as_ref().map_or(0, |found| found.value.len()))?;
         if let Some(hold) = pipe.answers.hold(backend, bytes, share.take())? {
             let time = staleness_ms.map(|_| backend.now().since(context.arrived));

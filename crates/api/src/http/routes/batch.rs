@@ -81,8 +81,8 @@ impl ResultsDocument {
     fn write_done(&mut self, out: &mut Vec<u8>, answered: OperationResult) -> Step {
         let end: &[u8] = if answered.replayed { b",\"replayed\":true}" } else { b"}" };
         match answered.done {
-            Done::Got(None) => out.extend_from_slice(b"\"status\":404,\"code\":\"key_not_found\""),
-            Done::Got(Some(found)) => {
+            Done::Read(None) => out.extend_from_slice(b"\"status\":404,\"code\":\"key_not_found\""),
+            Done::Read(Some(found)) => {
                 out.extend_from_slice(b"\"status\":200,\"version\":");
                 json::write_number(out, found.version.0);
                 if let Some(ttl_ms) = found.ttl_ms {

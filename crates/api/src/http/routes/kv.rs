@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::header::ACCEPT;
 use http::{Method, StatusCode};
-use ringfort_request::{Code, Done, Found, Get, Got, Operation, Refusal, Write};
+use ringfort_request::{Code, Done, Found, Get, GetResult, Operation, Refusal, Write};
 use ringfort_types::{Key, Version, parse_duration};
 
 use crate::Keys;
@@ -54,7 +54,7 @@ async fn get<B: Keys>(
     let (consistency, max_staleness) = query.consistency()?;
     body.expect_none(backend, call.deadline(head)).await?;
     let context = call.hand_over(backend, head).await?;
-    let Got { found, staleness_ms } =
+    let GetResult { found, staleness_ms } =
         call.access.get(backend, &context, Get { key, consistency, max_staleness }).await?;
     let staleness_ms = call.aged(backend.now(), staleness_ms, max_staleness)?;
     Ok(Reply { staleness_ms, ..reading(backend, found, head)? })

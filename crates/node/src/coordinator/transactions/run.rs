@@ -487,7 +487,7 @@ impl Run {
 }
 
 fn read_bytes<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> usize {
-    let of = |done: &Done| if let Done::Got(Some(found)) = done { found.value.len() } else { 0 };
+    let of = |done: &Done| if let Done::Read(Some(found)) = done { found.value.len() } else { 0 };
     votes.into_iter().flat_map(|vote| &vote.results).map(of).sum()
 }
 
@@ -501,7 +501,7 @@ fn too_large() -> Refusal {
 /// The version that a get or a check has seen, or a number behind the results.
 fn version_of(done: &Done) -> Version {
     match done {
-        Done::Got(Some(found)) => found.version,
+        Done::Read(Some(found)) => found.version,
         Done::Put(version) => *version,
         _ => Version::ABSENT,
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringfort_node::{Forwarded, Forwarder, Untaken};
 use ringfort_proto::ForwardResult;
 use ringfort_request::{
-    Code, Consistency, Done, Got, Identity, OperationResult, Principal, Refusal, Request,
+    Code, Consistency, Done, GetResult, Identity, OperationResult, Principal, Refusal, Request,
     RequestResult, Response, Write,
 };
 use ringfort_sim::Random;
@@ -268,7 +268,7 @@ impl Model {
                 ForwardResult::from(Response::Batch(vec![result]))
             }
             (_, Err(refusal)) => ForwardResult::Refused(refusal),
-            (Request::Get(_), Ok(_)) => ForwardResult::from(Response::Read(Got::default())),
+            (Request::Get(_), Ok(_)) => ForwardResult::from(Response::Read(GetResult::default())),
             (Request::Operations { .. }, Ok(answered)) => {
                 ForwardResult::from(Response::Batch(vec![Ok(answered)]))
             }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use ringfort_node::Forwarder;
 use ringfort_proto::ForwardResult;
-use ringfort_request::{Code, Consistency, Get, Got, List, Page, Request, Response, too_stale};
+use ringfort_request::{
+    Code, Consistency, Get, GetResult, List, Page, Request, Response, too_stale,
+};
 use ringfort_types::{NodeNumber, ShardId, Term};
 
 use super::support::{at, forwarder, get, key, list, on, request};
@@ -26,7 +28,7 @@ fn limited() -> Request {
 }
 
 fn got(staleness_ms: u64) -> ForwardResult {
-    Response::Read(Got { found: None, staleness_ms: Some(staleness_ms) }).into()
+    Response::Read(GetResult { found: None, staleness_ms: Some(staleness_ms) }).into()
 }
 
 /// Answers the next attempt at this time, and returns its node.

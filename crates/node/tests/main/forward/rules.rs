@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringfort_node::{Forwarder, Untaken};
 use ringfort_proto::ForwardResult;
 use ringfort_request::{
-    Code, Consistency, Done, Found, Got, Identity, Item, OperationResult, Page, Refusal,
+    Code, Consistency, Done, Found, GetResult, Identity, Item, OperationResult, Page, Refusal,
     RequestResult, Response,
 };
 use ringfort_types::{
@@ -421,7 +421,7 @@ fn a_stale_read_uses_any_replica_and_is_not_retried() {
     let mut forwarder = forwarder(&[&[1, 2, 3]]);
     let first = send(&mut forwarder, get(Consistency::Stale));
     let found = Some(Found { version: Version(3), value: "v".into(), ttl_ms: None });
-    let got = Got { found, staleness_ms: Some(12) };
+    let got = GetResult { found, staleness_ms: Some(12) };
     forwarder.handle_answer(
         at(1),
         NodeNumber(1),
@@ -444,7 +444,7 @@ fn a_part_of_a_batch_has_a_result_for_each_operation() {
     let mut forwarder = led();
     let id = send(&mut forwarder, part(identified()));
     let all = vec![
-        Ok(OperationResult { done: Done::Got(None), replayed: false }),
+        Ok(OperationResult { done: Done::Read(None), replayed: false }),
         Err(Refusal::not_applied(Code::StorageFull, "")),
     ];
     forwarder.handle_answer(
@@ -497,7 +497,7 @@ fn a_part_of_a_batch_has_a_result_for_each_operation() {
 #[test]
 fn responses_of_the_wrong_kind_are_invalid() {
     let answers = [
-        ForwardResult::from(Response::Read(Got::default())),
+        ForwardResult::from(Response::Read(GetResult::default())),
         ForwardResult::from(Response::Batch(Vec::new())),
         ForwardResult::Served { response: Response::Page(Page::default()), shards: vec![S] },
         ForwardResult::NotLeader {

@@ -35,7 +35,7 @@ fn a_waiting_get_does_not_read_later_puts_of_its_batch() {
     trio.until("the batch is answered", |trio| trio.answers.contains_key(&1000));
     let results = trio.answers[&1000].clone().unwrap().into_batch().unwrap();
     let value = |position: usize| match &results[position].as_ref().unwrap().done {
-        Done::Got(found) => found.as_ref().map(|found| found.value.clone()),
+        Done::Read(found) => found.as_ref().map(|found| found.value.clone()),
         done => panic!("{done:?}"),
     };
     assert_eq!(value(0), None);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_request::{Consistency, Get, Got, Response};
+use ringfort_request::{Consistency, Get, GetResult, Response};
 
 use super::{SHARDS, Trio};
 use crate::support::{Requests, context};
@@ -24,7 +24,8 @@ fn bound_after(seed: u64, calm: Duration, alone: Duration) -> Duration {
     let key = trio.answered.last().unwrap().clone();
     let (now, get) = (trio.now, Get { key, consistency: Consistency::Stale, max_staleness: None });
     let answer = trio.node(followers[1]).worker().get(now, &context(now), &get, || 1000);
-    let Some(Ok(Response::Read(Got { found: Some(_), staleness_ms: Some(bound) }))) = answer else {
+    let Some(Ok(Response::Read(GetResult { found: Some(_), staleness_ms: Some(bound) }))) = answer
+    else {
         panic!("no bound, {calm:?} after the write: {answer:?}");
     };
     Duration::from_millis(bound)

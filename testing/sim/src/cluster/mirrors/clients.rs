@@ -118,7 +118,7 @@ async fn read(world: &World) {
     let mut journal = world.journal.borrow_mut();
     journal.counts.reads += 1;
     let has_begun = site == 0 || journal.is_mirrored_since.is_some_and(|since| since < sent);
-    if result.done == Done::Got(None) && has_begun {
+    if result.done == Done::Read(None) && has_begun {
         // The bound is that of the moment of the answer, which is later.
         let as_of = sent.saturating_sub(reply.staleness_ms.unwrap_or(0) * MILLI);
         journal.absences.push(Absence { number, site, as_of, answered: world.now(), is_lease });

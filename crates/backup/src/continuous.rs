@@ -15,7 +15,7 @@ use crate::calls::{Calls, Revisited};
 use crate::copier::Copier;
 use crate::create::{Full, full, report};
 use crate::format::{Manifest, Start, Writer};
-use crate::{Backup, Error, Event, shelf};
+use crate::{Backup, Error, Event, repository};
 
 /// A cluster without changes gets a restore point this often.
 const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
@@ -140,7 +140,8 @@ async fn follow(
     let (calls, mut reported) = (copier.calls.clone(), Instant::now());
     loop {
         start.sequence += 1;
-        let sink = backup.target.create(&shelf::path_of(&start.name, start.sequence), true).await?;
+        let sink =
+            backup.target.create(&repository::path_of(&start.name, start.sequence), true).await?;
         let (mut writer, began) = (Writer::new(sink, backup.key, &start)?, Instant::now());
         let (manifest, is_last) = loop {
             let mut is_wanted = ending.is_wanted.subscribe();
@@ -163,7 +164,7 @@ async fn follow(
             // Retention of another process, or a rule of the bucket, may have deleted it.
             if backup
                 .target
-                .size(&shelf::path_of(&start.name, 0))
+                .size(&repository::path_of(&start.name, 0))
                 .await
                 .is_ok_and(|size| size.is_none())
             {

@@ -9,8 +9,8 @@ use crate::copier::Copier;
 use crate::format::{Start, Writer};
 use crate::target::Stored;
 use crate::{
-    Cluster, EncryptionKey, Error, Event, Observer, Phase, Point, Retention, Target, now_ms, shelf,
-    verify,
+    Cluster, EncryptionKey, Error, Event, Observer, Phase, Point, Retention, Target, now_ms,
+    repository, verify,
 };
 
 /// After a single backup, shards soon stop recording.
@@ -79,8 +79,9 @@ pub async fn create(backup: Backup<'_>) -> Result<Made, Error> {
 pub(crate) async fn full(backup: Backup<'_>, is_continuous: bool) -> Result<Full<'_>, Error> {
     let Backup { cluster, target, key, observer, .. } = backup;
     let (calls, description) = Calls::open(cluster, Intent::default(), backup.patience).await?;
-    let name = shelf::new_name(now_ms(), &description.origin.cluster_id, backup.keep.is_some())?;
-    let path = target.file.clone().unwrap_or_else(|| shelf::path_of(&name, 0));
+    let name =
+        repository::new_name(now_ms(), &description.origin.cluster_id, backup.keep.is_some())?;
+    let path = target.file.clone().unwrap_or_else(|| repository::path_of(&name, 0));
     let start = Start { origin: description.origin, shards: description.shards, name, sequence: 0 };
     let mut writer = Writer::new(target.create(&path, target.file.is_none()).await?, key, &start)?;
     observer(Event::Began(Phase::Copy, Some(start.shards.into())));
@@ -129,7 +130,7 @@ impl Complete<'_> {
             if let Err(error) =
                 verify(target, &Point { files: vec![self.file] }, key, observer).await
             {
-                if let Err(error) = shelf::discard(target, &name).await {
+                if let Err(error) = repository::discard(target, &name).await {
                     observer(Event::Warning(format!(
                         "a backup that has failed its verification stays: {error}"
                     )));
@@ -138,7 +139,7 @@ impl Complete<'_> {
             }
             if !self.lacks_range {
                 self.made.retention_error =
-                    shelf::rotate(target, &name, keep, now_ms()).await.err();
+                    repository::rotate(target, &name, keep, now_ms()).await.err();
                 done.retention_problem = Some(
                     self.made.retention_error.as_ref().map(Error::to_string).unwrap_or_default(),
                 );

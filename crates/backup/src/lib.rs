@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Cluster ──▶ copier ──▶ format::Writer ──▶ Target ──▶ format::Reader ──▶ loader ──▶ Cluster
-//!              (create, continuous)          (shelf)        (replay)       (restore)
+//!              (create, continuous)          (repository)   (replay)       (restore)
 //! ```
 //!
 //! The command line and the nodes run the same code. Each gives it a [`Cluster`] that carries its calls.
@@ -22,8 +22,8 @@ mod error;
 mod event;
 mod format;
 mod replay;
+mod repository;
 mod restore;
-mod shelf;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -36,7 +36,7 @@ pub use error::Error;
 pub use event::{Event, Observer, Phase};
 pub use format::EncryptionKey;
 pub use replay::{Verified, verify};
+pub use repository::{Choice, Listed, Point, Retention, choose, list};
 pub use restore::{Abandoned, Prepared, Restore, Restored, abandon, prepare};
-pub use shelf::{Choice, Listed, Point, Retention, choose, list};
 pub use target::{Place, Target};
 pub use time::{format_time, now_ms, parse_time};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::format::{Entry, Manifest, Reader, Start};
-use crate::{EncryptionKey, Error, Event, Observer, Phase, Point, Target, format_time, shelf};
+use crate::{EncryptionKey, Error, Event, Observer, Phase, Point, Target, format_time, repository};
 
 /// A restore point whose files are complete and sound.
 #[derive(Clone, Debug)]
@@ -127,7 +127,7 @@ impl<'a> Replay<'a> {
             Some((last, _)) if start.sequence != last.sequence + 1 => {
                 format!(
                     "{} is missing",
-                    self.target.name_of(&shelf::path_of(&last.name, last.sequence + 1))
+                    self.target.name_of(&repository::path_of(&last.name, last.sequence + 1))
                 )
             }
             _ => {

@@ -6,7 +6,8 @@ use ringfort_request::{Change, Cut, ShardCut};
 
 use crate::format::{Entry, Manifest, Start, Writer};
 use crate::{
-    Choice, EncryptionKey, Error, Place, Retention, Target, Verified, choose, list, shelf, verify,
+    Choice, EncryptionKey, Error, Place, Retention, Target, Verified, choose, list, repository,
+    verify,
 };
 
 /// A point whose label ends like this lacks a range.
@@ -32,9 +33,9 @@ async fn read(
 /// Writes a backup whose points have these labels.
 async fn write(directory: &Path, cluster: &str, is_automatic: bool, labels: &[u64]) -> String {
     let (target, name) =
-        (open(directory), shelf::new_name(labels[0], cluster, is_automatic).unwrap());
+        (open(directory), repository::new_name(labels[0], cluster, is_automatic).unwrap());
     for (sequence, unix_ms) in (0..).zip(labels.iter().copied()) {
-        let sink = target.create(&shelf::path_of(&name, sequence), true).await.unwrap();
+        let sink = target.create(&repository::path_of(&name, sequence), true).await.unwrap();
         let start = Start { shards: 1, name: name.clone(), sequence, ..Start::default() };
         let mut writer = Writer::new(sink, None, &start).unwrap();
         writer
@@ -110,8 +111,8 @@ async fn a_missing_foreign_or_truncated_file_ends_the_usable_points() {
         write(other.path(), "aaaaaaaa", false, &[1, 2, 3]).await,
     ];
     let (third, foreign) = (
-        home.path().join(shelf::path_of(&names[0], 2)),
-        other.path().join(shelf::path_of(&names[1], 2)),
+        home.path().join(repository::path_of(&names[0], 2)),
+        other.path().join(repository::path_of(&names[1], 2)),
     );
     let whole = std::fs::read(&third).unwrap();
     for (content, problem) in [
@@ -139,17 +140,17 @@ async fn a_renamed_file_is_known_by_its_content_and_spared_by_retention() {
     let (target, mut names) = (open(home.path()), Vec::new());
     for (cluster, file, unix_ms) in [("a", "one-auto.rfb", 1000), ("b", "two.rfb", 2000)] {
         let name = write(home.path(), &cluster.repeat(8), true, &[unix_ms]).await;
-        std::fs::rename(home.path().join(shelf::path_of(&name, 0)), home.path().join(file))
+        std::fs::rename(home.path().join(repository::path_of(&name, 0)), home.path().join(file))
             .unwrap();
         names.push(name);
     }
     let error = read(home.path(), None, None).await.unwrap_err().to_string();
     assert!(error.contains("clusters aaaaaaaa and bbbbbbbb"), "{error}");
     let chosen = choose(&target, &Choice { at_ms: None, cluster: Some("a".into()) }).await.unwrap();
-    assert_eq!(chosen.files, shelf::find(&target, &names[0], 0).await.unwrap().files);
+    assert_eq!(chosen.files, repository::find(&target, &names[0], 0).await.unwrap().files);
     let newest = write(home.path(), "aaaaaaaa", true, &[3000]).await;
     let keep = crate::Retention { count: 1, every: None };
-    shelf::rotate(&target, &newest, keep, u64::MAX).await.unwrap();
+    repository::rotate(&target, &newest, keep, u64::MAX).await.unwrap();
     assert_eq!(list(&target).await.unwrap().len(), 3);
 }
 
@@ -178,7 +179,7 @@ async fn retention_spares_what_may_be_needed() {
             .await,
         );
     }
-    std::fs::write(home.path().join(shelf::path_of(&names[4], 0)), "damaged").unwrap();
+    std::fs::write(home.path().join(repository::path_of(&names[4], 0)), "damaged").unwrap();
     let daily = Some(std::time::Duration::from_millis(DAY));
     for (count, every, day, left) in [
         (3, None, 9, &[6, 0, 1, 2, 3, 4, 5][..]),
@@ -187,7 +188,7 @@ async fn retention_spares_what_may_be_needed() {
         (1, None, 6, &[6, 0, 1, 5]),
         (1, None, 9, &[6, 0, 1]),
     ] {
-        shelf::rotate(&open(home.path()), &names[6], Retention { count, every }, day * DAY)
+        repository::rotate(&open(home.path()), &names[6], Retention { count, every }, day * DAY)
             .await
             .unwrap();
         let listed = list(&open(home.path())).await.unwrap().into_iter().map(|backup| backup.name);

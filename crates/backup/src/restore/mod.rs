@@ -19,7 +19,7 @@ use ringfort_request::{BackupStep, Description, Intent, Remarks};
 use crate::calls::Calls;
 use crate::replay::Replay;
 use crate::{
-    Choice, Cluster, EncryptionKey, Error, Observer, Phase, Point, Target, Verified, shelf,
+    Choice, Cluster, EncryptionKey, Error, Observer, Phase, Point, Target, Verified, repository,
 };
 use claims::{Claims, Plan, Stage};
 use loader::Loader;
@@ -111,9 +111,9 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
     .await?;
     let (point, prefix) = match &earlier {
         Some(plan) => {
-            (shelf::find(source, &plan.backup, plan.sequence).await?, plan.prefix.clone())
+            (repository::find(source, &plan.backup, plan.sequence).await?, plan.prefix.clone())
         }
-        None => (shelf::choose(source, &restore.choice).await?, restore.prefix.clone()),
+        None => (repository::choose(source, &restore.choice).await?, restore.prefix.clone()),
     };
     let (verified, needs) =
         survey::read(Replay::new(source, &point, key, (observer, Phase::Verify)), &prefix).await?;

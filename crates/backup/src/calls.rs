@@ -36,18 +36,18 @@ pub struct CallError {
 }
 
 /// A cluster that is opened again and again. Once it has answered, silence is an outage instead of a wrong address.
-pub(crate) struct Revisited<'a> {
+pub(crate) struct ReconnectingCluster<'a> {
     cluster: &'a dyn Cluster,
     has_answered: Cell<bool>,
 }
 
-impl<'a> Revisited<'a> {
+impl<'a> ReconnectingCluster<'a> {
     pub(crate) fn new(cluster: &'a dyn Cluster) -> Self {
         Self { cluster, has_answered: Cell::new(false) }
     }
 }
 
-impl Cluster for Revisited<'_> {
+impl Cluster for ReconnectingCluster<'_> {
     fn call(&self, body: Bytes) -> Reply<'_> {
         Box::pin(async move {
             let reply = self.cluster.call(body).await.inspect(|_| self.has_answered.set(true));
@@ -144,7 +144,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_cluster_that_has_never_answered_is_given_up_at_once() {
         let flapping = Flapping(Cell::new(false));
-        let cluster = Revisited::new(&flapping);
+        let cluster = ReconnectingCluster::new(&flapping);
         for opens in [false, true, true] {
             let opened = Calls::open(&cluster, Intent::default(), Duration::from_secs(50)).await;
             assert_eq!(opened.is_ok(), opens);

@@ -11,7 +11,7 @@ use ringfort_request::{BackupReport, Intent};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::calls::{Calls, Revisited};
+use crate::calls::{Calls, ReconnectingCluster};
 use crate::copier::Copier;
 use crate::create::{Full, full, report};
 use crate::format::{Manifest, Start, Writer};
@@ -55,7 +55,7 @@ pub async fn continuously(
     intervals: Continuous,
     stopped: impl Future,
 ) -> Result<Option<u64>, Error> {
-    let (cluster, ending) = (Revisited::new(backup.cluster), Ending::default());
+    let (cluster, ending) = (ReconnectingCluster::new(backup.cluster), Ending::default());
     let backup = Backup { cluster: &cluster, ..backup };
     let last_point = async {
         stopped.await;

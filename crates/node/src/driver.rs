@@ -28,7 +28,7 @@ use crate::coordinator::{
 };
 use crate::member::{Member, MemberEffect};
 use crate::member_input::MemberInput;
-use crate::outbox::Untaken;
+use crate::outbox::UnsentReason;
 use crate::view::WorkerView;
 use crate::worker::admission::{AdmissionReport, Measurement, room_of};
 use crate::worker::{PeerAccess, Worker, WorkerError};
@@ -47,7 +47,7 @@ pub enum Input {
         to: NodeNumber,
         channel: Channel,
         frame: Box<Frame>,
-        why: Untaken,
+        why: UnsentReason,
     },
     /// A connection with another node changed.
     Connection(NodeNumber, Connection),

@@ -178,7 +178,7 @@ pub use open::{
     CREATION_SOURCE, OpenError, OpenOptions, Opened, WorkerPart, creation_submission,
     expected_groups, open, split_by_worker,
 };
-pub use outbox::Untaken;
+pub use outbox::UnsentReason;
 pub use readiness::Routes;
 pub use ringfort_proto::StreamId;
 pub use ringfort_request::Stages;

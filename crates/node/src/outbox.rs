@@ -15,7 +15,7 @@ const ITEM_BYTES: usize = 64;
 
 /// Why no connection accepted a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Untaken {
+pub enum UnsentReason {
     /// The node is reachable, but accepts frames more slowly than they are sent.
     Full,
     /// The node cannot be reached, or no node would accept such a frame.

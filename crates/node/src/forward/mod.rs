@@ -28,7 +28,7 @@ use ringfort_request::{Code, Page, Refusal, RequestResult};
 use ringfort_retry::{BudgetConfig, Eligible, Failure, RetryPolicy, RetryState, Routes};
 use ringfort_types::{Epoch, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
-use crate::outbox::Untaken;
+use crate::outbox::UnsentReason;
 use table::{Table, Timers};
 
 mod answer;
@@ -379,10 +379,10 @@ impl<W> Forwarder<W> {
     }
 
     /// Handles an attempt that was polled and that no connection accepted: the node has received nothing of it.
-    pub fn handle_unsent(&mut self, now: Monotonic, id: u64, why: Untaken) {
+    pub fn handle_unsent(&mut self, now: Monotonic, id: u64, why: UnsentReason) {
         if let Some(&Entry { state: State::Sent(replica), .. }) = self.table.get(id) {
             // A node with a full connection still leads its shards.
-            if why == Untaken::Unreachable {
+            if why == UnsentReason::Unreachable {
                 self.routes.handle_unreachable(now, replica.node());
             }
             self.fail(now, id, &Failure::NotSent);

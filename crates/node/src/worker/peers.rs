@@ -8,7 +8,7 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::Worker;
 use crate::forward::ForwardStats;
-use crate::outbox::Untaken;
+use crate::outbox::UnsentReason;
 
 impl<W> Worker<W> {
     /// Handles a frame for this worker's groups. The host has verified which node sent it.
@@ -81,9 +81,9 @@ impl<W> Worker<W> {
         to: NodeNumber,
         channel: Channel,
         frame: Frame,
-        why: Untaken,
+        why: UnsentReason,
     ) {
-        if (channel, why) == (Channel::Snapshots, Untaken::Full) {
+        if (channel, why) == (Channel::Snapshots, UnsentReason::Full) {
             return self.outbox.put_back(to, frame);
         }
         for request in frame.requests {
@@ -95,7 +95,7 @@ impl<W> Worker<W> {
         }
         // Answers are kept and sent again, because the waiting node does not learn that one was lost: its own connection may be fine. For a
         // node that is gone they are dropped.
-        if why == Untaken::Full || !self.disk.peers.is_silent(to) {
+        if why == UnsentReason::Full || !self.disk.peers.is_silent(to) {
             self.outbox.keep(to, frame.responses);
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::Lane;
-use ringfort_node::{Untaken, WorkerLimits};
+use ringfort_node::{UnsentReason, WorkerLimits};
 use ringfort_proto::peer::{CoalescedHeartbeat, CoalescedHeartbeatAck, Frame};
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId};
 use ringfort_request::{
@@ -52,7 +52,7 @@ fn take_answers(node: &mut SimNode, frames_max: usize) -> Vec<RequestResult> {
     while let Some((to, channel, frame)) = node.poll_frame() {
         assert_eq!(to, FROM);
         if frames == frames_max {
-            node.worker().handle_unsent(now, to, channel, frame, Untaken::Full);
+            node.worker().handle_unsent(now, to, channel, frame, UnsentReason::Full);
             continue;
         }
         frames += 1;
@@ -180,7 +180,7 @@ fn responses_wait_for_a_missing_connection() {
     for _ in 0..3 {
         let now = node.now;
         let (to, channel, frame) = node.poll_frame().unwrap();
-        node.worker().handle_unsent(now, to, channel, frame, Untaken::Unreachable);
+        node.worker().handle_unsent(now, to, channel, frame, UnsentReason::Unreachable);
         assert!(node.poll_frame().is_none(), "sent again only with the next tick");
         node.pass(Duration::from_millis(20)).unwrap();
     }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringfort_cluster::control::{ClusterMap, MapMember, RecoveryId};
-use ringfort_node::Untaken;
+use ringfort_node::UnsentReason;
 use ringfort_proto::peer::{Channel as WireChannel, Frame};
 use ringfort_types::NodeNumber;
 
@@ -74,7 +74,7 @@ impl PeerConnections {
         node: NodeNumber,
         channel: WireChannel,
         frame: Frame,
-    ) -> Result<(), (Box<Frame>, Untaken)> {
+    ) -> Result<(), (Box<Frame>, UnsentReason)> {
         let channel = match channel {
             WireChannel::Requests => Channel::Requests,
             WireChannel::Snapshots => Channel::Snapshots,
@@ -84,9 +84,9 @@ impl PeerConnections {
             Some(links) => links.send(node, channel, frame).map_err(|Unsent { frame, why }| {
                 tracing::trace!(%node, channel = channel.as_str(), ?why, "a frame was not taken");
                 let is_full = why == WhyUnsent::Full;
-                (frame, if is_full { Untaken::Full } else { Untaken::Unreachable })
+                (frame, if is_full { UnsentReason::Full } else { UnsentReason::Unreachable })
             }),
-            None => Err((Box::new(frame), Untaken::Unreachable)),
+            None => Err((Box::new(frame), UnsentReason::Unreachable)),
         }
     }
 

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::{Disk, DiskCompletion, DiskOperation, Lane};
-use ringfort_node::{Connection, MemberInput, NodeGuards, Untaken};
+use ringfort_node::{Connection, MemberInput, NodeGuards, UnsentReason};
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_proto::{FRAME_BYTES_MAX, decode_frame, put_frame, take_frame};
 use ringfort_raft::Guards;
@@ -314,9 +314,9 @@ impl Run {
         for (worker, to, channel, mut frame) in out.frames {
             frame.mark = self.clones.announce(node);
             let why = match self.refuses_frame() {
-                true => Untaken::Full,
+                true => UnsentReason::Full,
                 false if self.send_frame(node, to, channel, &frame)? => continue,
-                false => Untaken::Unreachable,
+                false => UnsentReason::Unreachable,
             };
             if let Some(process) = &mut self.machines[node].process {
                 process.handle_unsent(worker, to, channel, frame, why);

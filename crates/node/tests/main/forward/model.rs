@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_node::{Forwarded, Forwarder, Untaken};
+use ringfort_node::{Forwarded, Forwarder, UnsentReason};
 use ringfort_proto::ForwardResult;
 use ringfort_request::{
     Code, Consistency, Done, GetResult, Identity, OperationResult, Principal, Refusal, Request,
@@ -325,7 +325,7 @@ impl Model {
             let ask = sent.forwarded.request.clone();
             let connection = self.connections.get(&node).copied().unwrap_or_default();
             if !calm && self.one_in(10) {
-                self.forwarder.handle_unsent(now, id, Untaken::Unreachable);
+                self.forwarder.handle_unsent(now, id, UnsentReason::Unreachable);
                 continue;
             }
             let arrives = self.ms + 1 + self.random.below(3);

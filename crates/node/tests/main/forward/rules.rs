@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_node::{Forwarder, Untaken};
+use ringfort_node::{Forwarder, UnsentReason};
 use ringfort_proto::ForwardResult;
 use ringfort_request::{
     Code, Consistency, Done, Found, GetResult, Identity, Item, OperationResult, Page, Refusal,
@@ -131,7 +131,7 @@ fn a_batch_that_writes_a_key_after_reading_it_is_not_sent_again() {
 fn a_request_that_no_connection_accepted_is_sent_to_another_node() {
     let mut forwarder = led();
     let id = send(&mut forwarder, write(Identity::None));
-    forwarder.handle_unsent(at(1), id, Untaken::Unreachable);
+    forwarder.handle_unsent(at(1), id, UnsentReason::Unreachable);
     let due = forwarder.next_deadline().unwrap();
     forwarder.handle_tick(due);
     let again = sent(&mut forwarder, due);

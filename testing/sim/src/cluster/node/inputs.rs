@@ -6,7 +6,7 @@ use ringfort_engine::JobDone;
 use ringfort_log::LogStore;
 use ringfort_node::{
     Connection, Holdings, Input, KeyRequest, Measurement, MemberInput, Memory, MemoryShare, Space,
-    Untaken, log_target,
+    UnsentReason, log_target,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_request::{Context, Principal, Trace};
@@ -44,7 +44,7 @@ impl ClusterNode {
         to: NodeNumber,
         channel: Channel,
         frame: Frame,
-        why: Untaken,
+        why: UnsentReason,
     ) {
         let input = Input::Unsent { to, channel, frame: Box::new(frame), why };
         self.inboxes[worker].push(WorkerInput::Driver(input));

@@ -49,7 +49,7 @@ pub(crate) async fn leave(link: &Link, now: Monotonic) {
     // Over HTTP/1 a connection without a request ends by itself.
     // A watch that is still open has a client that takes nothing.
     while !(is_still(link).await
-        && (link.watches.get() > 0 || link.is_http2.get() && !link.has_untaken()))
+        && (link.watches.get() > 0 || link.is_http2.get() && !link.has_unread()))
     {}
 }
 

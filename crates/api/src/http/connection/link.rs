@@ -39,7 +39,7 @@ pub(crate) struct Link {
     /// Bytes written; over HTTP/2 those of bodies alone, since pings and windows are written whatever the client takes.
     pub(crate) written: Cell<u64>,
     /// Answers over HTTP/2 that the client has not taken whole.
-    untaken: Cell<usize>,
+    unread: Cell<usize>,
     /// Those among them of which it took something in this tick, or that are new.
     moving: Cell<usize>,
     /// Counts the ticks of the monitor.
@@ -136,14 +136,14 @@ impl Link {
     }
 
     /// Whether there is an answer over HTTP/2 that the client has not taken whole.
-    pub(crate) fn has_untaken(&self) -> bool {
-        self.untaken.get() > 0
+    pub(crate) fn has_unread(&self) -> bool {
+        self.unread.get() > 0
     }
 
     /// Begins the next tick. True if there is an answer over HTTP/2 of which the client took nothing in the whole of the last.
     pub(crate) fn next_tick(&self) -> bool {
         self.tick.set(self.tick.get() + 1);
-        self.moving.replace(0) < self.untaken.get()
+        self.moving.replace(0) < self.unread.get()
     }
 
     /// Notes a request whose head is complete.
@@ -184,17 +184,17 @@ pub(crate) fn closing() -> Refusal {
     )
 }
 
-/// Counts an answer over HTTP/2 as untaken for as long as it lives: its body and the pieces of it share one.
-pub(crate) struct Untaken {
+/// Counts an answer over HTTP/2 as unread for as long as it lives: its body and the pieces of it share one.
+pub(crate) struct UnreadAnswer {
     link: Rc<Link>,
     /// The tick in which it moved last.
     moved: Cell<u64>,
 }
 
-impl Untaken {
+impl UnreadAnswer {
     /// Begins with a new answer.
     pub(crate) fn new(link: Rc<Link>) -> Self {
-        link.untaken.set(link.untaken.get() + 1);
+        link.unread.set(link.unread.get() + 1);
         link.moving.set(link.moving.get() + 1);
         Self { moved: Cell::new(link.tick.get()), link }
     }
@@ -209,10 +209,10 @@ impl Untaken {
     }
 }
 
-impl Drop for Untaken {
+impl Drop for UnreadAnswer {
     fn drop(&mut self) {
         let link = &self.link;
-        link.untaken.set(link.untaken.get() - 1);
+        link.unread.set(link.unread.get() - 1);
         if self.moved.get() == link.tick.get() {
             link.moving.set(link.moving.get() - 1);
         }

@@ -7,7 +7,7 @@
 //!
 //!                       requests open ──► keep (each has its own deadline)
 //!   nothing moved       head begun ─────► abort      a head that takes a whole tick
-//!   for a whole tick ─► answer untaken ─► abort      its client reads nothing
+//!   for a whole tick ─► answer unread ──► abort      its client reads nothing
 //!                       else ───────────► keep, for `idle_ticks_max` such ticks, then close
 //! ```
 //!
@@ -82,7 +82,7 @@ impl Monitor {
 mod tests {
     use std::rc::Rc;
 
-    use super::super::link::Untaken;
+    use super::super::link::UnreadAnswer;
     use super::*;
 
     fn request(link: &Link) {
@@ -124,13 +124,13 @@ mod tests {
     fn an_answer_over_http_2_must_move_whatever_its_siblings_do() {
         let (link, mut monitor) = (Rc::new(Link::default()), Monitor::new(3));
         link.is_http2.set(true);
-        let (slow, still) = (Untaken::new(link.clone()), Untaken::new(link.clone()));
+        let (slow, still) = (UnreadAnswer::new(link.clone()), UnreadAnswer::new(link.clone()));
         let _open = link.open_request();
         for _ in 0..10 {
             slow.note_taken(1);
             still.note_taken(1);
             still.note_taken(1);
-            drop(Untaken::new(link.clone()));
+            drop(UnreadAnswer::new(link.clone()));
             assert_eq!(monitor.tick(&link), Verdict::Keep);
         }
         slow.note_taken(1);

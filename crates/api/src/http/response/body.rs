@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes};
 use http_body::{Frame, SizeHint};
 
-use crate::http::connection::link::{Link, Untaken};
+use crate::http::connection::link::{Link, UnreadAnswer};
 
 /// A body that is produced piece by piece, because the whole of it might be far larger than what memory should hold.
 pub(crate) trait Pieces {
@@ -48,7 +48,7 @@ impl Body {
 /// A body on its way. Over HTTP/2 its connection's link knows of it until the client has taken it all.
 pub(crate) struct Outgoing {
     body: Body,
-    untaken: Option<Rc<Untaken>>,
+    unread: Option<Rc<UnreadAnswer>>,
 }
 
 impl Outgoing {
@@ -56,7 +56,7 @@ impl Outgoing {
     pub(crate) fn new(body: Body, link: Option<Rc<Link>>) -> Self {
         // Frames may pause, so each is monitored by itself.
         let link = link.filter(|_| !matches!(body, Body::Frames(_)));
-        Self { body, untaken: link.map(|link| Rc::new(Untaken::new(link))) }
+        Self { body, unread: link.map(|link| Rc::new(UnreadAnswer::new(link))) }
     }
 }
 
@@ -68,7 +68,7 @@ impl http_body::Body for Outgoing {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Piece>, Infallible>>> {
-        let Self { body, untaken } = self.get_mut();
+        let Self { body, unread } = self.get_mut();
         let bytes = match body {
             Body::Empty => None,
             Body::Full(bytes) => Some(std::mem::take(bytes)),
@@ -78,7 +78,7 @@ impl http_body::Body for Outgoing {
         if !matches!(body, Body::Pieces(_)) || bytes.is_none() {
             *body = Body::Empty;
         }
-        let piece = |bytes| Piece { bytes, untaken: untaken.clone() };
+        let piece = |bytes| Piece { bytes, unread: unread.clone() };
         Poll::Ready(bytes.map(|bytes| Ok(Frame::data(piece(bytes)))))
     }
 
@@ -98,18 +98,18 @@ impl http_body::Body for Outgoing {
 /// Bytes of a body. Over HTTP/2 hyper has them for as long as the client's windows are closed, long after their body is gone.
 pub(crate) struct Piece {
     bytes: Bytes,
-    untaken: Option<Rc<Untaken>>,
+    unread: Option<Rc<UnreadAnswer>>,
 }
 
 impl Piece {
     /// A piece for which the client may take any time.
     pub(crate) fn unmonitored(bytes: Bytes) -> Self {
-        Self { bytes, untaken: None }
+        Self { bytes, unread: None }
     }
 
     /// A piece that counts as an answer of its own for the monitor of slow clients: a pause between two is not the client's fault.
     pub(crate) fn monitored(bytes: Bytes, link: Rc<Link>) -> Self {
-        Self { bytes, untaken: Some(Rc::new(Untaken::new(link))) }
+        Self { bytes, unread: Some(Rc::new(UnreadAnswer::new(link))) }
     }
 }
 
@@ -124,8 +124,8 @@ impl Buf for Piece {
 
     fn advance(&mut self, bytes: usize) {
         self.bytes.advance(bytes);
-        if let Some(untaken) = &self.untaken {
-            untaken.note_taken(bytes);
+        if let Some(unread) = &self.unread {
+            unread.note_taken(bytes);
         }
     }
 }

@@ -50,7 +50,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/ringfort/tests/library/mod.rs", "polls a condition without blocking the runtime"),
     ("crates/ringfort/tests/library/streams.rs", "polls a condition without blocking the runtime"),
     ("crates/dial/src/tests.rs", "time is virtual there"),
-    ("crates/api/src/http/connection/bell.rs", "its test, where time is virtual"),
+    ("crates/api/src/http/connection/flag_waker.rs", "its test, where time is virtual"),
     ("crates/api/src/http/connection/serve.rs", "the alarm of a connection's deadlines"),
     (
         "crates/api/src/http/connection/leaving.rs",

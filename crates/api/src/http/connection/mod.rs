@@ -1,7 +1,7 @@
 //! One connection from its first byte to its last: its stream, its limits, the monitor of slow clients, and its end.
 
-pub(crate) mod bell;
 pub(crate) mod ending;
+pub(crate) mod flag_waker;
 pub(crate) mod heads;
 pub(crate) mod leaving;
 pub(crate) mod link;

@@ -17,8 +17,8 @@ use hyper_util::server::conn::auto;
 use ringfort_auth::Peer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::bell::Bell;
 use super::ending;
+use super::flag_waker::FlagWaker;
 use super::leaving::{ON_ITS_WAY, leave};
 use super::link::Link;
 use super::monitor::{Monitor, Verdict};
@@ -124,11 +124,11 @@ impl<B: Backend> HttpApi<B> {
             leave(link, self.backend.now()).await;
             link.is_given_up.set(true);
         });
-        let mut bell = Bell::new(Waker::noop());
+        let mut waker = FlagWaker::new(Waker::noop());
         let mut closing = false;
         poll_fn(|cx| {
             link.turn.borrow_mut().begin();
-            let verdict = bell.poll(cx, |cx| {
+            let verdict = waker.poll(cx, |cx| {
                 if leaving.as_mut().poll(cx).is_ready() {
                     return Poll::Ready(Verdict::Keep);
                 }
@@ -148,7 +148,7 @@ impl<B: Backend> HttpApi<B> {
                 Poll::Ready(Verdict::Keep) => return Poll::Ready(Ok(())),
                 Poll::Ready(Verdict::Abort) => return Poll::Ready(Err(ConnectionError::TooSlow)),
                 // The alarm goes on.
-                Poll::Ready(Verdict::Close) => bell.ring(),
+                Poll::Ready(Verdict::Close) => waker.wake(),
             }
             // Over HTTP/1 the answer itself ends the connection.
             let is_last = self.options.is_for_one_answer() || link.closing.get().is_some();

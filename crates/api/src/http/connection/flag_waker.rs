@@ -8,45 +8,45 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// A waker for a future beside the work: records whether it was woken, and wakes the task.
-pub(crate) struct Bell {
-    ringer: Arc<Ringer>,
-    /// The ringer, as what is waited for knows it.
+pub(crate) struct FlagWaker {
+    flag: Arc<WakeFlag>,
+    /// The flag as a waker, which the polled future receives.
     waker: Waker,
-    /// The task, as the ringer knows it.
+    /// A copy of the flag's task, so that a change is noticed without the lock.
     task: Waker,
 }
 
-struct Ringer {
-    rung: AtomicBool,
+struct WakeFlag {
+    is_woken: AtomicBool,
     task: Mutex<Waker>,
 }
 
-impl Wake for Ringer {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.rung.store(true, Ordering::Release);
+        self.is_woken.store(true, Ordering::Release);
         // A waker is replaced whole: a panic elsewhere leaves none that is half one.
         self.task.lock().unwrap_or_else(PoisonError::into_inner).wake_by_ref();
     }
 }
 
-impl Bell {
-    /// A bell in the task that polls, rung once so that what waits for it is polled a first time.
+impl FlagWaker {
+    /// Creates a waker for the task that polls. The flag is set, so that the future is polled a first time.
     pub(crate) fn new(task: &Waker) -> Self {
-        let ringer =
-            Arc::new(Ringer { rung: AtomicBool::new(true), task: Mutex::new(task.clone()) });
-        Self { waker: ringer.clone().into(), ringer, task: task.clone() }
+        let flag =
+            Arc::new(WakeFlag { is_woken: AtomicBool::new(true), task: Mutex::new(task.clone()) });
+        Self { waker: flag.clone().into(), flag, task: task.clone() }
     }
 
-    /// Rings it: the task polls again soon, and what waits with it.
-    pub(crate) fn ring(&self) {
-        self.ringer.wake_by_ref();
+    /// Sets the flag and wakes the task, so that the future is polled again soon.
+    pub(crate) fn wake(&self) {
+        self.flag.wake_by_ref();
     }
 
-    /// Polls, but only if the bell rang since it last did.
+    /// Polls, but only if the flag was set since the last poll.
     pub(crate) fn poll<T>(
         &mut self,
         cx: &Context<'_>,
@@ -54,10 +54,10 @@ impl Bell {
     ) -> Poll<T> {
         if !self.task.will_wake(cx.waker()) {
             self.task.clone_from(cx.waker());
-            let mut task = self.ringer.task.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut task = self.flag.task.lock().unwrap_or_else(PoisonError::into_inner);
             task.clone_from(cx.waker());
         }
-        if self.ringer.rung.swap(false, Ordering::AcqRel) {
+        if self.flag.is_woken.swap(false, Ordering::AcqRel) {
             poll(&mut Context::from_waker(&self.waker))
         } else {
             Poll::Pending
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_is_polled_first_and_when_it_rings() {
+    fn what_waits_is_polled_first_and_when_it_is_woken() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -84,14 +84,14 @@ mod tests {
         runtime.block_on(async {
             let polled = Cell::new(0);
             let (mut work, mut rest) = (0, pin!(tokio::time::sleep(Duration::from_secs(1))));
-            let mut bell: Option<Bell> = None;
+            let mut waker: Option<FlagWaker> = None;
             poll_fn(|cx| {
-                let bell = bell.get_or_insert_with(|| Bell::new(cx.waker()));
-                let rang = bell.poll(cx, |cx| {
+                let waker = waker.get_or_insert_with(|| FlagWaker::new(cx.waker()));
+                let woken = waker.poll(cx, |cx| {
                     polled.set(polled.get() + 1);
                     rest.as_mut().poll(cx)
                 });
-                if rang.is_ready() {
+                if woken.is_ready() {
                     return Poll::Ready(());
                 }
                 work += 1;

@@ -75,7 +75,7 @@ fn metrics_are_prometheus_text_unless_open_metrics_are_asked_for() {
 }
 
 #[test]
-fn a_node_that_starts_asks_for_patience_and_ends_its_connections() {
+fn a_node_that_starts_asks_clients_to_retry_and_ends_its_connections() {
     run(async {
         let house = House::with(HttpOptions { starting: true, ..HttpOptions::default() });
         house.fake.set_mood(Mood::Refuse(Refusal::not_applied(Code::Unavailable, "it starts")));

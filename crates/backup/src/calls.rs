@@ -15,7 +15,7 @@ use crate::Error;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A node that is full may get room from its next flush.
-const FULL_PATIENCE: Duration = Duration::from_secs(5);
+const FULL_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The encoded answer to a call.
 pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + 'a>>;
@@ -63,7 +63,7 @@ pub(crate) struct Calls<'a> {
     cluster: &'a dyn Cluster,
     origin: Option<Origin>,
     /// How long a call is repeated.
-    pub(crate) patience: Duration,
+    pub(crate) retry_timeout: Duration,
 }
 
 impl<'a> Calls<'a> {
@@ -71,9 +71,9 @@ impl<'a> Calls<'a> {
     pub(crate) async fn open(
         cluster: &'a dyn Cluster,
         intent: Intent,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<(Self, Description), Error> {
-        let mut calls = Self { cluster, origin: None, patience };
+        let mut calls = Self { cluster, origin: None, retry_timeout };
         let description: Description = calls.call(0, BackupStep::Describe(intent)).await?;
         if !(1..=SHARDS_MAX).contains(&description.shards) {
             return Err(malformed());
@@ -96,7 +96,7 @@ impl<'a> Calls<'a> {
                 Ok(answer) => return M::decode(answer).map_err(|_| malformed()),
                 Err(error) => error,
             };
-            let patience = match status {
+            let retry_timeout = match status {
                 Some(410) => return Err(Error::Gap(message)),
                 Some(404) => {
                     return Err(Error::Cluster(format!(
@@ -105,11 +105,11 @@ impl<'a> Calls<'a> {
                 }
                 // A wrong address is reported at once.
                 None if self.origin.is_none() => Duration::ZERO,
-                None | Some(429 | 502..=504) => self.patience,
-                Some(507) => self.patience.min(FULL_PATIENCE),
+                None | Some(429 | 502..=504) => self.retry_timeout,
+                Some(507) => self.retry_timeout.min(FULL_RETRY_TIMEOUT),
                 Some(_) => Duration::ZERO,
             };
-            if began.elapsed() >= patience {
+            if began.elapsed() >= retry_timeout {
                 return Err(Error::Cluster(message));
             }
             tokio::time::sleep(pause).await;

@@ -22,7 +22,7 @@ const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
 /// Each report is a change of the catalog.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// How long a stop waits for the last restore point.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The intervals of a continuous backup.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,7 @@ pub async fn continuously(
         stopped.await;
         ending.is_possible.get().then_some(())?;
         ending.is_wanted.send_replace(true);
-        *timeout(STOP_PATIENCE, ending.label.subscribe().wait_for(Option::is_some))
+        *timeout(STOP_TIMEOUT, ending.label.subscribe().wait_for(Option::is_some))
             .await
             .ok()?
             .ok()?
@@ -125,7 +125,7 @@ async fn note_gap(backup: Backup<'_>, why: &str) -> Result<(), Error> {
         "{why}. A new full backup begins, and there is no restore point until it is complete"
     )));
     // The cluster may have another origin now.
-    let (calls, _) = Calls::open(backup.cluster, Intent::default(), backup.patience).await?;
+    let (calls, _) = Calls::open(backup.cluster, Intent::default(), backup.retry_timeout).await?;
     report(&calls, backup.observer, BackupReport { is_gap: true, ..BackupReport::default() }).await;
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::{
 /// After a single backup, shards soon stop recording.
 const KEEP_MS: u64 = 120_000;
 /// A report is not worth a long wait.
-const REPORT_PATIENCE: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a backup reads and writes.
 #[derive(Clone, Copy)]
@@ -31,7 +31,7 @@ pub struct Backup<'a> {
     /// Each full backup is verified, and then older ones are deleted that were made in this way.
     pub keep: Option<Retention>,
     /// How long a call is repeated.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     /// Takes the events.
     pub observer: Observer<'a>,
 }
@@ -78,7 +78,8 @@ pub async fn create(backup: Backup<'_>) -> Result<Made, Error> {
 
 pub(crate) async fn full(backup: Backup<'_>, is_continuous: bool) -> Result<Full<'_>, Error> {
     let Backup { cluster, target, key, observer, .. } = backup;
-    let (calls, description) = Calls::open(cluster, Intent::default(), backup.patience).await?;
+    let (calls, description) =
+        Calls::open(cluster, Intent::default(), backup.retry_timeout).await?;
     let name =
         repository::new_name(now_ms(), &description.origin.cluster_id, backup.keep.is_some())?;
     let path = target.file.clone().unwrap_or_else(|| repository::path_of(&name, 0));
@@ -92,7 +93,7 @@ pub(crate) async fn full(backup: Backup<'_>, is_continuous: bool) -> Result<Full
         if !is_continuous {
             return Err(Error::Cluster("all keys are closed by a restore: wait for it, or end it with `ringfort backup restore` and --resume or --abandon".into()));
         }
-        copier.read_during(&mut writer, tokio::time::sleep(REPORT_PATIENCE)).await?;
+        copier.read_during(&mut writer, tokio::time::sleep(REPORT_TIMEOUT)).await?;
         manifest = copier.reach_cut(&mut writer).await?;
     }
     let bytes = writer.finish(&manifest).await?;
@@ -156,7 +157,7 @@ impl Complete<'_> {
 /// Tells the cluster of a restore point or a gap. The backup does not depend on that.
 pub(crate) async fn report(calls: &Calls<'_>, observer: Observer<'_>, report: BackupReport) {
     let mut calls = calls.clone();
-    calls.patience = REPORT_PATIENCE;
+    calls.retry_timeout = REPORT_TIMEOUT;
     if let Err(error) = calls.call::<()>(0, BackupStep::Report(report)).await {
         observer(Event::Warning(format!(
             "the cluster's status does not show this backup: {error}"

@@ -125,9 +125,9 @@ impl Progress {
         self.catching_up = false;
     }
 
-    /// Whether a message of this term arrived from the peer within the last `patience`.
-    pub(crate) fn answers(&self, now: Monotonic, patience: Duration) -> bool {
-        self.acknowledged && now.since(self.heard) < patience
+    /// Whether a message of this term arrived from the peer within the last `timeout`.
+    pub(crate) fn answers(&self, now: Monotonic, timeout: Duration) -> bool {
+        self.acknowledged && now.since(self.heard) < timeout
     }
 
     /// Begins to send a snapshot. `requested`: the host was asked for the first chunk.
@@ -219,9 +219,9 @@ impl Progress {
     }
 
     /// A probe without an answer for this long is considered lost.
-    pub(crate) fn retry_probe(&mut self, now: Monotonic, patience: Duration) {
+    pub(crate) fn retry_probe(&mut self, now: Monotonic, timeout: Duration) {
         if self.state == (ReplicationState::Probe { waiting: true })
-            && now.since(self.advanced) >= patience
+            && now.since(self.advanced) >= timeout
         {
             self.state = ReplicationState::Probe { waiting: false };
             self.unanswered = true;

@@ -29,8 +29,8 @@ pub(crate) async fn call<T>(
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
-        let patience = patience(client, &error).await.min(timeout);
-        if begun.elapsed() + PAUSE > patience {
+        let retry_timeout = retry_timeout(client, &error).await.min(timeout);
+        if begun.elapsed() + PAUSE > retry_timeout {
             return Err(error);
         }
         tokio::time::sleep(PAUSE).await;
@@ -38,7 +38,7 @@ pub(crate) async fn call<T>(
 }
 
 /// How long calls may go on to fail in this way before the failure counts.
-async fn patience(client: &Client, error: &Error) -> Duration {
+async fn retry_timeout(client: &Client, error: &Error) -> Duration {
     let is_safe = matches!(error.outcome(), None | Some(Outcome::NotApplied));
     if !is_safe || !client.endpoints().all(is_local) {
         return Duration::ZERO;

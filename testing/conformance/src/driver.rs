@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::language::Language;
 
 /// The longest wait for an answer or an event.
-const PATIENCE: Duration = Duration::from_secs(70);
+const TIMEOUT: Duration = Duration::from_secs(70);
 /// The most commands without an answer.
 const RUNNING_MAX: usize = 300;
 /// The members of commands that are bytes.
@@ -115,8 +115,8 @@ impl Driver {
     /// Ends its input. It has to end by itself then.
     pub(crate) fn finish(&mut self) -> Result<()> {
         self.input.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        let patience = Duration::from_secs(20);
-        let status = wait_until("the driver to end", patience, || Ok(self.child.try_wait()?))?;
+        let timeout = Duration::from_secs(20);
+        let status = wait_until("the driver to end", timeout, || Ok(self.child.try_wait()?))?;
         ensure!(status.success(), "the driver has ended with {status}");
         Ok(())
     }
@@ -157,7 +157,7 @@ impl Inbox {
     }
 
     fn wait<T>(&self, what: &str, mut take: impl FnMut(&mut Lines) -> Option<T>) -> Result<T> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             if let Some(taken) = take(&mut lines) {

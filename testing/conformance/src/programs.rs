@@ -29,13 +29,13 @@ pub(crate) fn install(language: Language, packages: &Path) -> Result<()> {
     Ok(())
 }
 
-fn output(mut command: Command, patience: Duration) -> Result<String> {
+fn output(mut command: Command, timeout: Duration) -> Result<String> {
     let cluster = Cluster::start(1, 1, |_, options| options)?;
     cluster.await_feature_level()?;
     let mut file: File = tempfile::tempfile()?;
     command.env("RINGFORT_URL", url(&cluster.ports(), "30s")).stdout(file.try_clone()?);
     let mut child = command.spawn().with_context(|| format!("{command:?}"))?;
-    let status = wait_until("the program to end", patience, || Ok(child.try_wait()?));
+    let status = wait_until("the program to end", timeout, || Ok(child.try_wait()?));
     if status.is_err() {
         child.kill()?;
     }

@@ -12,7 +12,7 @@ use crate::language::Language;
 use crate::proxy::Proxy;
 
 /// The longest wait for a condition.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Scene<'a> {
     pub(crate) language: Language,

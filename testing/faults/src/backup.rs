@@ -10,7 +10,7 @@ use ringfort_testkit::{Process, Signal};
 
 use crate::Violation;
 use crate::caller::{Caller, State, require_equal};
-use crate::operator::{PATIENCE, eventually};
+use crate::operator::{TIMEOUT, eventually};
 use crate::site::{ENTRIES, Site};
 use crate::workloads::bank;
 
@@ -45,7 +45,7 @@ impl Backup {
         (state, history): (&State, &[Event]),
     ) -> Result<()> {
         self.process.signal(Signal::INT)?;
-        let status = self.process.wait(PATIENCE)?;
+        let status = self.process.wait(TIMEOUT)?;
         ensure!(
             status.success(),
             "the backup has ended with {status}: {}",

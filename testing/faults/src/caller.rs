@@ -12,7 +12,7 @@ use ringfort_testkit::{Random, load, wait_until};
 use serde_json::Value;
 
 use crate::Violation;
-use crate::operator::PATIENCE;
+use crate::operator::TIMEOUT;
 
 /// Keys with their values and versions. A value that has a name stands as that.
 pub(crate) type State = BTreeMap<String, (String, u64)>;
@@ -101,7 +101,7 @@ impl Caller {
         &mut self,
         mut request: impl FnMut(&mut Self) -> Result<Attempt>,
     ) -> Result<Value> {
-        wait_until("an answer", PATIENCE, || Ok(request(self)?.ok().map(|answer| answer.json())))
+        wait_until("an answer", TIMEOUT, || Ok(request(self)?.ok().map(|answer| answer.json())))
     }
 
     /// An event that ends now.

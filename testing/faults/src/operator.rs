@@ -10,14 +10,14 @@ use crate::credentials::{PASSWORD_FILE, USER};
 use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
 
 /// How long anything may take once the faults have ended.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Repeats an attempt until it succeeds. Otherwise returns its last error.
 pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {
         match attempt() {
-            Err(error) if began.elapsed() < PATIENCE && !error.is::<Violation>() => {
+            Err(error) if began.elapsed() < TIMEOUT && !error.is::<Violation>() => {
                 std::thread::sleep(Duration::from_millis(200));
             }
             result => return result.with_context(|| format!("while waiting for {what}")),

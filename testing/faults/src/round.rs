@@ -13,7 +13,7 @@ use crate::Violation;
 use crate::backup::Backup;
 use crate::caller::{Caller, State, require_equal};
 use crate::faults::{Episode, Fault};
-use crate::operator::{self, PATIENCE, eventually};
+use crate::operator::{self, TIMEOUT, eventually};
 use crate::resources::Levels;
 use crate::site::{ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
 use crate::workloads::{Told, Workloads, bank, jobs, keys};
@@ -85,7 +85,7 @@ impl Campaign {
         let mut told =
             workloads.stop().and_then(|told| resumed.map(|()| told)).context(Violation)?;
 
-        wait_until("a snapshot of the accounts", PATIENCE, || bank::add_up(&mut caller, prefix))
+        wait_until("a snapshot of the accounts", TIMEOUT, || bank::add_up(&mut caller, prefix))
             .context(Violation)?;
         keys::expires_in_time(&mut caller, prefix).context(Violation)?;
         let (state, operations) = check_history(site, &mut caller, prefix, &mut told.history)?;
@@ -114,7 +114,7 @@ impl Campaign {
     ) -> Result<()> {
         let (mut watched, ended_us) = (Vec::new(), caller.now_us());
         for mut watcher in told.watchers.drain(..) {
-            let until = std::time::Instant::now() + PATIENCE;
+            let until = std::time::Instant::now() + TIMEOUT;
             eventually("a watcher to have the state", || {
                 let is_enough =
                     |through_us| through_us > Some(ended_us) || std::time::Instant::now() > until;
@@ -134,7 +134,7 @@ impl Campaign {
         prefix: &str,
         told: &mut Told,
     ) -> Result<()> {
-        wait_until("all messages to be finished", PATIENCE, || {
+        wait_until("all messages to be finished", TIMEOUT, || {
             jobs::consume(caller, prefix, &mut told.deliveries)?;
             Ok(jobs::are_done(caller, prefix)?.then_some(()))
         })?;

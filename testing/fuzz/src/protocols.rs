@@ -14,7 +14,7 @@ use crate::block_on;
 use crate::fake::Fake;
 
 /// Of virtual time. A watch need not end.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const PIPE_BYTES: usize = 1 << 20;
 
 /// Lets a client use a connection. Afterwards, the connection has to end and to give back its memory.
@@ -29,9 +29,9 @@ fn connected(client: impl AsyncFnOnce(DuplexStream) -> Option<bool>) -> bool {
         let serving = spawn_local(async move {
             api.serve_connection(far, ringfort_auth::Peer::default(), std::future::pending()).await
         });
-        let is_served = timeout(PATIENCE, client(near)).await == Ok(Some(true));
+        let is_served = timeout(TIMEOUT, client(near)).await == Ok(Some(true));
         let ended =
-            timeout(100 * PATIENCE, serving).await.expect("the connection ends with its client");
+            timeout(100 * TIMEOUT, serving).await.expect("the connection ends with its client");
         assert!(ended.is_ok(), "{ended:?}");
         (fake, is_served)
     });
@@ -55,7 +55,7 @@ pub(crate) fn http(input: &[u8]) -> bool {
         tokio::task::yield_now().await;
         stream.write_all(second).await.ok()?;
         let mut answers = Vec::new();
-        while let Ok(Ok(1..)) = timeout(PATIENCE / 5, stream.read_buf(&mut answers)).await {}
+        while let Ok(Ok(1..)) = timeout(TIMEOUT / 5, stream.read_buf(&mut answers)).await {}
         assert!(!answers.starts_with(b"HTTP/1.1 500"), "{}", answers.escape_ascii());
         Some(answers.starts_with(b"HTTP/1.1 2"))
     })

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use crate::http::Request;
 use crate::{Cluster, DelayingProxy, Server, ServerOptions, node_id, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends JSON until the node decides.
 fn send(node: &Server, method: &str, target: &str, body: &Value) -> Result<()> {
     let (headers, body) = (&[("Content-Type", "application/json")], body.to_string());
-    let answer = wait_until(target, PATIENCE, || {
+    let answer = wait_until(target, TIMEOUT, || {
         let answer =
             node.client().send(&Request { method, target, headers, body: body.as_bytes() })?;
         Ok(Some(answer).filter(|answer| !matches!(answer.status, 503 | 504)))
@@ -72,7 +72,7 @@ impl StretchedCluster {
     /// # Errors
     /// That does not happen in time.
     pub fn await_leader(&self, node: usize) -> Result<()> {
-        wait_until(&format!("{} to lead all shards", node_id(node)), PATIENCE, || {
+        wait_until(&format!("{} to lead all shards", node_id(node)), TIMEOUT, || {
             let own = self.cluster.document(node, "/v1/cluster/nodes")?["nodes"][node].take();
             Ok((own["leaders"] == own["replicas"]).then_some(()))
         })
@@ -133,7 +133,7 @@ impl MirroredPair {
     /// # Errors
     /// That does not happen in time.
     pub fn await_following(&self, site: usize) -> Result<()> {
-        wait_until("the mirror to follow", PATIENCE, || {
+        wait_until("the mirror to follow", TIMEOUT, || {
             let status = self.status(site).unwrap_or_default();
             Ok((status["state"] == "following" && status["lag_ms"].as_u64() < Some(5000))
                 .then_some(()))

@@ -73,9 +73,9 @@ impl TraceQueue {
     }
 
     /// Waits for a whole batch, at most this long, and returns the oldest requests. `None`: the queue is closed and empty.
-    pub fn take(&self, patience: Duration) -> Option<Vec<TracedRequest>> {
+    pub fn take(&self, timeout: Duration) -> Option<Vec<TracedRequest>> {
         let waits = |state: &mut State| state.waiting.len() < BATCH && !state.is_closed;
-        let waited = self.has_batch.wait_timeout_while(locked(&self.state), patience, waits);
+        let waited = self.has_batch.wait_timeout_while(locked(&self.state), timeout, waits);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let count = state.waiting.len().min(BATCH);
         (count > 0 || !state.is_closed).then(|| state.waiting.drain(..count).collect())

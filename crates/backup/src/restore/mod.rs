@@ -49,7 +49,7 @@ pub struct Restore<'a> {
     /// The most bytes of keys and values that it writes in a second.
     pub rate: Option<u64>,
     /// How long a call is repeated.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     /// Takes the events.
     pub observer: Observer<'a>,
 }
@@ -98,15 +98,15 @@ pub enum Abandoned {
 /// # Errors
 /// Nothing was changed.
 pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
-    let Restore { cluster, source, key, patience, observer, .. } = restore;
-    let (calls, description) = Calls::open(cluster, Intent::default(), patience).await?;
+    let Restore { cluster, source, key, retry_timeout, observer, .. } = restore;
+    let (calls, description) = Calls::open(cluster, Intent::default(), retry_timeout).await?;
     let claims = Claims::inspect(calls.clone(), &description).await?;
     let (earlier, range) = claims.to_continue(&restore)?;
     let with_users = earlier.as_ref().map_or(restore.with_users, |plan| plan.with_users);
     Calls::open(
         cluster,
         Intent { restores: Some(range.clone()), puts_controls: with_users },
-        patience,
+        retry_timeout,
     )
     .await?;
     let (point, prefix) = match &earlier {
@@ -231,15 +231,19 @@ impl Prepared<'_> {
 /// [`Error::Interrupted`] if the range may still be closed.
 pub async fn abandon(
     cluster: &dyn Cluster,
-    patience: Duration,
+    retry_timeout: Duration,
     observer: Observer<'_>,
     is_confirmed: impl FnOnce(&Bytes) -> bool,
 ) -> Result<Option<Abandoned>, Error> {
-    let (calls, description) = Calls::open(cluster, Intent::default(), patience).await?;
+    let (calls, description) = Calls::open(cluster, Intent::default(), retry_timeout).await?;
     let mut claims = Claims::inspect(calls, &description).await?;
     let Some((range, mut plan)) = claims.present()? else { return Ok(Some(Abandoned::Nothing)) };
-    Calls::open(cluster, Intent { restores: Some(range.clone()), puts_controls: false }, patience)
-        .await?;
+    Calls::open(
+        cluster,
+        Intent { restores: Some(range.clone()), puts_controls: false },
+        retry_timeout,
+    )
+    .await?;
     if !is_confirmed(&range) {
         return Ok(None);
     }

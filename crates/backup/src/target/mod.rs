@@ -130,9 +130,9 @@ impl Target {
 
     /// Has a request to S3 repeated for so long, once the server has answered.
     #[must_use]
-    pub fn retrying_for(self, patience: std::time::Duration) -> Self {
+    pub fn retrying_for(self, retry_timeout: std::time::Duration) -> Self {
         if let Store::S3(bucket) = &self.store {
-            bucket.retry_for(patience);
+            bucket.retry_for(retry_timeout);
         }
         self
     }

@@ -21,20 +21,20 @@ use crate::Error;
 
 /// The size of the first parts, and of each read. An upload has at most 10,000 parts, so they double after each thousand.
 const PART_BYTES: usize = 8 << 20;
-const FIRST_PATIENCE: Duration = Duration::from_secs(5);
+const FIRST_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const ABORT_TIME: Duration = Duration::from_secs(5);
 
 /// A wrong address is reported soon. Once the server has answered, an outage is waited for.
-struct Reach {
+struct Clients {
     builder: AmazonS3Builder,
-    hasty: AmazonS3,
-    patient: OnceCell<AmazonS3>,
-    patience: Cell<Duration>,
+    first: AmazonS3,
+    retrying: OnceCell<AmazonS3>,
+    retry_timeout: Cell<Duration>,
 }
 
 #[derive(Clone)]
 pub(super) struct Bucket {
-    reach: Rc<Reach>,
+    clients: Rc<Clients>,
     name: String,
     root: Location,
     /// The removals of uploads that were given up.
@@ -52,26 +52,29 @@ impl Bucket {
             instance_role,
         );
         let builder = builder.map_err(|why| wrong(&why))?.with_bucket_name(name);
-        let retry =
-            RetryConfig { max_retries: 3, retry_timeout: FIRST_PATIENCE, ..RetryConfig::default() };
-        let hasty = builder.clone().with_retry(retry).build().map_err(|error| wrong(&error))?;
+        let retry = RetryConfig {
+            max_retries: 3,
+            retry_timeout: FIRST_RETRY_TIMEOUT,
+            ..RetryConfig::default()
+        };
+        let first = builder.clone().with_retry(retry).build().map_err(|error| wrong(&error))?;
         let root = Location::parse(root).map_err(|error| wrong(&error))?;
-        let reach = Rc::new(Reach {
+        let clients = Rc::new(Clients {
             builder,
-            hasty,
-            patient: OnceCell::new(),
-            patience: Cell::new(FIRST_PATIENCE),
+            first,
+            retrying: OnceCell::new(),
+            retry_timeout: Cell::new(FIRST_RETRY_TIMEOUT),
         });
-        Ok(Self { reach, name: name.into(), root, aborts: Rc::default() })
+        Ok(Self { clients, name: name.into(), root, aborts: Rc::default() })
     }
 
-    pub(super) fn retry_for(&self, patience: Duration) {
-        self.reach.patience.set(patience);
+    pub(super) fn retry_for(&self, retry_timeout: Duration) {
+        self.clients.retry_timeout.set(retry_timeout);
     }
 
     /// Fails soon if the server cannot be reached. A user who may only put objects passes.
     pub(super) async fn probe(&self, path: &Path) -> Result<(), Error> {
-        if self.reach.patient.get().is_none() {
+        if self.clients.retrying.get().is_none() {
             match self.client().head(&self.location(path)).await {
                 Err(error @ object_store::Error::Generic { .. }) => {
                     return Err(self.failed(path, "written", &error));
@@ -83,20 +86,21 @@ impl Bucket {
     }
 
     fn client(&self) -> &AmazonS3 {
-        self.reach.patient.get().unwrap_or(&self.reach.hasty)
+        self.clients.retrying.get().unwrap_or(&self.clients.first)
     }
 
     fn note_answer(&self) {
-        let Reach { builder, hasty, patient, patience } = &*self.reach;
+        let Clients { builder, first, retrying, retry_timeout } = &*self.clients;
         let backoff = BackoffConfig {
             init_backoff: Duration::from_millis(500),
             max_backoff: Duration::from_secs(5),
             base: 3.0,
         };
-        let retry = RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: patience.get() };
+        let retry =
+            RetryConfig { backoff, max_retries: usize::MAX, retry_timeout: retry_timeout.get() };
         // The same settings were built before.
-        patient.get_or_init(|| {
-            builder.clone().with_retry(retry).build().unwrap_or_else(|_| hasty.clone())
+        retrying.get_or_init(|| {
+            builder.clone().with_retry(retry).build().unwrap_or_else(|_| first.clone())
         });
     }
 

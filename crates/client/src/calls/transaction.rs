@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::error::Error;
 
 /// No further run of a function begins after this time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The range of the longest pause between two runs. It doubles with each conflict.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -221,7 +221,7 @@ pub(crate) struct Conflicts {
 
 impl Conflicts {
     pub(crate) fn new() -> Self {
-        Self { end: Instant::now() + PATIENCE, pause_max: PAUSE_MIN }
+        Self { end: Instant::now() + RETRY_TIMEOUT, pause_max: PAUSE_MIN }
     }
 
     /// Waits before the next run. Returns false if there is none.

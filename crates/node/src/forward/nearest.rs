@@ -12,7 +12,7 @@ use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId};
 use super::{Entry, Forwarder, Walk};
 
 /// However low the limit is, a replica gets this time to answer.
-const PATIENCE_MIN: Duration = Duration::from_millis(200);
+const TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
 impl<W> Entry<W> {
     /// Notes an attempt of such a read, and returns when it ends. The time since its beginning counts towards the age of the answer, so
@@ -27,7 +27,7 @@ impl<W> Entry<W> {
         walk.asked.push(node);
         let shares = if walk.asked.len() < replicas { 2 } else { 1 };
         let half = self.forwarded.deadline.since(now) / 2;
-        let of_limit = |limit: Duration| half.min((limit / shares).max(PATIENCE_MIN));
+        let of_limit = |limit: Duration| half.min((limit / shares).max(TIMEOUT_MIN));
         Some(now + self.forwarded.request.max_staleness().map_or(half, of_limit))
     }
 

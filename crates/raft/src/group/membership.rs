@@ -69,11 +69,11 @@ impl Group {
     /// quiesced group do.
     fn follows(&self, id: ReplicaId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        let patience = self.config.settings.election_timeout;
+        let timeout = self.config.settings.election_timeout;
         id == self.config.replica
             || leader.peer(id).is_some_and(|peer| {
                 peer.state == ReplicationState::Replicate
-                    && (self.quiesced || peer.answers(self.now, patience))
+                    && (self.quiesced || peer.answers(self.now, timeout))
             })
     }
 

@@ -18,7 +18,7 @@ fn follower(replica: u64, voters: u64, seed: u64) -> Group {
 }
 
 /// How long the replica waits from this time on.
-fn patience(group: &Group, from: Monotonic) -> Duration {
+fn time_to_election(group: &Group, from: Monotonic) -> Duration {
     group.deadline().unwrap().since(from)
 }
 
@@ -28,7 +28,7 @@ fn candidate(replica: u64, voters: u64, seed: u64) -> Duration {
     let asked = group.deadline().unwrap();
     group.handle_tick(asked);
     assert_eq!(group.role(), Role::PreCandidate);
-    patience(&group, asked)
+    time_to_election(&group, asked)
 }
 
 fn check_spread(waits: impl Iterator<Item = Duration>) {
@@ -44,7 +44,7 @@ fn check_spread(waits: impl Iterator<Item = Duration>) {
 
 #[test]
 fn followers_wait_for_a_random_time_between_one_timeout_and_two() {
-    check_spread((0..SEEDS).map(|seed| patience(&follower(1, 3, seed), START)));
+    check_spread((0..SEEDS).map(|seed| time_to_election(&follower(1, 3, seed), START)));
 }
 
 #[test]
@@ -67,7 +67,8 @@ fn conflicts(voters: u64, wait: impl Fn(u64, u64) -> Duration) -> u64 {
 fn usually_one_replica_starts_an_election_first() {
     // Uniformly distributed times give 14 percent with three replicas and 23 with five.
     for (voters, most) in [(3, 18), (5, 28)] {
-        let followers = conflicts(voters, |id, seed| patience(&follower(id, voters, seed), START));
+        let followers =
+            conflicts(voters, |id, seed| time_to_election(&follower(id, voters, seed), START));
         assert!(followers <= most, "followers, {voters} voters: {followers} of a hundred");
         let candidates = conflicts(voters, |id, seed| candidate(id, voters, seed));
         assert!(candidates <= most, "candidates, {voters} voters: {candidates} of a hundred");
@@ -109,26 +110,26 @@ fn a_broken_connection_to_the_leader_hastens_the_election_but_not_before_the_tim
     let mut quarters = [0; 4];
     for seed in 0..SEEDS {
         let mut group = follower_of(2, heard, seed);
-        let before = patience(&group, heard);
+        let before = time_to_election(&group, heard);
         group.handle_unreachable(ReplicaId(3));
         assert_eq!(
-            patience(&group, heard),
+            time_to_election(&group, heard),
             before,
             "the connection to another replica does not matter"
         );
         group.handle_unreachable(ReplicaId(2));
-        let wait = patience(&group, heard);
+        let wait = time_to_election(&group, heard);
         assert!(wait >= timeout && wait <= timeout * 5 / 4 && wait <= before, "{wait:?}");
         if before > timeout * 5 / 4 {
             quarters[((wait - timeout).as_nanos() * 16 / timeout.as_nanos()).min(3) as usize] += 1;
         }
         group.handle_unreachable(ReplicaId(2));
-        assert_eq!(patience(&group, heard), wait, "seed {seed}: a different result");
+        assert_eq!(time_to_election(&group, heard), wait, "seed {seed}: a different result");
         let mut again = group.clone();
         let body = Body::Heartbeat { commit: Index(0), round: Round(2), lease: Duration::ZERO };
         let (from, to) = (ReplicaId(2), ReplicaId(1));
         again.handle_message(heard, Message { from, to, term: Term(1), body });
-        assert!(patience(&again, heard) >= timeout, "a follower returns to its leader");
+        assert!(time_to_election(&again, heard) >= timeout, "a follower returns to its leader");
     }
     assert!(quarters.iter().all(|count| *count > 0), "of each sixteenth: {quarters:?}");
 }

@@ -24,7 +24,7 @@ use crate::output::say;
 /// The router's port is this far above the base port.
 const PORT_OFFSET: u16 = 100;
 /// The longest wait for a router to become ready, or to give way.
-const PATIENCE: Duration = Duration::from_secs(25);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(25);
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
 /// The beginnings of the nodes' settings that the router gets too.
@@ -81,7 +81,7 @@ pub(super) async fn run(
 /// No such router has the port, or it did not stop.
 pub(super) fn claim(port: u16) -> io::Result<()> {
     let mut owner = net::UnixStream::connect_addr(&claims_address(port)?)?;
-    owner.set_read_timeout(Some(PATIENCE))?;
+    owner.set_read_timeout(Some(WAIT_TIMEOUT))?;
     owner.read(&mut [0]).map(drop)
 }
 
@@ -148,5 +148,5 @@ async fn await_ready(port: u16) -> Result<(), String> {
             tokio::time::sleep(ASK_EVERY).await;
         }
     };
-    tokio::time::timeout(PATIENCE, ask).await.map_err(|_| "its /readyz has the reason")?
+    tokio::time::timeout(WAIT_TIMEOUT, ask).await.map_err(|_| "its /readyz has the reason")?
 }

@@ -15,7 +15,7 @@ use crate::config::layers::variable_of;
 use crate::exit::Failure;
 
 /// How long a node may take to stop before it is killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a local node is started with.
 #[derive(Clone)]
@@ -124,7 +124,7 @@ pub(super) async fn supervise(
         return Ended { id, status, asked: false };
     }
     terminate(&child);
-    let status = match tokio::time::timeout(STOP_PATIENCE, child.wait()).await {
+    let status = match tokio::time::timeout(STOP_TIMEOUT, child.wait()).await {
         Ok(status) => status,
         Err(_) => {
             crate::output::say(&format!("node {id} does not stop and is killed"));

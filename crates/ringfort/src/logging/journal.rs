@@ -16,7 +16,7 @@ const SOCKET: &str = "/run/systemd/journal/socket";
 /// A connection to the journal. A journal whose queue is full is waited for, for a bounded time a line.
 pub(super) struct Journal {
     path: PathBuf,
-    patience: Duration,
+    write_timeout: Duration,
     socket: UnixDatagram,
 }
 
@@ -25,13 +25,13 @@ impl Journal {
     ///
     /// # Errors
     /// There is no journal.
-    pub(super) fn connect(patience: Duration) -> io::Result<Self> {
-        Self::connect_to(Path::new(SOCKET), patience)
+    pub(super) fn connect(write_timeout: Duration) -> io::Result<Self> {
+        Self::connect_to(Path::new(SOCKET), write_timeout)
     }
 
-    fn connect_to(path: &Path, patience: Duration) -> io::Result<Self> {
-        let socket = named(path, connect_datagram(path, patience))?;
-        Ok(Self { path: path.to_owned(), patience, socket })
+    fn connect_to(path: &Path, write_timeout: Duration) -> io::Result<Self> {
+        let socket = named(path, connect_datagram(path, write_timeout))?;
+        Ok(Self { path: path.to_owned(), write_timeout, socket })
     }
 
     /// Sends one line; a journal that was restarted is connected to once more.
@@ -43,14 +43,14 @@ impl Journal {
         if !matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotConnected) {
             return Err(error);
         }
-        self.socket = connect_datagram(&self.path, self.patience)?;
+        self.socket = connect_datagram(&self.path, self.write_timeout)?;
         self.socket.send(&datagram).map(drop)
     }
 }
 
-fn connect_datagram(path: &Path, patience: Duration) -> io::Result<UnixDatagram> {
+fn connect_datagram(path: &Path, write_timeout: Duration) -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(patience))?;
+    socket.set_write_timeout(Some(write_timeout))?;
     socket.connect(path)?;
     Ok(socket)
 }

@@ -19,7 +19,7 @@ const LINES_MAX: usize = 16_384;
 const BYTES_MAX: usize = 8 << 20;
 
 /// How long the end of the process waits for the last lines.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Errors of modules of this name are the last words of a process that ends at once (a failed disk): they wait to be
 /// written, not for ever.
 const FATAL: &str = "::fatal";
@@ -105,8 +105,8 @@ impl Queue {
     }
 
     /// Waits until all lines are written, at most this long: a sink that is stuck must not keep the process alive.
-    pub(super) fn flush(&self, patience: Duration) {
-        let deadline = Instant::now() + patience;
+    pub(super) fn flush(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
         let mut state = self.lock();
         while state.writing || !state.lines.is_empty() {
             let rest = deadline.saturating_duration_since(Instant::now());
@@ -174,7 +174,7 @@ impl io::Write for LineWriter<'_> {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         self.queue.push(Line { level: self.level, text: text.to_vec() });
         if self.last {
-            self.queue.flush(PATIENCE);
+            self.queue.flush(FLUSH_TIMEOUT);
         }
         Ok(text.len())
     }

@@ -1,6 +1,6 @@
 //! Where lines end: standard error, a file, or the journal.
 //!
-//! A busy output is waited for, up to [`PATIENCE`] without progress; then the lines at hand are lost, and the next ones are tried.
+//! A busy output is waited for, up to [`WRITE_TIMEOUT`] without progress; then the lines at hand are lost, and the next ones are tried.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -18,7 +18,7 @@ use super::queue::Line;
 
 /// How long a busy output may take nothing before lines are given up. Longer: fewer lines are lost to a journal under load; the
 /// queue holds what comes meanwhile.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lines are joined into writes of about this many bytes.
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -45,7 +45,7 @@ impl Sink {
     pub(super) fn open(output: &Output) -> io::Result<Self> {
         Ok(match output {
             Output::Stderr => Self::Stream(Stream::new(Target::Stderr)),
-            Output::Journald => Self::Journal(Journal::connect(PATIENCE)?),
+            Output::Journald => Self::Journal(Journal::connect(WRITE_TIMEOUT)?),
             Output::File(path) => {
                 let file = named(path, open_file(path))?;
                 Self::Stream(Stream::new(Target::File { file, path: path.clone() }))
@@ -81,7 +81,7 @@ impl Sink {
 /// An output that takes text.
 pub(super) struct Stream {
     target: Target,
-    patience: Duration,
+    write_timeout: Duration,
     /// The last write ended within a line: the next one begins a new line.
     torn: bool,
 }
@@ -98,7 +98,7 @@ enum Target {
 
 impl Stream {
     fn new(target: Target) -> Self {
-        Self { target, patience: PATIENCE, torn: false }
+        Self { target, write_timeout: WRITE_TIMEOUT, torn: false }
     }
 
     fn write(&mut self, lines: &VecDeque<Line>) -> Written {
@@ -130,16 +130,20 @@ impl Stream {
     /// Writes as many bytes as the output takes.
     fn write_bytes(&mut self, bytes: &[u8]) -> usize {
         match &mut self.target {
-            Target::Stderr => write_patiently(&mut io::stderr(), bytes, self.patience),
-            Target::File { file, .. } => write_patiently(file, bytes, self.patience),
+            Target::Stderr => write_with_timeout(&mut io::stderr(), bytes, self.write_timeout),
+            Target::File { file, .. } => write_with_timeout(file, bytes, self.write_timeout),
             #[cfg(test)]
             Target::Gated(gate) => gate.pass(bytes).map_or(0, |()| bytes.len()),
         }
     }
 }
 
-/// Writes until all is written, the output fails, or it takes nothing for as long as `patience`. Returns how much was written.
-fn write_patiently(target: &mut (impl Write + AsFd), bytes: &[u8], patience: Duration) -> usize {
+/// Writes until all is written, the output fails, or it takes nothing for as long as `write_timeout`. Returns how much was written.
+fn write_with_timeout(
+    target: &mut (impl Write + AsFd),
+    bytes: &[u8],
+    write_timeout: Duration,
+) -> usize {
     let mut written = 0;
     while written < bytes.len() {
         match target.write(&bytes[written..]) {
@@ -148,7 +152,7 @@ fn write_patiently(target: &mut (impl Write + AsFd), bytes: &[u8], patience: Dur
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             // A pipe that another process made non-blocking.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                if !await_writable(target.as_fd(), patience) {
+                if !await_writable(target.as_fd(), write_timeout) {
                     break;
                 }
             }
@@ -158,8 +162,8 @@ fn write_patiently(target: &mut (impl Write + AsFd), bytes: &[u8], patience: Dur
     written
 }
 
-fn await_writable(target: BorrowedFd<'_>, patience: Duration) -> bool {
-    let deadline = Instant::now() + patience;
+fn await_writable(target: BorrowedFd<'_>, write_timeout: Duration) -> bool {
+    let deadline = Instant::now() + write_timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let left = Timespec::try_from(left).unwrap_or_default();
@@ -262,11 +266,11 @@ pub(super) mod tests {
     }
 
     /// A pipe whose writing end never blocks, as some parent processes leave it.
-    fn pipe(patience: Duration) -> (io::PipeReader, Sink) {
+    fn pipe(write_timeout: Duration) -> (io::PipeReader, Sink) {
         let (reader, writer) = io::pipe().unwrap();
         rustix::io::ioctl_fionbio(&writer, true).unwrap();
         let (path, file) = ("pipe".into(), File::from(OwnedFd::from(writer)));
-        let stream = Stream { patience, ..Stream::new(Target::File { path, file }) };
+        let stream = Stream { write_timeout, ..Stream::new(Target::File { path, file }) };
         (reader, Sink::Stream(stream))
     }
 

@@ -11,7 +11,7 @@ use tracing_subscriber::{fmt, reload};
 
 use super::choice::{Filter, Format, Output};
 use super::latest::Latest;
-use super::queue::{PATIENCE, Queue, QueueWriter};
+use super::queue::{FLUSH_TIMEOUT, Queue, QueueWriter};
 use super::sink::Sink;
 use crate::output::has_colours;
 
@@ -36,7 +36,7 @@ impl Logging {
 
     /// Waits for the last lines, not for ever.
     pub(crate) fn flush(&self) {
-        self.queue.flush(PATIENCE);
+        self.queue.flush(FLUSH_TIMEOUT);
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{contents, table};
 use crate::support::{Ran, Target, command, finish, run, scripted, scripted_by_request};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn import_to(endpoint: &str, flags: &[&str], input: &str) -> Ran {
     finish(command(&[&["kv", "import", "--endpoint", endpoint], flags].concat()), input.as_bytes())
@@ -113,10 +113,10 @@ fn an_import_outlasts_a_restart() {
     // The second batch has begun, so the first was confirmed.
     let has_begun =
         || Ok((target.server.client().get("/v1/kv/k1000")?.status == 200).then_some(()));
-    wait_until("the import writes", PATIENCE, has_begun).unwrap();
+    wait_until("the import writes", TIMEOUT, has_begun).unwrap();
     target.server.kill().unwrap();
     target.server.restart().unwrap();
-    assert!(import.wait(2 * PATIENCE).unwrap().success(), "{}", import.log_text());
+    assert!(import.wait(2 * TIMEOUT).unwrap().success(), "{}", import.log_text());
     assert_eq!(contents(&target).len(), 20_000);
 }
 
@@ -152,9 +152,9 @@ fn an_incomplete_export_fails_and_keeps_the_earlier_file() {
     let export = ["kv", "export", "--endpoint", &endpoint, file.to_str().unwrap()];
 
     let mut interrupted = Process::start(command(&export), &logs.path().join("log")).unwrap();
-    questions.recv_timeout(PATIENCE).unwrap();
+    questions.recv_timeout(TIMEOUT).unwrap();
     interrupted.signal(Signal::TERM).unwrap();
-    assert_eq!(interrupted.wait(PATIENCE).unwrap().code(), Some(3));
+    assert_eq!(interrupted.wait(TIMEOUT).unwrap().code(), Some(3));
     run(&[&export[..], &["--retry-for", "100ms"]].concat()).exits(3).says("scripted");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "earlier");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
@@ -172,7 +172,7 @@ fn an_export_fails_if_its_output_does() {
     drop(reader);
     // A process that another test starts may hold the pipe for a moment.
     let is_closed = || Ok((&writer).write(b"x").is_err().then_some(()));
-    wait_until("the pipe is closed", PATIENCE, is_closed).unwrap();
+    wait_until("the pipe is closed", TIMEOUT, is_closed).unwrap();
     let status = command(&export).stdout(writer).stderr(Stdio::null()).status().unwrap();
     assert_eq!(status.code(), Some(3));
 }

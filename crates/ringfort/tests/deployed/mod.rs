@@ -9,7 +9,7 @@ use ringfort_testkit::{Process, free_ports, wait_until};
 
 use crate::support::{Target, command_in, executable, finish, run, run_in};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the files of Compose set must be settings: a process that ignored one would start differently than meant.
 #[test]
@@ -34,7 +34,7 @@ fn systemd_is_told_when_the_node_serves_and_stops() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let next = || {
         let mut message = [0; 256];
         let length = socket.recv(&mut message).unwrap();
@@ -75,7 +75,7 @@ fn an_empty_zone_is_ignored() {
         );
         let _node =
             Process::start(command_in(home.path(), &line), &home.path().join("log")).unwrap();
-        let nodes = wait_until("the node", PATIENCE, || {
+        let nodes = wait_until("the node", TIMEOUT, || {
             let ran = run_in(
                 home.path(),
                 &format!("cluster nodes -o json --endpoint 127.0.0.1:{client}"),

@@ -10,7 +10,7 @@ use rustix::process::{Pid, kill_process};
 
 use crate::support::{Ran, command, finish, run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running `ringfort dev`, with temporary files in a directory of its own.
 pub(crate) struct Dev {
@@ -39,7 +39,7 @@ impl Dev {
     }
 
     fn await_line(&mut self, line: &str) {
-        wait_until(&format!("a line {line:?} of ringfort dev"), PATIENCE, || {
+        wait_until(&format!("a line {line:?} of ringfort dev"), TIMEOUT, || {
             Ok(self.process.log_text().lines().any(|said| said == line).then_some(()))
         })
         .unwrap();
@@ -85,7 +85,7 @@ fn it_serves_until_it_is_told_to_stop_and_leaves_nothing() {
     assert_eq!(dev.kv(&["get", "k"]).exits(0).text(), "v");
     assert_eq!(dev.leftovers().len(), 1);
     dev.process.signal(Signal::TERM).unwrap();
-    let status = dev.process.wait(PATIENCE).unwrap();
+    let status = dev.process.wait(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(0), "{}", dev.process.log_text());
     assert_eq!(dev.leftovers(), Vec::<PathBuf>::new());
     for port in [dev.port, dev.port + 100] {
@@ -102,7 +102,7 @@ fn a_data_directory_of_the_users_stays_and_any_engine_reads_it() {
     let mut dev = Dev::start(&with("lsm"));
     dev.kv(&["put", "k", "v"]).exits(0);
     dev.process.signal(Signal::INT).unwrap();
-    assert_eq!(dev.process.wait(PATIENCE).unwrap().code(), Some(0));
+    assert_eq!(dev.process.wait(TIMEOUT).unwrap().code(), Some(0));
     let arguments = with("memory");
     let dev = Dev::start(&arguments);
     assert_eq!(dev.kv(&["get", "k"]).exits(0).text(), "v");
@@ -118,7 +118,7 @@ fn a_data_directory_of_the_users_stays_and_any_engine_reads_it() {
 fn a_node_that_dies_is_reported_and_not_restarted() {
     let mut dev = Dev::start(&[]);
     dev.kill_node(0);
-    assert_eq!(dev.process.wait(PATIENCE).unwrap().code(), Some(3));
+    assert_eq!(dev.process.wait(TIMEOUT).unwrap().code(), Some(3));
     let said = dev.process.log_text();
     assert!(said.contains("Node n0 was killed."), "{said}");
     assert_eq!(dev.leftovers(), Vec::<PathBuf>::new());
@@ -129,7 +129,7 @@ fn nodes_do_not_outlive_it() {
     let mut dev = Dev::start(&[]);
     dev.process.kill().unwrap();
     let port = dev.port;
-    wait_until("the node to stop", PATIENCE, || {
+    wait_until("the node to stop", TIMEOUT, || {
         Ok(TcpStream::connect(("127.0.0.1", port)).is_err().then_some(()))
     })
     .unwrap();

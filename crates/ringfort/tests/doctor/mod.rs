@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use crate::monitoring::{Prometheus, is_installed};
 use crate::support::{Ran, executable, run};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Three nodes behind a router, with an application that keeps writing.
-struct Patient {
+struct Deployment {
     cluster: Cluster,
     router: Router,
     prometheus: Option<Prometheus>,
@@ -37,7 +37,7 @@ impl Application {
     }
 }
 
-impl Patient {
+impl Deployment {
     fn start(change: impl Fn(usize, ServerOptions) -> ServerOptions) -> Self {
         let cluster =
             Cluster::start(3, 3, |node, options| change(node, options.binary(executable())))
@@ -64,7 +64,7 @@ impl Patient {
             Ok(Some(self.run(line))
                 .filter(|ran| texts.iter().all(|text| ran.text().contains(text))))
         };
-        let found = wait_until(&format!("{texts:?}"), PATIENCE, look);
+        let found = wait_until(&format!("{texts:?}"), TIMEOUT, look);
         found.unwrap_or_else(|error| panic!("{error}: {}", self.run(line).text()))
     }
 
@@ -81,14 +81,16 @@ impl Patient {
 
 #[test]
 fn a_healthy_cluster_has_no_finding_and_a_killed_node_is_named() {
-    let mut patient = Patient::start(|_, options| options);
-    patient.await_output("doctor", &["nothing is wrong; answers of: n0, n1, n2, router"]).exits(0);
-    let victim = patient.cluster.leads_most().unwrap();
+    let mut deployment = Deployment::start(|_, options| options);
+    deployment
+        .await_output("doctor", &["nothing is wrong; answers of: n0, n1, n2, router"])
+        .exits(0);
+    let victim = deployment.cluster.leads_most().unwrap();
     let id = node_id(victim);
-    patient.cluster.kill(victim).unwrap();
-    let mut client = patient.cluster.node((victim + 1) % 3).client();
+    deployment.cluster.kill(victim).unwrap();
+    let mut client = deployment.cluster.node((victim + 1) % 3).client();
     (0..32).for_each(|key| drop(client.put(&format!("key/{key}"), b"value")));
-    let ran = patient
+    let ran = deployment
         .await_output("doctor", &[&format!("critical  {id}: the node is down since")])
         .exits(1);
     assert!(
@@ -96,46 +98,47 @@ fn a_healthy_cluster_has_no_finding_and_a_killed_node_is_named() {
         "{}",
         ran.text()
     );
-    patient
+    deployment
         .await_output(
             "requests --slow --limit 100",
             &[&format!("{id} gave no answer ({id}: the node is down")],
         )
         .exits(0);
-    patient.await_alert("NodeDown", &format!(r#"node="{id}""#));
+    deployment.await_alert("NodeDown", &format!(r#"node="{id}""#));
 }
 
 #[test]
 fn a_slow_disk_is_named() {
     let slow = ShimOptions { sync_delay_us: 200_000, ..ShimOptions::default() };
-    let mut patient = Patient::start(
-        |node, options| if node == 1 { options.shim(slow.clone()) } else { options },
-    );
-    patient.await_output("doctor", &["n1: its disk is slow", "the slowest took"]).exits(1);
-    patient.await_output("requests --slow", &["n1: its disk is slow"]);
-    patient.await_alert("NodeProblem", r#"node="n1",problem="slow_disk""#);
+    let mut deployment =
+        Deployment::start(
+            |node, options| if node == 1 { options.shim(slow.clone()) } else { options },
+        );
+    deployment.await_output("doctor", &["n1: its disk is slow", "the slowest took"]).exits(1);
+    deployment.await_output("requests --slow", &["n1: its disk is slow"]);
+    deployment.await_alert("NodeProblem", r#"node="n1",problem="slow_disk""#);
     // Until now, the other two were a majority without it.
-    patient.cluster.kill(2).unwrap();
-    patient.await_output("requests --slow --limit 100", &["(n1: its disk is slow)"]);
+    deployment.cluster.kill(2).unwrap();
+    deployment.await_output("requests --slow --limit 100", &["(n1: its disk is slow)"]);
 }
 
 #[test]
 fn a_full_disk_is_named() {
-    let mut patient = Patient::start(|_, options| {
+    let mut deployment = Deployment::start(|_, options| {
         options
             .set("storage.segment_bytes", "256KiB")
             .set("limits.max_request_bytes", "64KiB")
             .set("limits.max_value_bytes", "64KiB")
             .shim(ShimOptions::default())
     });
-    patient.application.step = |client, step| {
+    deployment.application.step = |client, step| {
         (0..4).for_each(|key| drop(client.put(&format!("{step}/{key}"), &[7; 30_000])));
     };
-    patient.cluster.node(1).set_quota_reached(true).unwrap();
-    patient.await_output("doctor", &["critical  n1: its disk is full"]).exits(1);
-    patient.await_alert("NodeProblem", r#"node="n1",problem="full_disk""#);
-    patient.cluster.node(2).set_quota_reached(true).unwrap();
-    let ran = patient.await_output("requests --failed", &[": 507,", "n1: its disk is full"]);
+    deployment.cluster.node(1).set_quota_reached(true).unwrap();
+    deployment.await_output("doctor", &["critical  n1: its disk is full"]).exits(1);
+    deployment.await_alert("NodeProblem", r#"node="n1",problem="full_disk""#);
+    deployment.cluster.node(2).set_quota_reached(true).unwrap();
+    let ran = deployment.await_output("requests --failed", &[": 507,", "n1: its disk is full"]);
     assert!(
         ran.text().lines().any(|line| line.contains("failure:") && line.contains("disk")),
         "{}",
@@ -146,7 +149,7 @@ fn a_full_disk_is_named() {
 #[test]
 fn an_expiring_certificate_and_a_setting_that_differs_are_named() {
     let (authority, now) = (Authority::new().unwrap(), time::OffsetDateTime::now_utc());
-    let mut patient = Patient::start(|node, options| {
+    let mut deployment = Deployment::start(|node, options| {
         let names = vec![SanType::DnsName(node_id(node).try_into().unwrap())];
         let left = time::Duration::days(if node == 2 { 3 } else { 300 });
         let files = authority.sign(names, |of| {
@@ -159,17 +162,17 @@ fn an_expiring_certificate_and_a_setting_that_differs_are_named() {
     });
     let expiry = "n2: security.peer_cert expires within 3 days";
     let ran =
-        patient.await_output("doctor", &[expiry, "1MiB on n0; 8MiB on n1, n2, router"]).exits(1);
+        deployment.await_output("doctor", &[expiry, "1MiB on n0; 8MiB on n1, n2, router"]).exits(1);
     assert_eq!(ran.text().matches("expires within").count(), 1, "{}", ran.text());
-    patient.await_output("requests --slow", &[expiry]);
-    let instance = format!(r#"instance="127.0.0.1:{}""#, patient.cluster.node(2).port());
-    patient.await_alert("CertificateExpiring", &instance);
+    deployment.await_output("requests --slow", &[expiry]);
+    let instance = format!(r#"instance="127.0.0.1:{}""#, deployment.cluster.node(2).port());
+    deployment.await_alert("CertificateExpiring", &instance);
 }
 
 #[test]
 fn a_hot_key_is_named() {
-    let mut patient = Patient::start(|_, options| options);
-    patient.application.step = |client, step| {
+    let mut deployment = Deployment::start(|_, options| options);
+    deployment.application.step = |client, step| {
         let get = |number| json!({ "op": "get", "key": if number % 2 == 0 { "hot\n".into() } else { format!("{step}/{number}") } });
         let body = json!({ "ops": Vec::from_iter((0..1_000).map(get)) }).to_string();
         let headers = [("Content-Type", "application/json")];
@@ -182,21 +185,21 @@ fn a_hot_key_is_named() {
         (0..4).for_each(|_| drop(client.send(&batch)));
     };
     let shard =
-        patient.cluster.document(0, "/v1/cluster/route?key=hot%0A").unwrap()["shard"].clone();
+        deployment.cluster.document(0, "/v1/cluster/route?key=hot%0A").unwrap()["shard"].clone();
     let named = format!(r#"the key "hot\n" in shard {shard} is hot"#);
-    patient.await_output("doctor", &[&named]).exits(1);
-    patient.await_output("requests --slow", &[&named, "batch of 1000"]);
-    patient.await_alert("HotKey", &format!(r#"shard="{shard}",leader=~"n.""#));
+    deployment.await_output("doctor", &[&named]).exits(1);
+    deployment.await_output("requests --slow", &[&named, "batch of 1000"]);
+    deployment.await_alert("HotKey", &format!(r#"shard="{shard}",leader=~"n.""#));
 }
 
 #[test]
 fn it_works_without_a_majority_and_when_the_first_endpoint_hangs() {
-    let mut patient = Patient::start(|_, options| options);
-    patient.cluster.node_mut(0).pause().unwrap();
-    patient.cluster.kill(1).unwrap();
-    let [hanging, _, running] =
-        [0, 1, 2].map(|node| format!("--endpoint=127.0.0.1:{}", patient.cluster.node(node).port()));
-    let router = format!("--endpoint=127.0.0.1:{}", patient.router.port());
+    let mut deployment = Deployment::start(|_, options| options);
+    deployment.cluster.node_mut(0).pause().unwrap();
+    deployment.cluster.kill(1).unwrap();
+    let [hanging, _, running] = [0, 1, 2]
+        .map(|node| format!("--endpoint=127.0.0.1:{}", deployment.cluster.node(node).port()));
+    let router = format!("--endpoint=127.0.0.1:{}", deployment.router.port());
     for endpoints in [vec![&*hanging, &running], vec![&router]] {
         let doctor =
             || run(&[&["doctor", "-o", "json", "--timeout", "3s"], &endpoints[..]].concat());
@@ -206,8 +209,8 @@ fn it_works_without_a_majority_and_when_the_first_endpoint_hangs() {
             let checks = (0..3).map(|position| &document["findings"][position]["check"]);
             Ok(checks.eq(["majority", "node_down", "node_down"].iter()).then_some(ran))
         };
-        let found = wait_until("the findings", PATIENCE, look).unwrap_or_else(|error| {
-            let (ran, log) = (doctor(), patient.cluster.node(2).log_text());
+        let found = wait_until("the findings", TIMEOUT, look).unwrap_or_else(|error| {
+            let (ran, log) = (doctor(), deployment.cluster.node(2).log_text());
             panic!("{error} at {endpoints:?}: {}{}\n{log}", ran.text(), ran.stderr)
         });
         assert_eq!(found.exits(1).json()["answered"][0], "n2");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfort_testkit::{Cluster, wait_until};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use crate::support::{executable, run_in};
 
 const PASSWORD: &str = "a secret password";
@@ -39,7 +39,7 @@ fn keys_need_the_right_to_read_them_and_a_bundle_has_none() {
         "kv put open/key secret-value",
         "kv put secret-key secret-value",
     ] {
-        wait_until(line, PATIENCE, || Ok((run("root", line).code == 0).then_some(()))).unwrap();
+        wait_until(line, TIMEOUT, || Ok((run("root", line).code == 0).then_some(()))).unwrap();
     }
     run("watch", "kv get secret-audited").exits(3);
     let shown = |user| run(user, "requests --limit 100").exits(0).text().to_owned();

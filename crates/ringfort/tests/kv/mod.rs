@@ -227,8 +227,8 @@ fn an_interrupted_bench_cleans_up() {
             target.command(&["bench", "--duration", "1h", "--connections", "2", "--warmup", "0ms"]);
         let bench = bench.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let keys = || target.run(&["kv", "ls", "--keys-only", "--limit", "1"]).exits(0).stdout;
-        let patience = Duration::from_secs(60);
-        wait_until("keys of the run", patience, || Ok((!keys().is_empty()).then_some(()))).unwrap();
+        let timeout = Duration::from_secs(60);
+        wait_until("keys of the run", timeout, || Ok((!keys().is_empty()).then_some(()))).unwrap();
         kill_process(Pid::from_child(&bench), signal).unwrap();
         let ended = bench.wait_with_output().unwrap();
         assert_eq!(ended.status.code(), Some(0), "{ended:?}");

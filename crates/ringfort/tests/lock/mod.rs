@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::{Ran, Target, command, executable, finish};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets a command and its children find `ringfort` and the server with this port.
 fn environment(port: u16) -> [(&'static str, String); 3] {
@@ -49,7 +49,7 @@ impl Holder {
     /// The rest of the first complete line of the output that begins so.
     #[track_caller]
     fn await_line(&self, beginning: &str) -> String {
-        let line = wait_until(beginning, PATIENCE, || {
+        let line = wait_until(beginning, TIMEOUT, || {
             let text = self.process.log_text();
             let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
             Ok(lines.find_map(|line| line.strip_prefix(beginning)).map(str::to_owned))
@@ -60,7 +60,7 @@ impl Holder {
     /// Waits for the end, and returns the output.
     #[track_caller]
     fn exits(&mut self, code: i32) -> String {
-        let status = self.process.wait(PATIENCE).unwrap();
+        let status = self.process.wait(TIMEOUT).unwrap();
         assert_eq!(status.code(), Some(code), "{}", self.process.log_text());
         self.process.log_text()
     }
@@ -106,17 +106,17 @@ fn a_renewed_lock_keeps_contenders_out_until_its_command_ends() {
     let script = "echo number $RINGFORT_LOCK_FENCING_NUMBER; exec sleep 600";
     let mut first = Holder::start(port, "--ttl 6s", script);
     let number: u64 = first.await_line("number ").parse().unwrap();
-    let [mut second, mut impatient] = [(); 2].map(|()| Holder::start(port, "", script));
-    impatient.await_line("waiting for the lock k");
-    impatient.process.signal(Signal::TERM).unwrap();
-    impatient.exits(143);
+    let [mut second, mut cancelled] = [(); 2].map(|()| Holder::start(port, "", script));
+    cancelled.await_line("waiting for the lock k");
+    cancelled.process.signal(Signal::TERM).unwrap();
+    cancelled.exits(143);
     for flags in ["--no-wait", "--wait 200ms"] {
         assert_eq!(run(port, flags, "echo ran").exits(1).says("another holder").text(), "");
     }
     // Four renewals take longer than the time to live.
     let version =
         || target.run(&["kv", "get", "k", "-o", "json"]).exits(0).json()["version"].as_u64();
-    wait_until("renewals", PATIENCE, || Ok(version().filter(|now| *now >= number + 4))).unwrap();
+    wait_until("renewals", TIMEOUT, || Ok(version().filter(|now| *now >= number + 4))).unwrap();
     assert_eq!(second.process.log_text(), "waiting for the lock k\n");
 
     first.process.signal(Signal::TERM).unwrap();

@@ -2,7 +2,7 @@
 
 use ringfort_testkit::{Router, Signal, wait_until};
 
-use super::{Holder, PATIENCE};
+use super::{Holder, TIMEOUT};
 use crate::support::{Target, executable};
 
 /// A shell that notes SIGTERM, and a child that ignores it. Both run until they are killed, or until the file `end` exists.
@@ -29,7 +29,7 @@ fn is_gone(holder: &Holder) -> bool {
 /// Waits for the end of the command, and finds its lock still there.
 #[track_caller]
 fn assert_gone_before_expiry(holder: &Holder, target: &Target) {
-    wait_until("the end of the command", PATIENCE, || Ok(is_gone(holder).then_some(()))).unwrap();
+    wait_until("the end of the command", TIMEOUT, || Ok(is_gone(holder).then_some(()))).unwrap();
     let key = target.server.client().get("/v1/kv/k").unwrap();
     assert_eq!(key.text(), holder.await_line("id "));
 }
@@ -76,7 +76,7 @@ fn the_command_is_guarded_from_its_first_instruction() {
     // The pipes of the output close when the command ends.
     let begun = std::time::Instant::now();
     super::run(target.server.port(), "--ttl 1h", script).exits(-1);
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(begun.elapsed() < TIMEOUT);
     target.run(&["kv", "get", "k"]).exits(0);
 }
 
@@ -98,7 +98,7 @@ fn processes_that_the_command_leaves_behind_end_before_the_release() {
     let mut holder = stubborn(target.server.port(), "--grace 1s");
     std::fs::write(holder.home.path().join("end"), "").unwrap();
     let is_released = || Ok((target.server.client().get("/v1/kv/k")?.status == 404).then_some(()));
-    wait_until("the release", PATIENCE, is_released).unwrap();
+    wait_until("the release", TIMEOUT, is_released).unwrap();
     assert!(is_gone(&holder));
     holder.exits(0);
 }
@@ -115,7 +115,7 @@ fn a_restart_of_the_node_ends_neither_the_command_nor_the_wait() {
         let key = target.server.client().get("/v1/kv/k")?;
         Ok((key.header("etag") != Some(&format!("\"{version}\""))).then_some(()))
     };
-    wait_until("a renewal", PATIENCE, is_renewed).unwrap();
+    wait_until("a renewal", TIMEOUT, is_renewed).unwrap();
     target.server.kill().unwrap();
     target.server.restart().unwrap();
     std::fs::write(holder.home.path().join("end"), "").unwrap();

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::{Target, executable, run};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn in_json(options: ServerOptions) -> ServerOptions {
     options.binary(executable()).set("logging.format", "json")
@@ -19,7 +19,7 @@ fn lines(server: &Server) -> Vec<Value> {
 }
 
 fn await_line(server: &Server, field: &str, value: &str) -> Value {
-    let found = wait_until(value, PATIENCE, || {
+    let found = wait_until(value, TIMEOUT, || {
         Ok(lines(server).into_iter().find(|line| line[field] == value))
     });
     found.unwrap_or_else(|error| panic!("{error}: {}", server.log_text()))
@@ -60,7 +60,7 @@ fn a_lost_majority_its_return_and_a_pause_are_events() {
         line["event"] == "process_paused"
             && u128::from(line["duration_ms"].as_u64().unwrap()) >= at_least.as_millis()
     };
-    wait_until("the pause", PATIENCE, || Ok(lines(cluster.node(2)).into_iter().find(is_it)))
+    wait_until("the pause", TIMEOUT, || Ok(lines(cluster.node(2)).into_iter().find(is_it)))
         .unwrap();
 }
 
@@ -79,7 +79,7 @@ fn nodes_join_without_a_warning_and_the_end_of_a_repair_is_an_event() {
             == 4;
         Ok((is_active && document["tasks"] == serde_json::json!([])).then_some(()))
     };
-    wait_until("the moves", PATIENCE, is_settled).unwrap();
+    wait_until("the moves", TIMEOUT, is_settled).unwrap();
     let warnings =
         (0..4).flat_map(|node| lines(cluster.node(node))).filter(|line| line["level"] != "INFO");
     let warnings = Vec::from_iter(warnings);
@@ -93,7 +93,7 @@ fn nodes_join_without_a_warning_and_the_end_of_a_repair_is_an_event() {
         Ok((run(&["cluster", "remove", "n3", "--yes", "--endpoint", &endpoint]).code == 0)
             .then_some(()))
     };
-    wait_until("the removal", PATIENCE, remove).unwrap();
+    wait_until("the removal", TIMEOUT, remove).unwrap();
     await_line(cluster.node(0), "event", "repair_ended");
     let shards = cluster.document(0, "/v1/cluster/map").unwrap()["shards"].clone();
     assert!(

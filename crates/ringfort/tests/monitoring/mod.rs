@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::support::{executable, finish};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const RULES: &str = "deploy/chart/files/alerts.yaml";
 const RULE_TESTS: &str = "deploy/observe/alerts.test.yaml";
 
@@ -71,7 +71,7 @@ impl Prometheus {
             let mut series = answer["data"]["result"].as_array().into_iter().flatten();
             Ok(series.any(|one| one["value"][1] != "NaN").then_some(()))
         };
-        wait_until(query, PATIENCE, has_data).unwrap();
+        wait_until(query, TIMEOUT, has_data).unwrap();
     }
 }
 
@@ -152,7 +152,7 @@ fn a_node_without_a_cluster_says_that_it_is_not_ready() {
     let mut cluster = Cluster::prepare(3, 3, |_, options| options.binary(executable())).unwrap();
     cluster.spawn(0).unwrap();
     let scrape = || Ok(cluster.node(0).client().get("/metrics").ok());
-    let text = wait_until("the node to listen", PATIENCE, scrape).unwrap().text();
+    let text = wait_until("the node to listen", TIMEOUT, scrape).unwrap().text();
     assert!(
         text.contains("\nringfort_node_ready 0\n") && text.contains("\nringfort_build_info{"),
         "{text}"

@@ -9,7 +9,7 @@ use ringfort_testkit::{Process, Signal, free_ports, wait_until};
 
 use crate::support::{Target, command_in, finish, run_in};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn check_config_knows_the_settings_and_rules_of_a_router() {
@@ -74,7 +74,7 @@ fn it_runs_under_its_own_name_with_an_issued_certificate() {
     command.args(["--config", "r.toml"]).current_dir(dir).env_clear();
     let mut router = Process::start(command, &dir.join("log")).unwrap();
     let await_log = |router: &Process, text| {
-        wait_until(text, PATIENCE, || Ok(router.log_text().find(text))).unwrap()
+        wait_until(text, TIMEOUT, || Ok(router.log_text().find(text))).unwrap()
     };
     await_log(&router, "the router is ready");
     router.signal(Signal::HUP).unwrap();
@@ -87,5 +87,5 @@ fn it_runs_under_its_own_name_with_an_issued_certificate() {
     }
     run_in(dir, "router --config r.toml").exits(3).says("cannot be bound");
     router.signal(Signal::TERM).unwrap();
-    assert_eq!(router.wait(PATIENCE).unwrap().code(), Some(0));
+    assert_eq!(router.wait(TIMEOUT).unwrap().code(), Some(0));
 }

@@ -12,7 +12,7 @@ use crate::support::{Ran, executable, run_in};
 const ROOT: &str = "--user root --password-file password";
 const APP: &str = "--user app --password-file password";
 const BENCH: &str = "bench --requests 20 --keys 5 --connections 2 --warmup 0ms";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with the certificates of `ringfort certs`.
 struct Secured {
@@ -55,7 +55,7 @@ impl Secured {
     }
 
     fn await_exit(&self, line: &str, code: i32) -> Ran {
-        let ran = wait_until(line, PATIENCE, || {
+        let ran = wait_until(line, TIMEOUT, || {
             Ok(Some(self.run("", line)).filter(|ran| ran.code == code))
         });
         ran.unwrap_or_else(|_| panic!("{:?}\n{}", self.run("", line), self.server.log_text()))

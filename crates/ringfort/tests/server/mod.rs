@@ -8,11 +8,11 @@ use ringfort_testkit::{Signal, wait_until};
 
 use crate::support::{Target, command, finish};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until a file says something.
 fn await_text(path: &Path, text: &str) -> String {
-    wait_until(&format!("{text:?} in {}", path.display()), PATIENCE, || {
+    wait_until(&format!("{text:?} in {}", path.display()), TIMEOUT, || {
         let content = std::fs::read_to_string(path).unwrap_or_default();
         Ok(content.contains(text).then_some(content))
     })
@@ -149,7 +149,7 @@ fn more_shards_than_segments_can_hold_are_refused_before_they_are_fixed() {
     let enough = format!("storage.segment_bytes={least}");
     arguments.extend(["--set", &enough, "--set", "cluster.shards=4096"]);
     let mut node = Node::start(dir.path(), &arguments[3..]);
-    wait_until("the node to be formed", PATIENCE, || {
+    wait_until("the node to be formed", TIMEOUT, || {
         let identity = std::fs::read_to_string(dir.path().join("identity.json"));
         let formed =
             identity.ok().filter(|identity| identity.contains("\"founded\": \"everything\""));
@@ -194,7 +194,7 @@ impl Node {
     }
 
     fn wait(&mut self) -> Option<i32> {
-        wait_until("the end of the server", PATIENCE, || Ok(self.0.try_wait()?)).unwrap().code()
+        wait_until("the end of the server", TIMEOUT, || Ok(self.0.try_wait()?)).unwrap().code()
     }
 }
 

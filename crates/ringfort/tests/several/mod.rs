@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::dev::Dev;
 use crate::support::{Ran, command, finish};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command against the node with this client port.
 fn at(port: u16, arguments: &[&str]) -> Ran {
@@ -21,7 +21,7 @@ fn at(port: u16, arguments: &[&str]) -> Ran {
 
 /// Awaits that a command ends well.
 fn await_done(port: u16, arguments: &[&str]) -> Ran {
-    wait_until(&format!("{arguments:?}"), PATIENCE, || {
+    wait_until(&format!("{arguments:?}"), TIMEOUT, || {
         let ran = at(port, arguments);
         Ok((ran.code == 0).then_some(ran))
     })
@@ -31,7 +31,7 @@ fn await_done(port: u16, arguments: &[&str]) -> Ran {
 /// Awaits that a node sees the cluster so, and that the text for people says so too.
 fn await_health(port: u16, state: &str, reason: &str) -> Value {
     let what = format!("the cluster to be {state} ({reason})");
-    wait_until(&what, PATIENCE, || {
+    wait_until(&what, TIMEOUT, || {
         let ran = at(port, &["cluster", "status", "-o", "json"]);
         if ran.stdout.is_empty() {
             return Ok(None);
@@ -58,7 +58,7 @@ fn dev_runs_three_nodes_that_go_on_without_one() {
         assert_eq!(document["replication_factor"], 3, "{document}");
     }
     dev.kill_node(2);
-    wait_until("the end of n2 to be reported", PATIENCE, || {
+    wait_until("the end of n2 to be reported", TIMEOUT, || {
         let said = "Node n2 was killed; n0 and n1 keep serving. To restart it, ";
         Ok(dev.process.log_text().contains(said).then_some(()))
     })
@@ -72,7 +72,7 @@ fn dev_runs_three_nodes_that_go_on_without_one() {
     let route = at(ports[0], &["cluster", "route", "k"]).exits(0);
     assert!(route.text().contains("n2 (follower, down"), "{route:?}");
     dev.process.signal(Signal::TERM).unwrap();
-    assert_eq!(dev.process.wait(PATIENCE).unwrap().code(), Some(0), "{}", dev.process.log_text());
+    assert_eq!(dev.process.wait(TIMEOUT).unwrap().code(), Some(0), "{}", dev.process.log_text());
     assert_eq!(dev.leftovers(), Vec::<PathBuf>::new());
 }
 
@@ -109,7 +109,7 @@ fn bench_follows_the_map_where_it_is_told_to() {
     assert!(spread >= 200, "{spread} of 400 forwarded");
     // The balancer moves leaders after the start, and a request for a former leader is forwarded.
     let what = "at most 40 of 400 requests to be forwarded with --route";
-    wait_until(what, PATIENCE, || Ok((run(&["--route"]) <= 40).then_some(()))).unwrap();
+    wait_until(what, TIMEOUT, || Ok((run(&["--route"]) <= 40).then_some(()))).unwrap();
 }
 
 /// The servers of the guide, on ports of their own.
@@ -166,7 +166,7 @@ fn three_servers_by_hand_form_one_cluster_and_refuse_truly_without_a_majority() 
         ports.iter().map(|port| await_health(*port, "healthy", "")["cluster_id"].clone()).collect();
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
     for port in ports {
-        wait_until("every node to have said its version and epoch", PATIENCE, || {
+        wait_until("every node to have said its version and epoch", TIMEOUT, || {
             let document = at(port, &["cluster", "status", "-o", "json"]).exits(0).json();
             let says = |node: &Value| {
                 node["version"] == env!("CARGO_PKG_VERSION")
@@ -185,7 +185,7 @@ fn three_servers_by_hand_form_one_cluster_and_refuse_truly_without_a_majority() 
     await_done(ports[2], &["kv", "put", "greeting", "hello again"]);
     cluster.kill(2);
     // The loss of the nodes is noticed before that of each shard's leader.
-    wait_until("every shard to be without a leader", PATIENCE, || {
+    wait_until("every shard to be without a leader", TIMEOUT, || {
         let document = await_health(ports[0], "unavailable", "no quorum");
         Ok((document["shards"]["states"]["no_leader"] == 8).then_some(()))
     })
@@ -212,7 +212,7 @@ fn nodes_that_expect_nobody_wait_until_they_are_told() {
         cluster.start(node, &more);
     }
     for port in ports {
-        wait_until("a node that waits", PATIENCE, || {
+        wait_until("a node that waits", TIMEOUT, || {
             let status = at(port, &["cluster", "status"]);
             Ok((status.code == 3 && status.stderr.contains("joined")).then_some(()))
         })

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::support::{Target, executable, finish};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const CALLER: &str = "00f067aa0ba902b7";
 
 fn python() -> Command {
@@ -63,7 +63,7 @@ impl Receiver {
             (tempfile::tempdir().unwrap(), script(&[protocol, &port.to_string()]));
         command.args(files);
         let process = Process::start(command, &home.path().join("spans")).unwrap();
-        wait_until("the receiver", PATIENCE, || {
+        wait_until("the receiver", TIMEOUT, || {
             Ok(process.log_text().contains("listening").then_some(()))
         })
         .unwrap();
@@ -93,7 +93,7 @@ impl Receiver {
             }
             Some(path)
         };
-        let found = wait_until(name, PATIENCE, || Ok(path()));
+        let found = wait_until(name, TIMEOUT, || Ok(path()));
         found.unwrap_or_else(|error| panic!("{error}: {}", self.process.log_tail()))
     }
 }
@@ -143,7 +143,7 @@ fn a_put_through_a_router_and_three_nodes_is_one_trace_below_the_callers_span() 
                 .then(|| receiver.await_path(&trace_id(next), "apply"))
                 .filter(|path| path.len() == length))
         };
-        wait_until("a trace of this length", PATIENCE, attempt).unwrap()
+        wait_until("a trace of this length", TIMEOUT, attempt).unwrap()
     };
     let path = traced(&router, 4);
     let leader = path[2]["resource"]["service.instance.id"].as_str().unwrap();
@@ -231,7 +231,7 @@ fn a_read_from_the_disk_is_a_span() {
     for number in 0..48 {
         let put =
             || Ok((client.put(&format!("large/{number}"), &value)?.status == 200).then_some(()));
-        wait_until("a put", PATIENCE, put).unwrap();
+        wait_until("a put", TIMEOUT, put).unwrap();
     }
     let mut client = client.with_header("traceparent", &traceparent(1, "01"));
     for number in 0..48 {
@@ -295,7 +295,7 @@ fn a_collector_that_hangs_costs_no_request_and_is_visible_until_it_is_back() {
         assert_eq!(client.get("/v1/kv/absent").unwrap().status, 404);
     }
     let logged = |text: &str| {
-        wait_until(text, PATIENCE, || Ok(target.server.log_text().contains(text).then_some(())))
+        wait_until(text, TIMEOUT, || Ok(target.server.log_text().contains(text).then_some(())))
             .unwrap();
     };
     logged("traces_lost");
@@ -317,7 +317,7 @@ fn a_collector_that_hangs_costs_no_request_and_is_visible_until_it_is_back() {
         client.get("/v1/kv/absent")?;
         Ok((metric(&target.server, "ringfort_traces_exported_total") > 0).then_some(()))
     };
-    wait_until("an export", PATIENCE, is_exported).unwrap();
+    wait_until("an export", TIMEOUT, is_exported).unwrap();
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::options::BackupOptions;
 use crate::worker::host::Host;
 
 const CALL_TIME: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a run that is stopped may take to remove its incomplete file.
 const STOP_TIME: Duration = Duration::from_secs(2);
 
@@ -125,7 +125,7 @@ impl Work {
     async fn back_up(&self, stopped: oneshot::Receiver<()>) -> Result<(), Error> {
         let BackupOptions { target, key_file, rate, instance_role, point_every } = &self.options;
         let Some(place) = target else { return Ok(()) };
-        let target = Target::open(place, true, *instance_role)?.retrying_for(PATIENCE);
+        let target = Target::open(place, true, *instance_role)?.retrying_for(RETRY_TIMEOUT);
         let key = key_file.as_deref().map(EncryptionKey::read).transpose()?;
         let observer = |event: Event<'_>| match event {
             Event::Warning(warning) => tracing::warn!("backup: {warning}"),
@@ -152,7 +152,7 @@ impl Work {
             key: key.as_ref(),
             rate,
             keep,
-            patience: PATIENCE,
+            retry_timeout: RETRY_TIMEOUT,
             observer: &observer,
         };
         let intervals = Continuous { point_every: *point_every, full_every: every };

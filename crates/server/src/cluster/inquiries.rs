@@ -17,7 +17,7 @@ use super::view;
 use crate::peers::Hello;
 use crate::worker::host::Host;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const INQUIRY_TIMEOUT: Duration = Duration::from_secs(1);
 const ON_WIRE: [(Inquiry, wire::Inquiry); 3] = [
     (Inquiry::Figures, wire::Inquiry::Figures),
     (Inquiry::Requests, wire::Inquiry::Requests),
@@ -31,17 +31,17 @@ pub(crate) async fn ask_others(
     inquiry: Inquiry,
 ) -> Result<InquiryAnswers, Refusal> {
     let (map, conditions) = (host.shared.map(), view::conditions(host).await?);
-    let patience = PATIENCE.min(context.deadline.since(clock::now()) / 2);
+    let timeout = INQUIRY_TIMEOUT.min(context.deadline.since(clock::now()) / 2);
     let answer_of = async |member: &MapMember| {
         let id = &member.info.name.id;
         let lost =
             conditions.iter().find(|of| of.node == *id && matches!(of.state, "down" | "suspect"));
         let answer = match lost {
             Some(lost) => Err(unanswered(format!("it is {}", lost.state))),
-            None => tokio::time::timeout(patience, ask(host, member.number, inquiry))
+            None => tokio::time::timeout(timeout, ask(host, member.number, inquiry))
                 .await
                 .unwrap_or_else(|_| {
-                    Err(unanswered(format!("no answer within {} ms", patience.as_millis())))
+                    Err(unanswered(format!("no answer within {} ms", timeout.as_millis())))
                 }),
         };
         (id.to_string(), answer)

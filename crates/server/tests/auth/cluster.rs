@@ -8,8 +8,8 @@ use ringfort_testkit::{Cluster, wait_until};
 use serde_json::{Value, json};
 
 use super::support::{
-    PATIENCE, Setup, Step, add_user, await_log, await_whoami, basic, client, manage, password,
-    send, token, under_load, whoami,
+    Setup, Step, TIMEOUT, add_user, await_log, await_whoami, basic, client, manage, password, send,
+    token, under_load, whoami,
 };
 use crate::with_small_segments;
 
@@ -116,7 +116,7 @@ fn requests_keep_their_identity_through_any_node() -> Result<()> {
 
 /// Waits until a node refuses credentials, which it must never accept.
 fn await_refusal(client: &mut HttpClient) -> Result<()> {
-    wait_until("401", PATIENCE, || {
+    wait_until("401", TIMEOUT, || {
         let status = whoami(client).unwrap_or(503);
         ensure!(status != 200, "a removed user is back");
         Ok((status == 401).then_some(()))
@@ -135,7 +135,7 @@ fn a_node_that_cannot_be_reached_is_named_and_stops_trusting_its_copy() -> Resul
     (0..2).try_for_each(|node| cluster.node_mut(node).pause())?;
     await_whoami(&mut open, 503)?;
     ensure!(open.get("/readyz")?.text().contains("security.auth_staleness"));
-    wait_until("the missing nodes to be named", PATIENCE, || {
+    wait_until("the missing nodes to be named", TIMEOUT, || {
         Ok(open.get("/readyz")?.text().contains("no contact with n0 and n1").then_some(()))
     })?;
     cluster.node_mut(2).pause()?;
@@ -163,7 +163,7 @@ fn start_alone_without(
     );
     cluster.start_all()?;
     // With this write missing, the node cannot be elected before it has the catalog.
-    wait_until("a write", PATIENCE, || {
+    wait_until("a write", TIMEOUT, || {
         Ok((cluster.node(0).client().put("a", b"0")?.status == 200).then_some(()))
     })?;
     manage(cluster.node(0), method, rest, body)?;
@@ -173,7 +173,7 @@ fn start_alone_without(
     std::fs::remove_dir_all(cluster.node(2).data_dir())?;
     std::fs::rename(old, cluster.node(2).data_dir())?;
     cluster.spawn(2)?;
-    wait_until("the third start", PATIENCE, || {
+    wait_until("the third start", TIMEOUT, || {
         Ok((cluster.node(2).log_text().matches("serving clients").count() == 3).then_some(()))
     })
 }
@@ -220,7 +220,7 @@ fn changes_that_wait_do_not_bring_their_removed_sender_back() -> Result<()> {
         let mut put =
             move || send(&mut client, "PUT", "/v1/auth/users/admin", &json!({"roles": ["root"]}));
         std::thread::spawn(move || {
-            wait_until("401", PATIENCE, || Ok((put()?.status == 401).then_some(())))
+            wait_until("401", TIMEOUT, || Ok((put()?.status == 401).then_some(())))
         })
     });
     await_log(cluster.node(1), "put user admin")?;
@@ -279,9 +279,9 @@ fn only_root_forms_a_cluster_that_has_a_password_file() -> Result<()> {
     })?;
     cluster.spawn(0)?;
     let mut anonymous = HttpClient::new(cluster.node(0).port());
-    wait_until("the node to listen", PATIENCE, || Ok(anonymous.get("/livez").ok()))?;
+    wait_until("the node to listen", TIMEOUT, || Ok(anonymous.get("/livez").ok()))?;
     ensure!(anonymous.call("POST", "/v1/cluster/init")?.status == 401);
-    wait_until("the formation", PATIENCE, || {
+    wait_until("the formation", TIMEOUT, || {
         let formed = client(cluster.node(0), &basic("root")).call("POST", "/v1/cluster/init")?;
         Ok((formed.status == 200).then_some(()))
     })?;

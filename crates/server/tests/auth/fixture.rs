@@ -4,7 +4,7 @@ use ringfort_auth::{Accounts, Authenticator, Connection, Grant, Trust, Verb};
 use ringfort_cluster::control::CatalogCopy;
 use ringfort_types::Monotonic;
 
-use super::support::{PATIENCE, basic_with};
+use super::support::{TIMEOUT, basic_with};
 
 #[tokio::test]
 async fn stored_users_log_in_with_their_rights() {
@@ -20,7 +20,7 @@ async fn stored_users_log_in_with_their_rights() {
     authenticator.set_accounts(accounts);
     let (connection, header) = (Connection::default(), basic_with("app", "fixture"));
     let caller =
-        authenticator.authenticate(|| now, now + PATIENCE, &connection, Some(header.as_bytes()));
+        authenticator.authenticate(|| now, now + TIMEOUT, &connection, Some(header.as_bytes()));
     let grants = [
         Grant::new(Some("app/".into()), [Verb::Read]),
         Grant::new(None, [Verb::Backup, Verb::Metrics]),

@@ -8,14 +8,14 @@ use ringfort_testkit::{Server, ServerOptions, ShimOptions, wait_until};
 use serde_json::{Value, json};
 
 use super::support::{
-    PATIENCE, Setup, add_user, await_log, await_whoami, basic, basic_with, client, manage,
-    password, send, token, whoami,
+    Setup, TIMEOUT, add_user, await_log, await_whoami, basic, basic_with, client, manage, password,
+    send, token, whoami,
 };
 
 /// Starts a node, which must not serve an anonymous request at any time.
 fn start_closed(server: &mut Server) -> Result<()> {
     server.spawn()?;
-    wait_until("401", PATIENCE, || {
+    wait_until("401", TIMEOUT, || {
         let status =
             HttpClient::new(server.port()).get("/metrics").map_or(503, |answer| answer.status);
         ensure!([401, 503].contains(&status), "{status}");
@@ -140,7 +140,7 @@ fn the_audit_log_has_changes_and_refusals_and_nothing_has_a_secret() -> Result<(
 #[test]
 fn names_and_passwords_are_accepted_up_to_their_limits() -> Result<()> {
     let server = ServerOptions::new().start()?;
-    let mut http = server.client().with_timeout(PATIENCE);
+    let mut http = server.client().with_timeout(TIMEOUT);
     for (excess, status) in [(0_usize, 200), (1, 400)] {
         let name = "u".repeat(259 + excess);
         // Bytes count, not characters.
@@ -165,7 +165,7 @@ fn names_and_passwords_are_accepted_up_to_their_limits() -> Result<()> {
 #[test]
 fn accounts_are_accepted_up_to_200_kib() -> Result<()> {
     let server = ServerOptions::new().start()?;
-    let mut http = server.client().with_timeout(PATIENCE);
+    let mut http = server.client().with_timeout(TIMEOUT);
     let mut put_role = |name: &str, count: usize, bytes: usize| {
         let grant = |at: usize| json!({"prefix": format!("{at:0bytes$}"), "allow": ["read"]});
         let grants: Vec<_> = (0..count).map(grant).collect();

@@ -5,11 +5,11 @@ use ringfort_testkit::{Server, wait_until};
 use serde_json::json;
 
 use super::routed::Routed;
-use super::support::{Issuer, PATIENCE, await_log, client, whoami};
+use super::support::{Issuer, TIMEOUT, await_log, client, whoami};
 
 fn await_metric(server: &Server, line: &str) -> Result<()> {
     let is_shown = || Ok(server.client().get("/metrics")?.text().find(&format!("\n{line}\n")));
-    wait_until(line, PATIENCE, is_shown).map(drop)
+    wait_until(line, TIMEOUT, is_shown).map(drop)
 }
 
 #[test]
@@ -56,10 +56,10 @@ fn unusable_keys_and_an_unreadable_provider_are_visible_until_they_are_mended() 
             await_metric(server, metric)?;
             await_log(server, warning)?;
         }
-        wait_until(warning, PATIENCE, || Ok(status()?.find(warning)))?;
+        wait_until(warning, TIMEOUT, || Ok(status()?.find(warning)))?;
     }
     let refused = client(&router, &broken.sign(&json!({}))?).get("/v1/auth/whoami")?;
     ensure!(refused.status == 401 && refused.text().contains("unsupported curve"));
     publish(json!([valid]))?;
-    wait_until("no warning", PATIENCE, || Ok((!status()?.contains("jwks")).then_some(())))
+    wait_until("no warning", TIMEOUT, || Ok((!status()?.contains("jwks")).then_some(())))
 }

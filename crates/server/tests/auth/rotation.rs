@@ -9,7 +9,7 @@ use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{Cluster, wait_until};
 use serde_json::Value;
 
-use super::support::{PATIENCE, Setup, Step, add_user, client, manage, token, under_load};
+use super::support::{Setup, Step, TIMEOUT, add_user, client, manage, token, under_load};
 
 /// The files of a node for `client` or `peer` connections.
 fn files(setup: &Setup, node: usize, set: &str) -> CertificateFiles {
@@ -60,7 +60,7 @@ fn certificates_and_keys_rotate_without_a_failed_request() -> Result<()> {
             for node in 0..3 {
                 let before = reloads(node);
                 install(&setup, node, signer, trusted)?;
-                wait_until("both reloads", PATIENCE, || {
+                wait_until("both reloads", TIMEOUT, || {
                     Ok((reloads(node) >= before + 2).then_some(()))
                 })?;
             }

@@ -7,7 +7,7 @@ use ringfort_testkit::{Router, ServerOptions, wait_until};
 use serde_json::Value;
 
 use super::routed::Routed;
-use super::support::{PATIENCE, await_log, await_whoami, manage, whoami};
+use super::support::{TIMEOUT, await_log, await_whoami, manage, whoami};
 
 /// `root`, with a certificate, from 192.0.2.7.
 const FORWARDED_ROOT: &str = "Ringfort-Router cm9vdA.CAQ6CTE5Mi4wLjIuNw";
@@ -15,7 +15,7 @@ const FORWARDED_ROOT: &str = "Ringfort-Router cm9vdA.CAQ6CTE5Mi4wLjIuNw";
 /// Waits until the router is not ready for a reason, and checks that it executes nothing.
 fn await_refusal(router: &Router, reason: &str) -> Result<()> {
     let (mut client, mut last) = (router.client(), String::new());
-    let found = wait_until(reason, PATIENCE, || {
+    let found = wait_until(reason, TIMEOUT, || {
         last = client.get("/readyz").map_or_else(|error| error.to_string(), |answer| answer.text());
         Ok((last.contains(reason) && last.contains("\"ready\":false")).then_some(()))
     });
@@ -176,6 +176,6 @@ fn a_router_says_which_nodes_it_cannot_verify() -> Result<()> {
     routed.node.spawn()?;
     let problem = "is not for 127.0.0.1, but for [localhost]";
     await_log(&router, problem)?;
-    wait_until(problem, PATIENCE, || Ok(router.client().get("/readyz")?.text().find(problem)))
+    wait_until(problem, TIMEOUT, || Ok(router.client().get("/readyz")?.text().find(problem)))
         .map(drop)
 }

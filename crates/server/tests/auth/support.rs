@@ -14,7 +14,7 @@ use ringfort_testkit::{Server, ServerOptions, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn password(user: &str) -> String {
     format!("secret of {user}")
@@ -30,7 +30,7 @@ pub(super) fn basic_with(user: &str, password: &str) -> String {
 
 /// A client with credentials.
 pub(crate) fn client(server: &Server, authorization: &str) -> HttpClient {
-    let client = server.client().with_timeout(PATIENCE).with_header("Ringfort-Timeout-Ms", "30000");
+    let client = server.client().with_timeout(TIMEOUT).with_header("Ringfort-Timeout-Ms", "30000");
     client.with_header("Authorization", authorization)
 }
 
@@ -81,13 +81,13 @@ pub(super) fn whoami(client: &mut HttpClient) -> Result<u16> {
 }
 
 pub(super) fn await_whoami(client: &mut HttpClient, status: u16) -> Result<()> {
-    wait_until(&format!("the status {status}"), PATIENCE, || {
+    wait_until(&format!("the status {status}"), TIMEOUT, || {
         Ok((whoami(client)? == status).then_some(()))
     })
 }
 
 pub(crate) fn await_log(server: &Server, text: &str) -> Result<()> {
-    let found = wait_until(text, PATIENCE, || Ok(server.log_text().contains(text).then_some(())));
+    let found = wait_until(text, TIMEOUT, || Ok(server.log_text().contains(text).then_some(())));
     found.with_context(|| server.log_text())
 }
 
@@ -162,7 +162,7 @@ pub(super) fn under_load(
     let progress = || {
         let before: Vec<_> = counted().collect();
         let is_further = || counted().zip(&before).all(|(now, before)| now > before + 1);
-        wait_until("requests to succeed", PATIENCE, || Ok(is_further().then_some(())))
+        wait_until("requests to succeed", TIMEOUT, || Ok(is_further().then_some(())))
     };
     std::thread::scope(|scope| {
         let mut threads = Vec::new();

@@ -7,16 +7,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Cluster, Server, ServerOptions, binary, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn put(server: &Server, key: &str, value: &str) -> Result<()> {
-    wait_until("a write", PATIENCE, || {
+    wait_until("a write", TIMEOUT, || {
         Ok((server.client().put(key, value.as_bytes())?.status == 200).then_some(()))
     })
 }
 
 fn await_value(server: &Server, key: &str, value: &str) -> Result<()> {
-    let response = wait_until("a read", PATIENCE, || {
+    let response = wait_until("a read", TIMEOUT, || {
         let response = server.client().get(&format!("/v1/kv/{key}"))?;
         Ok((response.status < 500).then_some(response))
     })?;
@@ -25,7 +25,7 @@ fn await_value(server: &Server, key: &str, value: &str) -> Result<()> {
 }
 
 fn await_warning(server: &Server, words: &str) -> Result<()> {
-    wait_until(words, PATIENCE, || {
+    wait_until(words, TIMEOUT, || {
         let warnings = server.client().get("/v1/cluster")?.json()["warnings"].to_string();
         Ok(warnings.contains(words).then_some(()))
     })
@@ -77,7 +77,7 @@ fn a_copy_that_appears_while_its_node_is_down_is_refused_until_that_is_lifted() 
     ensure!(copied.success());
     let mut copy = ServerOptions::new().data_dir(&directory).prepare()?;
     cluster.start_all()?;
-    wait_until("both other nodes to store a mark", PATIENCE, || {
+    wait_until("both other nodes to store a mark", TIMEOUT, || {
         put(cluster.node(2), "key", "between")?;
         let knows = |node| has_seen_start(cluster.node(node), cluster.node(2));
         Ok((knows(0)? && knows(1)?).then_some(()))
@@ -103,7 +103,7 @@ fn a_copy_that_appears_while_its_node_is_down_is_refused_until_that_is_lifted() 
     lift(&directory, &["--yes"], 3, "it is not refused")?;
     copy.restart()?;
     await_value(&copy, "key", "new")?;
-    wait_until("a mark of the copy to be stored", PATIENCE, || {
+    wait_until("a mark of the copy to be stored", TIMEOUT, || {
         put(&copy, "key", "newest")?;
         Ok(has_seen_start(cluster.node(0), &copy)?.then_some(()))
     })?;

@@ -13,13 +13,13 @@ use serde_json::Value;
 use crate::with_small_segments;
 
 /// The longest until everything is replaced, on a shared machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const HURT: usize = 2;
 
 fn put_all(http: &mut HttpClient, keys: std::ops::Range<u32>) -> Result<()> {
     for key in keys {
         // Elections may take several rounds.
-        wait_until("a write to be acknowledged", PATIENCE, || {
+        wait_until("a write to be acknowledged", TIMEOUT, || {
             let response = http.put(&format!("key-{key}"), key.to_string().as_bytes())?;
             ensure!(matches!(response.status, 200 | 503 | 504), "key-{key}: {response:?}");
             Ok((response.status == 200).then_some(()))
@@ -61,7 +61,7 @@ fn lose_most_of_the_log(cluster: &Cluster) -> Result<()> {
 
 /// Waits until no replica is damaged, and the hurt node has others than before.
 fn await_replacement(cluster: &Cluster, before: &BTreeSet<(u64, u64)>) -> Result<()> {
-    wait_until("every damaged replica to be replaced", PATIENCE, || {
+    wait_until("every damaged replica to be replaced", TIMEOUT, || {
         for at in cluster.live() {
             let status = cluster.document(at, "/v1/cluster")?;
             let shards = status["shards"].as_array().context("a map without shards")?;
@@ -137,7 +137,7 @@ fn a_node_that_changes_its_engine_gets_only_damaged_shards_from_others() -> Resu
     (0..KEYS).try_for_each(&mut put)?;
     // A file counts once the log has recorded it, and a kill may come before that. The end of its predecessor proves the record.
     let mut seen = BTreeSet::new();
-    let superseded = wait_until("snapshots of all shards, and a second one", PATIENCE, || {
+    let superseded = wait_until("snapshots of all shards, and a second one", TIMEOUT, || {
         (0..8).try_for_each(&mut put)?;
         seen.extend(snapshots(&cluster, VALUE_BYTES)?);
         let shards: BTreeSet<_> = seen.iter().map(|file| group_of(file)).collect();

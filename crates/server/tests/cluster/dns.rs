@@ -12,7 +12,7 @@ use ringfort_testkit::{
 
 use super::moves::peer_of;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SERVICE: &str = "_peer._tcp.db.test";
 const SRV_SEED: &str = "dns+srv://_peer._tcp.db.test";
 
@@ -32,14 +32,14 @@ fn peer_ports(cluster: &Cluster) -> Vec<u16> {
 }
 
 fn await_log(cluster: &Cluster, node: usize, words: &str) -> Result<()> {
-    wait_until(&format!("{} to log {words:?}", node_id(node)), PATIENCE, || {
+    wait_until(&format!("{} to log {words:?}", node_id(node)), TIMEOUT, || {
         Ok(cluster.node(node).log_text().contains(words).then_some(()))
     })
 }
 
 /// Waits until a document of a node contains the words, or no longer does.
 fn await_shown(cluster: &Cluster, target: &str, words: &str, is_shown: bool) -> Result<()> {
-    wait_until(&format!("{words:?} in {target} to be {is_shown}"), PATIENCE, || {
+    wait_until(&format!("{words:?} in {target} to be {is_shown}"), TIMEOUT, || {
         let text = cluster.node(0).client().get(target).map(|response| response.text());
         Ok(text.is_ok_and(|text| text.contains(words) == is_shown).then_some(()))
     })
@@ -55,7 +55,7 @@ fn await_addresses(cluster: &mut Cluster, addresses: &[SocketAddr]) -> Result<()
     for at in cluster.live() {
         cluster.await_ready(at)?;
         for (node, address) in addresses.iter().enumerate() {
-            wait_until(&format!("{} to know {address}", node_id(at)), PATIENCE, || {
+            wait_until(&format!("{} to know {address}", node_id(at)), TIMEOUT, || {
                 Ok((peer_of(cluster, at, node)? == address.to_string()).then_some(()))
             })?;
         }
@@ -82,7 +82,7 @@ fn restart_at(cluster: &mut Cluster, ports: &[u16]) -> Result<()> {
 fn check_data(cluster: &Cluster, value: &[u8]) -> Result<()> {
     for node in cluster.live() {
         let mut http = cluster.node(node).client();
-        wait_until("a write and a read", PATIENCE, || {
+        wait_until("a write and a read", TIMEOUT, || {
             let (put, got) = (http.put(&node_id(node), b"")?, http.get("/v1/kv/key")?);
             ensure!(
                 got.status != 404 && (got.status != 200 || got.body == value),
@@ -97,7 +97,7 @@ fn check_data(cluster: &Cluster, value: &[u8]) -> Result<()> {
 
 fn write(cluster: &Cluster, value: &[u8]) -> Result<()> {
     let mut http = cluster.node(0).client();
-    wait_until("a write", PATIENCE, || Ok((http.put("key", value)?.status == 200).then_some(())))
+    wait_until("a write", TIMEOUT, || Ok((http.put("key", value)?.status == 200).then_some(())))
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn nodes_that_joined_through_dns_return_with_the_addresses_of_each_other() -> Re
     check_data(&cluster, b"second")?;
     // The catalog records the new addresses, although another node answers at each old one.
     dns.set_behavior(Behavior::IsSilent);
-    wait_until("the catalog to have the new addresses", PATIENCE, || {
+    wait_until("the catalog to have the new addresses", TIMEOUT, || {
         let file = std::fs::read(cluster.node(0).data_dir().join(CATALOG_FILE))?;
         let map = CatalogCopy::decode(&file)?.map()?;
         let is_recorded = |(node, port): (usize, &u16)| {

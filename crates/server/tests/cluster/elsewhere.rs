@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Cluster, node_id, wait_until};
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough for every shard to have some: of eight shards, 40 keys miss none.
 const KEYS: u64 = 40;
 
@@ -36,7 +36,7 @@ fn every_node_knows_how_much_there_is_and_which_shard_has_lost_its_majority() ->
         ensure!(response.status == 200, "key-{number}: {}", response.text());
     }
     for at in 0..5 {
-        wait_until("a node to know of every key", PATIENCE, || {
+        wait_until("a node to know of every key", TIMEOUT, || {
             let shards = shards(&cluster, at)?;
             let keys: Option<u64> = shards.iter().map(|shard| shard["keys"].as_u64()).sum();
             Ok((keys == Some(KEYS)).then_some(()))
@@ -49,7 +49,7 @@ fn every_node_knows_how_much_there_is_and_which_shard_has_lost_its_majority() ->
         cluster.kill(*node)?;
     }
     let mut seen = Vec::new();
-    let all_say_so = wait_until("every node to see no leader", PATIENCE, || {
+    let all_say_so = wait_until("every node to see no leader", TIMEOUT, || {
         seen = cluster
             .live()
             .into_iter()

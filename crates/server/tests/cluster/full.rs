@@ -16,7 +16,7 @@ const DISK_BYTES: u64 = 48 << 20;
 const BALLAST: &str = "ballast";
 const BALLAST_BYTES: usize = 16 << 20;
 static VALUE: [u8; 100_000] = [b'.'; 100_000];
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What became of one put more, which is taken or refused for want of room.
 fn put(http: &mut HttpClient, key: &str) -> Result<Response> {
@@ -49,7 +49,7 @@ fn run(cluster: &Cluster, disks: &[Tmpfs]) -> Result<()> {
     let mut http = cluster.node(roomy).client();
     let mut stored = Vec::new();
     // One that was refused by the node whose own disk has room.
-    let refused = wait_until("a quorum to have no room", PATIENCE, || {
+    let refused = wait_until("a quorum to have no room", TIMEOUT, || {
         for _ in 0..20 {
             let key = format!("full/{}", stored.len());
             let response = put(&mut http, &key)?;
@@ -73,7 +73,7 @@ fn run(cluster: &Cluster, disks: &[Tmpfs]) -> Result<()> {
     ensure!(deleted.status == 200, "{first}: {} {}", deleted.status, deleted.text());
     // One disk more makes a quorum.
     fs::remove_file(ballast(full[0]))?;
-    wait_until("a put to be taken again", PATIENCE, || {
+    wait_until("a put to be taken again", TIMEOUT, || {
         Ok((put(&mut http, &refused)?.status == 200).then_some(()))
     })
 }

@@ -12,7 +12,7 @@ const VALUE_BYTES: usize = 8 << 20;
 /// The bound of a request, and how soon the last of several has to be answered: an answer that is lost takes the whole bound.
 const BOUND_MS: &str = "60000";
 const SOON: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The id of the node that leads the shard of a key.
 fn leader(cluster: &Cluster, key: &str) -> Result<String> {
@@ -29,7 +29,7 @@ fn many_reads_of_a_large_value_at_once_are_all_answered_soon() -> Result<()> {
     let port = cluster.node(follower).port();
     let client = || HttpClient::new(port).with_header("Ringfort-Timeout-Ms", BOUND_MS);
     let value: Vec<u8> = (0..=250).cycle().take(VALUE_BYTES).collect();
-    wait_until("a large value to be taken", PATIENCE, || {
+    wait_until("a large value to be taken", TIMEOUT, || {
         let put = client().put("large", &value)?;
         ensure!(matches!(put.status, 200 | 503 | 504), "{} {}", put.status, put.text());
         Ok((put.status == 200).then_some(()))
@@ -94,7 +94,7 @@ fn nodes_with_small_segments_follow_one_with_large_ones() -> Result<()> {
     let mut client = cluster.node(0).client().with_header("Ringfort-Timeout-Ms", BOUND_MS);
     for round in 0..3_u8 {
         // On a busy machine a leader may fall under it.
-        wait_until("a large value to be taken", PATIENCE, || {
+        wait_until("a large value to be taken", TIMEOUT, || {
             let put = client.put("large", &vec![round; VALUE_BYTES])?;
             ensure!(matches!(put.status, 200 | 503 | 504), "{} {}", put.status, put.text());
             Ok((put.status == 200).then_some(()))
@@ -107,7 +107,7 @@ fn nodes_with_small_segments_follow_one_with_large_ones() -> Result<()> {
     cluster.start_all()?;
     for node in 1..3 {
         let mut client = cluster.node(node).client();
-        wait_until("a node's own replica to have the last value", PATIENCE, || {
+        wait_until("a node's own replica to have the last value", TIMEOUT, || {
             let response = client.get("/v1/kv/large?consistency=stale")?;
             Ok((response.body == vec![2; VALUE_BYTES]).then_some(()))
         })?;

@@ -8,7 +8,7 @@ use ringfort_testkit::{Cluster, Leaders, Server, ServerOptions, node_id, wait_un
 
 use super::moves::peer_of;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough to reach every shard.
 const WRITES: usize = 30;
 
@@ -17,7 +17,7 @@ pub(super) fn await_said(server: &Server, words: &[&str]) -> Result<()> {
         let log = server.log_text();
         Ok(log.lines().any(|line| words.iter().all(|word| line.contains(word))).then_some(()))
     };
-    let awaited = wait_until(&format!("a log line with {words:?}"), PATIENCE, said);
+    let awaited = wait_until(&format!("a log line with {words:?}"), TIMEOUT, said);
     awaited.with_context(|| format!("its log:\n{}", server.log_text()))
 }
 
@@ -27,7 +27,7 @@ fn serves(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
         let mut http = cluster.node(*node).client();
         for number in 0..WRITES {
             // A node that was lost just now is noticed by what fails on the way to it.
-            wait_until("a write to be acknowledged", PATIENCE, || {
+            wait_until("a write to be acknowledged", TIMEOUT, || {
                 let response = http.put(&format!("key-{number}"), node_id(*node).as_bytes())?;
                 let refused = matches!(response.status, 503 | 504);
                 ensure!(response.status == 200 || refused, "{}", response.text());
@@ -40,7 +40,7 @@ fn serves(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
 
 /// Who leads each of eight shards once leaders are spread over three nodes: from then on they change where something is wrong.
 fn spread(cluster: &Cluster) -> Result<Leaders> {
-    wait_until("leaders to be spread", PATIENCE, || {
+    wait_until("leaders to be spread", TIMEOUT, || {
         let leaders = cluster.await_agreement()?;
         let led = |node| leaders.values().filter(|(leader, _)| *leader == node_id(node)).count();
         Ok((0..3).all(|node| led(node) <= 3).then_some(leaders))
@@ -212,7 +212,7 @@ fn a_copy_that_comes_while_its_node_starts_again_gives_way_to_it() -> Result<()>
     await_said(&copy, &["outdated_copy"])?;
     cluster.await_agreement()?;
     for at in 0..3 {
-        wait_until("n1 to be at its own address", PATIENCE, || {
+        wait_until("n1 to be at its own address", TIMEOUT, || {
             Ok((peer_of(&cluster, at, 1)? == format!("127.0.0.1:{own}")).then_some(()))
         })?;
         for number in 0..WRITES {
@@ -242,7 +242,7 @@ fn settings_that_differ_are_warned_about_by_every_node() -> Result<()> {
     ];
     for node in 0..3 {
         // The others hear of it within a second.
-        wait_until(&format!("{} to warn of n1 alone", node_id(node)), PATIENCE, || {
+        wait_until(&format!("{} to warn of n1 alone", node_id(node)), TIMEOUT, || {
             let document = cluster.document(node, "/v1/cluster")?;
             Ok((document["warnings"] == serde_json::json!(wanted)).then_some(()))
         })?;

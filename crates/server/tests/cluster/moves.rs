@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ringfort_testkit::{Cluster, free_ports, node_id, wait_until};
 
 /// The longest for a node to be ready and known where it is, on a shared machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a node is, as another one has it.
 pub(super) fn peer_of(cluster: &Cluster, at: usize, node: usize) -> Result<String> {
@@ -20,7 +20,7 @@ pub(super) fn peer_of(cluster: &Cluster, at: usize, node: usize) -> Result<Strin
 fn await_known(cluster: &Cluster, node: usize) -> Result<()> {
     let peer = format!("127.0.0.1:{}", cluster.node(node).peer_port());
     for at in cluster.live() {
-        wait_until(&format!("{} to know {peer}", node_id(at)), PATIENCE, || {
+        wait_until(&format!("{} to know {peer}", node_id(at)), TIMEOUT, || {
             Ok((peer_of(cluster, at, node)? == peer).then_some(()))
         })?;
     }
@@ -32,7 +32,7 @@ fn await_recorded(cluster: &Cluster) -> Result<()> {
     let epoch = |at| anyhow::Ok(cluster.document(at, "/v1/cluster")?["epoch"].as_u64());
     let before = epoch(0)?;
     for at in cluster.live() {
-        wait_until("a newer catalog", PATIENCE, || Ok((epoch(at)? > before).then_some(())))?;
+        wait_until("a newer catalog", TIMEOUT, || Ok((epoch(at)? > before).then_some(())))?;
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ fn a_node_that_moved_makes_the_majority() -> Result<()> {
     await_known(&cluster, 1)?;
     cluster.await_agreement()?;
     let mut http = cluster.node(0).client();
-    wait_until("a write to be acknowledged", PATIENCE, || {
+    wait_until("a write to be acknowledged", TIMEOUT, || {
         let response = http.put("key", b"value")?;
         ensure!(matches!(response.status, 200 | 503 | 504), "{}", response.text());
         Ok((response.status == 200).then_some(()))

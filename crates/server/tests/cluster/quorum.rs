@@ -14,7 +14,7 @@ const BOUND: Duration = Duration::from_millis(1_500);
 const LONG: Duration = Duration::from_secs(30);
 /// How much later than its bound an answer may come on a shared machine.
 const SLACK: Duration = Duration::from_secs(4);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough for every shard to have some: of eight shards, 24 keys miss none.
 const KEYS: usize = 24;
 
@@ -75,7 +75,7 @@ impl Possible {
 fn fill(possible: &mut Possible, port: u16, word: &str) -> Result<()> {
     let mut http = bounded(port);
     for number in 0..KEYS {
-        wait_until("a write to be acknowledged", PATIENCE, || {
+        wait_until("a write to be acknowledged", TIMEOUT, || {
             let (status, _) = possible.put(&mut http, &key(number), &format!("{word}-{number}"))?;
             Ok((status == 200).then_some(()))
         })?;
@@ -108,13 +108,13 @@ fn without_a_quorum(nodes: usize, lost: &[usize]) -> Result<()> {
     let left = cluster.node(0).port();
     fill(&mut possible, left, "before")?;
     // Eight shards and the catalog: a quiesced replica has applied everything. There was no stale read yet.
-    wait_until("every group to fall asleep", PATIENCE, || {
+    wait_until("every group to fall asleep", TIMEOUT, || {
         let metrics = HttpClient::new(left).get("/metrics")?.text();
         Ok(metrics.lines().any(|line| line == "ringfort_raft_asleep 9").then_some(()))
     })?;
     // From then on, heartbeats between nodes say how old the state of a quiesced replica is. Some have to arrive.
     let enough = frames_received(left)? + 10.0 * nodes as f64;
-    wait_until("heartbeats between nodes", PATIENCE, || {
+    wait_until("heartbeats between nodes", TIMEOUT, || {
         Ok((frames_received(left)? >= enough).then_some(()))
     })?;
     for node in lost {
@@ -152,14 +152,14 @@ fn refuses(port: u16, number: usize) -> Result<Possible> {
     let before = format!("before-{number}");
     let mut possible = Possible::default();
     let refused = (503, "not_applied".to_owned());
-    wait_until("writes to be refused", PATIENCE, || {
+    wait_until("writes to be refused", TIMEOUT, || {
         tried += 1;
         let answer = possible.put(&mut http, &key, &format!("doubt-{number}-{tried}"))?;
         ensure!(answer.0 != 200, "PUT {key}: acknowledged without a quorum");
         Ok((answer == refused).then_some(()))
     })?;
     // While a lease runs, reads are served.
-    wait_until("reads to be refused", PATIENCE, || {
+    wait_until("reads to be refused", TIMEOUT, || {
         let response = in_time(&mut http, "GET", &format!("/v1/kv/{key}"), b"")?;
         let value = response.text();
         match response.status {
@@ -169,12 +169,13 @@ fn refuses(port: u16, number: usize) -> Result<Possible> {
         Ok((response.status == 503).then_some(()))
     })?;
     // Once it is known that there is no quorum, no request waits for one, whatever its timeout.
-    let patient = LONG.as_millis().to_string();
-    let mut patient = HttpClient::new(port).with_header("Ringfort-Timeout-Ms", &patient);
+    let timeout_ms = LONG.as_millis().to_string();
+    let mut with_long_timeout =
+        HttpClient::new(port).with_header("Ringfort-Timeout-Ms", &timeout_ms);
     let mut age_ms = 1;
     for _ in 0..2 {
         let begun = Instant::now();
-        let answer = possible.put(&mut patient, &key, &format!("lost-{number}"))?;
+        let answer = possible.put(&mut with_long_timeout, &key, &format!("lost-{number}"))?;
         ensure!(answer == refused, "PUT {key}: {answer:?}");
         ensure!(begun.elapsed() < LONG / 2, "PUT {key} waited for {:?}", begun.elapsed());
         let response = in_time(&mut http, "GET", &format!("/v1/kv/{key}"), b"")?;
@@ -259,7 +260,7 @@ fn shards_without_a_quorum_take_no_node_out_of_service() -> Result<()> {
     ensure!(holders.len() == 3, "{shards}");
     cluster.kill(holders[0])?;
     cluster.kill(holders[1])?;
-    wait_until("the last replica to miss its leader", PATIENCE, || {
+    wait_until("the last replica to miss its leader", TIMEOUT, || {
         let ready = HttpClient::new(cluster.node(holders[2]).port()).get("/readyz")?;
         Ok(ready.text().contains("have no leader").then_some(()))
     })?;

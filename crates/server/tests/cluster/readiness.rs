@@ -7,12 +7,12 @@ use ringfort_testkit::{Cluster, ServerOptions, wait_until};
 
 use super::membership::change;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until an answer contains a text. Returns its status.
 fn await_text(cluster: &Cluster, node: usize, target: &str, text: &str) -> Result<u16> {
     let mut last = String::new();
-    let found = wait_until(text, PATIENCE, || {
+    let found = wait_until(text, TIMEOUT, || {
         // The node may not listen yet.
         let Ok(answer) = cluster.node(node).client().get(target) else { return Ok(None) };
         last = answer.text();
@@ -58,7 +58,7 @@ fn a_removed_node_says_so_and_joins_again_when_it_is_emptied() -> Result<()> {
     let (mut cluster, node) = first_and_second(|options| options)?;
     cluster.start_node(node)?;
     cluster.kill(node)?;
-    let planned = wait_until("the node to count as stopped", PATIENCE, || {
+    let planned = wait_until("the node to count as stopped", TIMEOUT, || {
         let (status, answer) =
             change(&cluster, 0, "DELETE", "/v1/cluster/nodes/n1?dry_run=true", "")?;
         Ok((status < 300).then_some(answer))
@@ -74,7 +74,7 @@ fn a_removed_node_says_so_and_joins_again_when_it_is_emptied() -> Result<()> {
     let refused = cluster.node(node).client().put("key", b"other")?.json();
     ensure!(refused["outcome"] == "not_applied", "{refused}");
     let is_logged = || Ok(cluster.node(node).log_text().contains(removed).then_some(()));
-    wait_until("the log to say so", PATIENCE, is_logged)?;
+    wait_until("the log to say so", TIMEOUT, is_logged)?;
     cluster.kill(node)?;
     std::fs::remove_dir_all(cluster.node(node).data_dir())?;
     cluster.start_node(node)?;
@@ -93,7 +93,7 @@ fn a_lost_majority_leads_to_the_recovery() -> Result<()> {
     ensure!(conditions.matches(recovery).count() == 2, "{conditions}");
     ensure!(!conditions.contains("add a node"), "{conditions}");
     // If n0 leads the catalog, it takes n1 for running until it steps down.
-    let refused = wait_until("n1 not to count as running", PATIENCE, || {
+    let refused = wait_until("n1 not to count as running", TIMEOUT, || {
         let (_, refused) = change(&cluster, 0, "DELETE", "/v1/cluster/nodes/n1", "")?;
         Ok((!refused.to_string().contains("node n1 runs")).then_some(refused))
     })?;
@@ -114,7 +114,7 @@ fn warnings_about_settings_end_when_their_remedies_are_followed() -> Result<()> 
         |cluster: &Cluster| anyhow::Ok(cluster.document(0, "/v1/cluster")?["warnings"].to_string());
     restart(&mut cluster, "cluster.replication_factor", "1")?;
     ensure!(warnings(&cluster)?.contains("`ringfort cluster set replication_factor=1`"));
-    wait_until("the command to end the warning", PATIENCE, || {
+    wait_until("the command to end the warning", TIMEOUT, || {
         change(&cluster, 0, "PATCH", "/v1/cluster/settings", r#"{"replication_factor":1}"#)?;
         Ok((!warnings(&cluster)?.contains("is configured as")).then_some(()))
     })?;

@@ -8,7 +8,7 @@ use ringfort_testkit::{Cluster, node_id, wait_until};
 
 /// The bound of a request: with a lease it would be answered long before.
 const BOUND_MS: &str = "1000";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn bounded(cluster: &Cluster, node: usize) -> HttpClient {
     HttpClient::new(cluster.node(node).port()).with_header("Ringfort-Timeout-Ms", BOUND_MS)
@@ -16,7 +16,7 @@ fn bounded(cluster: &Cluster, node: usize) -> HttpClient {
 
 /// Puts the value until it is acknowledged.
 fn put(http: &mut HttpClient, value: &str) -> Result<()> {
-    wait_until("a write to be acknowledged", PATIENCE, || {
+    wait_until("a write to be acknowledged", TIMEOUT, || {
         let response = http.put("key", value.as_bytes())?;
         ensure!(matches!(response.status, 200 | 503 | 504), "{}", response.text());
         Ok((response.status == 200).then_some(()))
@@ -25,7 +25,7 @@ fn put(http: &mut HttpClient, value: &str) -> Result<()> {
 
 /// Reads until it is served; whatever is served is this value.
 fn require(http: &mut HttpClient, value: &str) -> Result<()> {
-    wait_until("a read to be served", PATIENCE, || {
+    wait_until("a read to be served", TIMEOUT, || {
         let response = http.get("/v1/kv/key")?;
         let found = (response.status, response.text());
         ensure!(matches!(found.0, 503 | 504) || found == (200, value.into()), "{found:?}");

@@ -7,11 +7,11 @@ use ringfort_testkit::http::{HttpClient, Request, Response};
 use ringfort_testkit::{Cluster, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Opens a session, as soon as a new cluster has raised its feature level.
 pub(crate) fn open(client: &mut HttpClient) -> Result<String> {
-    let opened = wait_until("a session", PATIENCE, || {
+    let opened = wait_until("a session", TIMEOUT, || {
         let response = client.call("POST", "/v1/sessions")?;
         Ok((response.status != 409).then(|| response.json()))
     })?;
@@ -39,7 +39,7 @@ fn a_batch_is_applied_once_across_leader_changes_and_restarts() -> Result<()> {
     let puts = (0..30).map(|at| json!({"op": "put", "key": format!("k{}", at % 20), "value": "1"}));
     let puts = json!({"ops": puts.collect::<Vec<_>>()});
     let versions = |cluster: &Cluster, node| {
-        wait_until("all versions", PATIENCE, || {
+        wait_until("all versions", TIMEOUT, || {
             let answer = batch(&mut cluster.node(node).client(), &puts, &place)?.json();
             Ok((0..30)
                 .map(|at| answer["results"][at]["version"].as_u64())
@@ -109,7 +109,7 @@ fn wrong_sessions_and_numbers_are_not_executed() -> Result<()> {
 fn full_memory_refuses_only_large_answers_until_earlier_ones_are_closed() -> Result<()> {
     let server = ServerOptions::new().start()?;
     let mut client =
-        server.client().with_header("Ringfort-Timeout-Ms", "60000").with_timeout(PATIENCE);
+        server.client().with_header("Ringfort-Timeout-Ms", "60000").with_timeout(TIMEOUT);
     let id = open(&mut client)?;
     assert_eq!(client.put("%7Bt%7Dlarge", &vec![b'x'; 6 << 20])?.status, 200);
     let read = json!({"atomic": true, "ops": [{"op": "get", "key": "{t}large"}]});

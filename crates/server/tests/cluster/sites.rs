@@ -13,7 +13,7 @@ use ringfort_types::{Code, Key};
 use super::membership::change;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LIMIT: Duration = Duration::from_secs(2);
 const LIMITED: [&str; 2] = ["/v1/kv/key?max_staleness=2s", "/v1/kv?max_staleness=2s"];
 
@@ -22,7 +22,7 @@ fn stretched() -> Result<StretchedCluster> {
 }
 
 fn set(cluster: &Cluster, body: &str) -> Result<u16> {
-    wait_until("the setting to be decided", PATIENCE, || {
+    wait_until("the setting to be decided", TIMEOUT, || {
         let (status, _) = change(cluster, 0, "PATCH", "/v1/cluster/settings", body)?;
         Ok((!matches!(status, 503 | 504)).then_some(status))
     })
@@ -34,7 +34,7 @@ fn await_median(
     limit: Duration,
     mut request: impl FnMut() -> Result<bool>,
 ) -> Result<Duration> {
-    let median = wait_until(&format!("{what} to take less than {limit:?}"), PATIENCE, || {
+    let median = wait_until(&format!("{what} to take less than {limit:?}"), TIMEOUT, || {
         let mut times = [Duration::MAX; 21];
         for time in &mut times {
             let began = Instant::now();
@@ -50,7 +50,7 @@ fn await_median(
 }
 
 fn put(http: &mut HttpClient, key: &str) -> Result<()> {
-    wait_until("a write to be acknowledged", PATIENCE, || {
+    wait_until("a write to be acknowledged", TIMEOUT, || {
         Ok((http.put(key, b"1")?.status == 200).then_some(()))
     })
 }
@@ -82,7 +82,7 @@ fn a_put_takes_one_round_trip_and_stale_reads_stay_in_their_site() -> Result<()>
     [0, 1].into_iter().try_for_each(|node| cluster.node_mut(node).pause())?;
     for mut http in [cluster.node(2).client(), router.client()] {
         for target in LIMITED {
-            wait_until("the limit to be exceeded", PATIENCE, || {
+            wait_until("the limit to be exceeded", TIMEOUT, || {
                 let response = http.get(target)?;
                 Ok((response.status == 503 && response.text().contains("max_staleness"))
                     .then_some(()))
@@ -90,7 +90,7 @@ fn a_put_takes_one_round_trip_and_stale_reads_stay_in_their_site() -> Result<()>
         }
         ensure!(http.get("/v1/kv/key?consistency=stale")?.text() == "1");
     }
-    wait_until("the client library to be refused", PATIENCE, || {
+    wait_until("the client library to be refused", TIMEOUT, || {
         let refused = runtime.block_on(client.list_within(&ListQuery::default(), LIMIT)).err();
         Ok(refused.filter(|error| error.code() == Some(Code::Unavailable)))
     })?;
@@ -110,14 +110,14 @@ fn the_second_site_takes_over_and_the_first_leads_again() -> Result<()> {
     put(&mut second, "probe")?;
     println!("writes resume after {:?}", cut.elapsed());
     sites.await_leader(1)?;
-    wait_until("the other two sites to be needed", PATIENCE, || {
+    wait_until("the other two sites to be needed", TIMEOUT, || {
         let zone = sites.cluster.document(1, "/v1/cluster")?["zones"][2].take();
         Ok((zone["loss_stops_shards"] == 8 && zone["loss_stops_catalog"] == true).then_some(()))
     })?;
     sites.cluster.node_mut(0).resume()?;
     sites.await_leader(0)?;
     for key in &keys {
-        wait_until(key, PATIENCE, || {
+        wait_until(key, TIMEOUT, || {
             Ok((second.get(&format!("/v1/kv/{key}"))?.text() == "1").then_some(()))
         })?;
     }
@@ -130,7 +130,7 @@ fn status_has_the_round_trips_and_its_warning_ends_with_the_remedy() -> Result<(
     let cluster = &sites.cluster;
     ensure!(set(cluster, r#"{"leader_zones":["x"]}"#)? == 400);
     let await_status = |what, holds: &dyn Fn(&serde_json::Value) -> bool| {
-        wait_until(what, PATIENCE, || Ok(Some(cluster.document(0, "/v1/cluster")?).filter(holds)))
+        wait_until(what, TIMEOUT, || Ok(Some(cluster.document(0, "/v1/cluster")?).filter(holds)))
     };
     await_status("the round trip between the other sites", &|status| {
         let zone = &status["zones"][1];

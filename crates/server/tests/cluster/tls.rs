@@ -25,7 +25,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::misuse::{await_said, is_ready};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest wait for an answer, or for the end of a connection.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest message that is read: a refusal has a sentence.
@@ -47,7 +47,7 @@ fn fill(cluster: &Cluster, node: usize, word: &str) -> Result<()> {
     let mut http = cluster.node(node).client();
     for number in 0..KEYS {
         let value = format!("{word}-{number}");
-        wait_until("a write to be acknowledged", PATIENCE, || {
+        wait_until("a write to be acknowledged", TIMEOUT, || {
             let response = http.put(&format!("key-{number}"), value.as_bytes())?;
             let refused = matches!(response.status, 503 | 504);
             ensure!(response.status == 200 || refused, "{}", response.text());
@@ -129,7 +129,7 @@ fn three_nodes_with_certificates_lose_one_and_nothing_else() -> Result<()> {
     // Its own copies have what it missed.
     let mut http = cluster.node(killed).client();
     for number in 0..KEYS {
-        wait_until("a copy to catch up", PATIENCE, || {
+        wait_until("a copy to catch up", TIMEOUT, || {
             let response = http.get(&format!("/v1/kv/key-{number}?consistency=stale"))?;
             Ok((response.text() == format!("without-{number}")).then_some(()))
         })?;
@@ -188,7 +188,7 @@ fn whoever_asks_in_the_name_of_another_node_is_refused() -> Result<()> {
     let mut server = authority.sign_node("n0")?.apply(waits).prepare()?;
     server.spawn()?;
     let address = format!("127.0.0.1:{}", server.peer_port());
-    wait_until("the node to listen", PATIENCE, || Ok(TcpStream::connect(&address).ok()))?;
+    wait_until("the node to listen", TIMEOUT, || Ok(TcpStream::connect(&address).ok()))?;
     let files = authority.sign_node("n1")?;
     let ask_as = |id: &str| {
         let mut stream = secure(&address, &files, "n0")?;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use ringfort_testkit::http::{HttpClient, Response};
 use ringfort_testkit::{Server, ServerOptions, free_ports, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// A stop waits half a second for requests that may be on their way; the rest is room for a busy machine.
 const STOP_MAX: Duration = Duration::from_secs(5);
 const CLIENTS: usize = 20;
@@ -40,7 +40,7 @@ fn a_stop_leaves_no_busy_client_without_an_answer() -> Result<()> {
                 std::thread::spawn(move || put_until_told(port, number, &answered))
             })
             .collect();
-        wait_until("the clients to be busy", PATIENCE, || {
+        wait_until("the clients to be busy", TIMEOUT, || {
             Ok((answered.load(Ordering::Relaxed) >= 20 * CLIENTS).then_some(()))
         })?;
         // Idle for long or not, these hold nothing up.
@@ -70,7 +70,7 @@ fn hold(port: u16, count: usize) -> Result<Vec<HttpClient>> {
 
 /// Asks over a connection of its own, which has to end with the answer.
 fn ask_once(port: u16, method: &str, target: &str) -> Result<Response> {
-    let mut client = HttpClient::new(port).with_timeout(PATIENCE);
+    let mut client = HttpClient::new(port).with_timeout(TIMEOUT);
     let response = client.call(method, target)?;
     ensure!(response.header("connection") == Some("close"), "{response:?}");
     Ok(response)
@@ -86,7 +86,7 @@ fn beyond_the_limit_clients_are_refused_and_health_is_answered() -> Result<()> {
     let server = with_limit().start()?;
     let port = server.port();
     // What the test kit asked while the node started may still be open.
-    let held = wait_until("a place for each connection", PATIENCE, || Ok(hold(port, LIMIT).ok()))?;
+    let held = wait_until("a place for each connection", TIMEOUT, || Ok(hold(port, LIMIT).ok()))?;
     for _ in 0..3 {
         for target in ["/livez", "/readyz", "/metrics"] {
             let response = ask_once(port, "GET", target)?;
@@ -113,7 +113,7 @@ fn beyond_the_limit_clients_are_refused_and_health_is_answered() -> Result<()> {
     let lines: Vec<_> = log.lines().filter(|line| line.contains("limits.connections")).collect();
     ensure!(lines.len() == 1 && lines[0].contains(&format!("{LIMIT} client connections")), "{log}");
     drop(held);
-    wait_until("a place", PATIENCE, || {
+    wait_until("a place", TIMEOUT, || {
         Ok((HttpClient::new(port).put("a", b"1")?.status == 200).then_some(()))
     })
 }

@@ -16,7 +16,7 @@ use crate::{skip, with_small_segments};
 
 const DISK_BYTES: u64 = 256 << 20;
 static VALUE: [u8; 20_000] = [b'.'; 20_000];
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Another program takes every block.
 fn fill(path: &Path) -> Result<()> {
@@ -44,7 +44,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     }
     let ballast = disk.join("ballast");
     fill(&ballast)?;
-    wait_until("puts to be refused", PATIENCE, || {
+    wait_until("puts to be refused", TIMEOUT, || {
         let response = client.put("during", &VALUE)?;
         if response.status == 200 {
             return Ok(None);
@@ -63,7 +63,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     ensure!(kept.status == 200 && kept.body == VALUE, "{}", kept.status);
     ensure!(client.get("/v1/kv/before/0")?.status == 404);
     fs::remove_file(ballast)?;
-    wait_until("puts to be accepted again", PATIENCE, || {
+    wait_until("puts to be accepted again", TIMEOUT, || {
         let response = client.put("after", &VALUE)?;
         Ok((response.status == 200).then_some(()))
     })?;

@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 20_000;
 const SHARE: u64 = 56;
 /// More than there are segments ready.
 const STARTS: usize = 5;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn key(number: u64) -> String {
     format!("small/{number}")
@@ -46,7 +46,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     let mut client = server.client();
     let wanted = DISK_BYTES * SHARE / 100 / VALUE_BYTES as u64;
     let mut stored = 0;
-    let filled = wait_until("the disk to take its share of values", PATIENCE, || {
+    let filled = wait_until("the disk to take its share of values", TIMEOUT, || {
         let response = client.put(&key(stored), &value(stored))?;
         if response.status == 200 {
             stored += 1;
@@ -84,7 +84,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     expect_values(&mut client, 0..stored)?;
     fs::remove_file(ballast)?;
     // Each start began with a short segment, which may be used up: deletes wait for the next one, and alone heal the disk then.
-    wait_until("deletes to be accepted again", PATIENCE, || {
+    wait_until("deletes to be accepted again", TIMEOUT, || {
         let deleted = client.call("DELETE", "/v1/kv/small/none")?;
         if deleted.status != 200 {
             expect_full(&deleted)?;
@@ -93,7 +93,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     })?;
     for number in 0..stored / 2 {
         // The log may have to wait for its next segment once more.
-        wait_until("a key to be deleted", PATIENCE, || {
+        wait_until("a key to be deleted", TIMEOUT, || {
             let deleted = client.call("DELETE", &format!("/v1/kv/{}", key(number)))?;
             if deleted.status != 200 {
                 expect_full(&deleted)?;
@@ -101,7 +101,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
             Ok((deleted.status == 200).then_some(()))
         })?;
     }
-    wait_until("puts to be accepted again", PATIENCE, || {
+    wait_until("puts to be accepted again", TIMEOUT, || {
         let response = client.put(&key(stored), &value(stored))?;
         Ok((response.status == 200).then_some(()))
     })?;

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::auth::support::send;
 use crate::{skip, with_small_segments};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 /// Keys without a time to live.
 const PERMANENT: Range<u64> = 0..20;
@@ -38,7 +38,7 @@ impl Writer {
 
     fn put(&mut self, key: &str, number: u64) -> Result<Response> {
         let value = self.value(number);
-        wait_until("a leader to answer", PATIENCE, || {
+        wait_until("a leader to answer", TIMEOUT, || {
             let response = self.http.put(key, &value)?;
             Ok((response.status != 503).then_some(response))
         })
@@ -65,7 +65,7 @@ impl Writer {
 
     fn numbers(&mut self, prefix: &str) -> Result<BTreeSet<u64>> {
         let target = format!("/v1/kv?prefix={prefix}&keys_only=true&limit=10000");
-        let page = wait_until("a listing", PATIENCE, || {
+        let page = wait_until("a listing", TIMEOUT, || {
             let response = self.http.get(&target)?;
             Ok((response.status == 200).then(|| response.json()))
         })?;
@@ -77,7 +77,7 @@ impl Writer {
 
     /// Waits until the keys with the latest deadlines are left, without a gap, and all permanent ones. Returns the first number.
     fn expect_latest(&mut self, end: u64) -> Result<u64> {
-        let first = wait_until("all earlier deadlines to be evicted", PATIENCE, || {
+        let first = wait_until("all earlier deadlines to be evicted", TIMEOUT, || {
             let left = self.numbers("cache/")?;
             let first = *left.first().context("all keys were evicted")?;
             Ok(left.into_iter().eq(first..end).then_some(first))
@@ -99,7 +99,7 @@ impl Writer {
 
     fn expect_permanent(&mut self) -> Result<()> {
         for number in PERMANENT {
-            let response = wait_until("a leader to answer", PATIENCE, || {
+            let response = wait_until("a leader to answer", TIMEOUT, || {
                 let response = self.http.get(&format!("/v1/kv/kept/{number}"))?;
                 Ok((response.status != 503).then_some(response))
             })?;
@@ -111,7 +111,7 @@ impl Writer {
     /// Writes permanent keys until one is refused. Returns their number and the refusal.
     fn fill_permanently(&mut self) -> Result<(u64, String)> {
         let mut number = PERMANENT.end;
-        wait_until("the node to be full", PATIENCE, || {
+        wait_until("the node to be full", TIMEOUT, || {
             loop {
                 let response = self.put(&format!("kept/{number}"), number)?;
                 match response.status {
@@ -142,7 +142,7 @@ fn run(server: &mut Server, value_bytes: usize, count: u64) -> Result<()> {
     let mut writer = Writer::new(server, value_bytes);
     writer.put_permanent()?;
     writer.put_expiring(0..count)?;
-    let first = wait_until("the metric to count each evicted key", PATIENCE, || {
+    let first = wait_until("the metric to count each evicted key", TIMEOUT, || {
         let first = writer.expect_latest(count)?;
         Ok((metric(server, "ringfort_keys_evicted_total")? == first).then_some(first))
     })?;
@@ -207,7 +207,7 @@ fn transactions_wait_for_room_like_puts() -> Result<()> {
         let put =
             |n| json!({"op": "put", "key": format!("{round}/{n}"), "value": value, "ttl": "1h"});
         let ops: Vec<_> = (0..4).map(put).collect();
-        let response = wait_until("an answer other than 429", PATIENCE, || {
+        let response = wait_until("an answer other than 429", TIMEOUT, || {
             let response = send(&mut writer.http, "POST", "/v1/txn", &json!({"ops": ops}))?;
             Ok((response.status != 429).then_some(response))
         })?;
@@ -244,12 +244,12 @@ fn a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() 
     let mut writer = Writer::new(cluster.node(2), 200_000);
     let left = writer.expect_after_crash(first..COUNT)?;
     for node in 0..3 {
-        wait_until("each replica to have the same keys", PATIENCE, || {
+        wait_until("each replica to have the same keys", TIMEOUT, || {
             let keys = metric(cluster.node(node), "ringfort_keys")?;
             Ok((keys == left + PERMANENT.end).then_some(()))
         })?;
         let stale = format!("/v1/kv/cache/{}?consistency=stale", first - 1);
-        wait_until("each replica to lack the last evicted key", PATIENCE, || {
+        wait_until("each replica to lack the last evicted key", TIMEOUT, || {
             Ok((cluster.node(node).client().get(&stale)?.status == 404).then_some(()))
         })?;
     }
@@ -267,11 +267,11 @@ fn puts_wait_for_a_quota_while_only_the_margin_is_evicted() -> Result<()> {
     writer.put_permanent()?;
     writer.put_expiring(0..100)?;
     server.set_quota_reached(true)?;
-    let mut impatient = server.client().with_header("Ringfort-Timeout-Ms", "3000");
+    let mut with_short_timeout = server.client().with_header("Ringfort-Timeout-Ms", "3000");
     let (mut count, mut most) = (100, 100);
-    let refusal = wait_until("a put to be refused", PATIENCE, || {
+    let refusal = wait_until("a put to be refused", TIMEOUT, || {
         let key = format!("cache/{count}?ttl={}m", 60 + count);
-        let response = impatient.put(&key, &writer.value(count))?;
+        let response = with_short_timeout.put(&key, &writer.value(count))?;
         count += u64::from(response.status == 200);
         most = most.max(count - metric(&server, "ringfort_keys_evicted_total")?);
         // On a slow disk, the request's time can end before the log has noticed the quota.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{count, keys, put_all};
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, add_user_with, basic, client, send};
+use crate::auth::support::{TIMEOUT, add_user_with, basic, client, send};
 use crate::mixed_cluster;
 
 fn part(client: &mut HttpClient, range: &Value, identity: &str) -> Result<Response> {
@@ -83,7 +83,7 @@ fn a_retry_gets_the_first_answer_and_spares_new_keys_also_through_kills() -> Res
     let answered = |client: &mut HttpClient, range: &Value, number: usize| {
         let attempt =
             || Ok(Some(part(client, range, &number.to_string())?).filter(|it| it.status < 500));
-        wait_until("an answer", PATIENCE, attempt)
+        wait_until("an answer", TIMEOUT, attempt)
     };
     let mut first = None;
     let sum = all_parts(range.clone(), |range, number| {

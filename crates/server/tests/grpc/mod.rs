@@ -8,7 +8,7 @@ use ringfort_testkit::{Cluster, Router, Server, binary, wait_until};
 
 use self::python::Python;
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, add_user, await_log, token};
+use crate::auth::support::{TIMEOUT, add_user, await_log, token};
 
 const TOUR: &str = "examples/python/tour.py";
 
@@ -25,7 +25,7 @@ fn address_of(server: &Server) -> String {
 
 /// A new cluster opens sessions once it knows that all its nodes support them.
 fn await_sessions(node: &Server) -> Result<()> {
-    wait_until("a session", PATIENCE, || {
+    wait_until("a session", TIMEOUT, || {
         Ok((node.client().call("POST", "/v1/sessions")?.status == 200).then_some(()))
     })
 }

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use ringfort_testkit::{Process, binary};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Python {
     interpreter: OsString,
@@ -53,7 +53,7 @@ impl Python {
         command.env("no_grpc_proxy", "127.0.0.1");
         let output = tempfile::NamedTempFile::new_in(self.home.path())?;
         let mut process = Process::start(command, output.path())?;
-        ensure!(process.wait(PATIENCE)?.success(), "{}", process.log_text());
+        ensure!(process.wait(TIMEOUT)?.success(), "{}", process.log_text());
         Ok(process.log_text())
     }
 }

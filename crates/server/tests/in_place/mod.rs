@@ -6,7 +6,7 @@ use ringfort_testkit::{Cluster, Router, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, add_user_with, basic, client, send};
+use crate::auth::support::{TIMEOUT, add_user_with, basic, client, send};
 use crate::mixed_cluster;
 
 /// Sends a request, and compares its status and the members of its answer that are given.
@@ -126,10 +126,10 @@ fn an_expire_beyond_the_limit_of_a_batch_is_not_applied_on_any_node() -> Result<
     cluster.await_feature_level()?;
     let mut client = cluster.node(0).client();
     let put = || Ok((client.put("large", &vec![0; 6 << 20])?.status == 200).then_some(()));
-    wait_until("the put", PATIENCE, put)?;
+    wait_until("the put", TIMEOUT, put)?;
     let ops = vec![json!({"op": "expire", "key": "large", "ttl": "1h"}); 3];
     for node in 0..3 {
-        let refused = wait_until("the refusal", PATIENCE, || {
+        let refused = wait_until("the refusal", TIMEOUT, || {
             let answer =
                 send(&mut cluster.node(node).client(), "POST", "/v1/batch", &json!({"ops": ops}))?;
             Ok(Some(answer.json()["results"][2].take()).filter(|last| last["status"] == 413))
@@ -177,8 +177,8 @@ fn a_held_upgrade_refuses_new_operations_until_it_is_finished() -> Result<()> {
         Ok((server.client().call("POST", "/v1/cluster/upgrade/finish")?.status == 200)
             .then_some(()))
     };
-    wait_until("the end of the upgrade", PATIENCE, finish)?;
-    wait_until("an increment", PATIENCE, || {
+    wait_until("the end of the upgrade", TIMEOUT, finish)?;
+    wait_until("an increment", TIMEOUT, || {
         Ok((client.call("POST", "/v1/increment/a")?.json()["value"] == "2").then_some(()))
     })
 }

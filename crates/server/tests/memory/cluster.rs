@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::{Cluster, node_id, wait_until};
 
-use super::{MIB, PATIENCE, PUTS_MAX, delete, expect_below, expect_value, put, value};
+use super::{MIB, PUTS_MAX, TIMEOUT, delete, expect_below, expect_value, put, value};
 
 const LIMITS: [u64; 3] = [320, 160, 224];
 
@@ -31,7 +31,7 @@ fn run(cluster: &mut Cluster) -> Result<()> {
         Ok(warnings.contains(&format!("the memory of {} has no room", node_id(1))))
     };
     let mut number = PUTS_MAX;
-    wait_until("every node to name the one without memory", PATIENCE, || {
+    wait_until("every node to name the one without memory", TIMEOUT, || {
         // Freed buffers give room again, and a little room counts as none only after a recent refusal.
         if put(&mut client, number)?.status == 200 {
             stored.push(number);
@@ -50,7 +50,7 @@ fn run(cluster: &mut Cluster) -> Result<()> {
     stored.iter().try_for_each(|number| expect_value(&mut client, *number))?;
     let (deleted, kept) = stored.split_at(stored.len() / 2);
     delete(&mut client, deleted.iter().copied())?;
-    wait_until("puts to be accepted again", PATIENCE, || {
+    wait_until("puts to be accepted again", TIMEOUT, || {
         Ok((client.put("again", &value(0))?.status == 200).then_some(()))
     })?;
     for node in 0..3 {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Server, ServerOptions, wait_until};
 
-use super::{MIB, PATIENCE, expect_below, expect_value, key, value};
+use super::{MIB, TIMEOUT, expect_below, expect_value, key, value};
 
 const LIMIT: u64 = 160 * MIB;
 /// More than the limit.
@@ -13,7 +13,7 @@ fn run(server: &mut Server) -> Result<()> {
     let mut client = server.client();
     for number in 0..PUTS {
         // Changes may arrive faster than a slow disk takes them.
-        wait_until("a put to be accepted", PATIENCE, || {
+        wait_until("a put to be accepted", TIMEOUT, || {
             let response = client.put(&key(number), &value(number))?;
             ensure!([200, 429].contains(&response.status), "put {number}: {}", response.text());
             Ok((response.status == 200).then_some(()))

@@ -22,7 +22,7 @@ const LIMIT: u64 = 192 * MIB;
 const VALUE_BYTES: usize = 1_000_000;
 /// More than fits.
 const PUTS_MAX: u32 = 400;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn key(number: u32) -> String {
     format!("memory/{number}")
@@ -58,7 +58,7 @@ fn expect_below(server: &Server, limit: u64) -> Result<()> {
 
 /// Puts a value, and repeats that while the answer is 429: values arrive faster than the memory is measured.
 fn put(client: &mut HttpClient, number: u32) -> Result<Response> {
-    wait_until("an answer other than 429", PATIENCE, || {
+    wait_until("an answer other than 429", TIMEOUT, || {
         let response = client.put(&key(number), &value(number))?;
         Ok((response.status != 429).then_some(response))
     })
@@ -111,7 +111,7 @@ fn read_and_delete(client: &mut HttpClient) -> Result<()> {
 
 /// Waits until a put is accepted.
 fn await_memory(client: &mut HttpClient, number: u32) -> Result<()> {
-    wait_until("puts to be accepted again", PATIENCE, || {
+    wait_until("puts to be accepted again", TIMEOUT, || {
         let response = put(client, number)?;
         if response.status == 200 {
             return Ok(Some(()));
@@ -122,7 +122,7 @@ fn await_memory(client: &mut HttpClient, number: u32) -> Result<()> {
 
 /// Waits until status, metrics and readiness all say whether the memory is full.
 fn expect_shown(client: &mut HttpClient, is_full: bool) -> Result<()> {
-    wait_until("the state of the memory to be shown", PATIENCE, || {
+    wait_until("the state of the memory to be shown", TIMEOUT, || {
         let ready = client.get("/readyz")?;
         ensure!(ready.status == 200, "the node serves: {}", ready.text());
         let checks = ready.json()["checks"].clone();
@@ -163,7 +163,7 @@ fn run(server: &mut Server) -> Result<()> {
     server.kill()?;
     server.restart_with(|options| options.set("limits.memory_bytes", "96MiB"))?;
     let mut client = server.client();
-    wait_until("the smaller limit to count", PATIENCE, || {
+    wait_until("the smaller limit to count", TIMEOUT, || {
         let response = client.put(&key(stored), &value(stored))?;
         Ok((response.status == 507).then_some(()))
     })?;

@@ -11,7 +11,7 @@ use ringfort_proto::{PROTOCOL, id_to_wire};
 use ringfort_testkit::{Cluster, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
-use crate::auth::support::{PATIENCE, Setup, basic, client, manage, password};
+use crate::auth::support::{Setup, TIMEOUT, basic, client, manage, password};
 
 #[test]
 fn a_node_shows_the_requests_and_samples_of_others_within_the_rights_of_its_caller() -> Result<()> {
@@ -29,7 +29,7 @@ fn a_node_shows_the_requests_and_samples_of_others_within_the_rights_of_its_call
     let (mut second, mut third) =
         (client(cluster.node(1), &basic("root")), client(cluster.node(2), &basic("root")));
     assert_eq!([second.put("open", b"")?.status, third.put("secret", b"")?.status], [200; 2]);
-    let overview = wait_until("all answers", PATIENCE, || {
+    let overview = wait_until("all answers", TIMEOUT, || {
         let overview = ops.get("/v1/cluster/overview?requests=true")?.json();
         let is_whole = overview["resources"].as_object().is_some_and(|nodes| nodes.len() == 3);
         Ok((is_whole && overview["totals"]["keys"] == 2).then_some(overview))
@@ -44,13 +44,13 @@ fn a_node_shows_the_requests_and_samples_of_others_within_the_rights_of_its_call
     let has = |list: &Value| {
         list.as_array().is_some_and(|all| all.iter().any(|it| it.as_f64() > Some(0.0)))
     };
-    wait_until("a sample with the put", PATIENCE, || {
+    wait_until("a sample with the put", TIMEOUT, || {
         let of = ops.get("/v1/cluster/samples")?.json()["nodes"][&last].take();
         let figures = ["requests", "p99_us", "memory_bytes", "disk_free_bytes"];
         Ok((figures.iter().all(|figure| has(&of[figure])) && !has(&of["errors"])).then_some(()))
     })?;
     cluster.kill(2)?;
-    wait_until("the finding", PATIENCE, || {
+    wait_until("the finding", TIMEOUT, || {
         let overview = ops.get("/v1/cluster/overview")?.json();
         let is_found = |of: &Value| of["check"] == "node_down" && of["node"] == last;
         let is_found = overview["findings"].as_array().is_some_and(|all| all.iter().any(is_found));
@@ -65,7 +65,7 @@ fn a_node_of_no_cluster_gets_no_answer() -> Result<()> {
     let server = ServerOptions::new().start()?;
     let nodes = server.client().get("/v1/cluster/nodes")?.json();
     let mut stream = TcpStream::connect(nodes["nodes"][0]["peer"].as_str().unwrap())?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let hello = Hello {
         protocol: PROTOCOL,
         node_id: "stranger".into(),

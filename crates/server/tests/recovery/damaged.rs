@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::{Server, ServerOptions, wait_until};
 
-use super::support::{PATIENCE, files_of, get, kept, put, recover};
+use super::support::{TIMEOUT, files_of, get, kept, put, recover};
 use crate::with_small_segments;
 
 /// The beginning of the value of `key-05`. Compression leaves it as it is.
@@ -80,7 +80,7 @@ fn filled(engine: &str) -> Result<Server> {
     let segment = marked_segment(&server)?;
     put_all(6..40)?;
     // A file with the mark is not enough: its flush may still be given up. The log frees the segment only after that has ended.
-    wait_until("the log to free the segment with the mark", PATIENCE, || {
+    wait_until("the log to free the segment with the mark", TIMEOUT, || {
         put(&server, "more", &filler)?;
         Ok((!segment.exists()).then_some(()))
     })?;
@@ -154,7 +154,7 @@ fn the_operator_decides_about_damaged_tables() -> Result<()> {
 
     recover(&[&data_dir], &["--yes", "--if-damaged", "keep"])?.expect(0, "and the damaged keys")?;
     server.restart()?;
-    wait_until("a compaction to meet the damage", PATIENCE, || {
+    wait_until("a compaction to meet the damage", TIMEOUT, || {
         put(&server, "more", &"z".repeat(200 << 10))?;
         let metrics = server.client().get("/metrics")?.text();
         let failed = "ringfort_engine_compactions_failed_total ";

@@ -8,8 +8,7 @@ use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_testkit::{Cluster, Process, Server, ServerOptions, Shim, ShimOptions, wait_until};
 
 use super::support::{
-    PATIENCE, await_applied, command, copy_directory, files_of, get, key_of_each_shard, put,
-    recover,
+    TIMEOUT, await_applied, command, copy_directory, files_of, get, key_of_each_shard, put, recover,
 };
 use crate::{disk_engine, with_small_segments};
 
@@ -23,7 +22,7 @@ fn interrupt_command(root: &Path, home: &Path, data_dirs: &[&Path], syncs: u64) 
     let mut command = command(data_dirs, &["--yes"])?;
     shim.apply(&mut command, &holding_syncs(syncs))?;
     let mut process = Process::start(command, &home.join("log"))?;
-    let has_ended = wait_until("the syncs of the command", PATIENCE, || {
+    let has_ended = wait_until("the syncs of the command", TIMEOUT, || {
         if let Some(status) = process.poll()? {
             ensure!(status.success(), "{}", process.log_text());
             return Ok(Some(true));
@@ -43,7 +42,7 @@ fn interrupt_start(server: &mut Server, syncs: u64, end: &str) -> Result<bool> {
     let logged = server.log_text().len();
     server.set_options(|options| options.shim(holding_syncs(syncs)));
     server.spawn()?;
-    let has_ended = wait_until("the syncs of a start", PATIENCE, || {
+    let has_ended = wait_until("the syncs of a start", TIMEOUT, || {
         if server.log_text()[logged..].contains(end) {
             return Ok(Some(true));
         }
@@ -214,7 +213,7 @@ fn a_lost_node_sets_all_its_data_aside_in_spite_of_power_losses() -> Result<()> 
         while seed.accept().is_ok() {}
         server.spawn()?;
         // It asks at its seed.
-        wait_until("the node to look for its cluster", PATIENCE, || Ok(seed.accept().ok()))?;
+        wait_until("the node to look for its cluster", TIMEOUT, || Ok(seed.accept().ok()))?;
         ensure!(files_of(&data_dir.join("before-recovery-1"))? == old, "after {syncs} syncs");
         let left: Vec<_> = files_of(&data_dir)?.into_keys().collect();
         ensure!(left == ["identity.json", "node.pem", "recovery.rejoin"], "{left:?}");

@@ -8,7 +8,7 @@ use ringfort_testkit::load::{LoadOptions, Recorder};
 use ringfort_testkit::{Cluster, binary, free_ports, node_id};
 
 use super::support::{
-    PATIENCE, await_applied, await_three_copies, get, key_of_each_shard, put, recover, run, served,
+    TIMEOUT, await_applied, await_three_copies, get, key_of_each_shard, put, recover, run, served,
 };
 use crate::auth::support::await_log;
 use crate::{disk_engine, with_small_segments};
@@ -45,7 +45,7 @@ fn the_history_is_that_of_one_store_when_the_lost_majority_returns() -> Result<(
     let (mut recorder, options) =
         (Recorder::default(), LoadOptions { seed, clients: 4, ..LoadOptions::default() });
     let load = recorder.start_load_on(&cluster.ports(), &options)?;
-    load.await_acknowledged(400, PATIENCE)?;
+    load.await_acknowledged(400, TIMEOUT)?;
     recorder.stop_load(load)?;
     confirm_all_writes(&cluster)?;
     let survivor = cluster.node(0).data_dir().to_owned();
@@ -67,15 +67,15 @@ fn the_history_is_that_of_one_store_when_the_lost_majority_returns() -> Result<(
 
     // Clients use all nodes while the old majority returns.
     let load = recorder.start_load_on(&cluster.ports(), &options)?;
-    load.await_acknowledged(100, PATIENCE)?;
+    load.await_acknowledged(100, TIMEOUT)?;
     for node in [1, 2] {
         cluster.spawn(node)?;
     }
     let status = await_three_copies(&cluster, 0)?;
-    load.await_acknowledged(load.acknowledged() + 200, PATIENCE)?;
+    load.await_acknowledged(load.acknowledged() + 200, TIMEOUT)?;
     // The returned nodes alone have everything.
     cluster.kill(0)?;
-    load.await_acknowledged(load.acknowledged() + 100, PATIENCE)?;
+    load.await_acknowledged(load.acknowledged() + 100, TIMEOUT)?;
     recorder.stop_load(load)?;
     cluster.await_agreement()?;
     recorder.read_all(cluster.node(2).port(), &options)?;

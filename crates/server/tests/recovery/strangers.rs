@@ -14,7 +14,7 @@ use ringfort_proto::peer::{Channel, Hello, HelloAnswer, hello_answer::Answer};
 use ringfort_proto::{PROTOCOL, id_to_wire};
 use ringfort_testkit::{Cluster, wait_until};
 
-use super::support::{PATIENCE, get, put};
+use super::support::{TIMEOUT, get, put};
 use crate::auth::support::await_log;
 use crate::with_small_segments;
 
@@ -25,7 +25,7 @@ fn send(stream: &mut TcpStream, message: &impl Message) -> Result<()> {
 
 fn receive<M: Message + Default>(stream: &mut TcpStream) -> Result<M> {
     let mut length = [0; 4];
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.read_exact(&mut length)?;
     let mut bytes = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut bytes)?;
@@ -58,7 +58,7 @@ fn greet(port: u16, hello: &Hello) -> Result<(TcpStream, Answer)> {
 fn answer_lost(listener: &TcpListener, hello: &Hello, times: usize) -> Result<()> {
     listener.set_nonblocking(true)?;
     let mut answered = 0;
-    wait_until("questions about a recovery", PATIENCE, || {
+    wait_until("questions about a recovery", TIMEOUT, || {
         let Ok((mut stream, _)) = listener.accept() else { return Ok(None) };
         let mut exchange = || {
             ensure!(receive::<Hello>(&mut stream)?.channel() == Channel::Formation);
@@ -157,7 +157,7 @@ fn a_node_asks_about_recoveries_at_no_address_that_was_passed_on() -> Result<()>
     let moved_address = moved.local_addr()?.to_string();
 
     let mut greetings = 0;
-    wait_until("greetings at the address that was passed on", PATIENCE, || {
+    wait_until("greetings at the address that was passed on", TIMEOUT, || {
         for (from, listener) in [(&stranger, &passed_on), (&ahead, &moved)] {
             let (mut stream, _) = greet(cluster.node(0).peer_port(), from)?;
             let address = listener.local_addr()?.to_string();

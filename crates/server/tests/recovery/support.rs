@@ -11,7 +11,7 @@ use ringfort_testkit::http::Response;
 use ringfort_testkit::{Cluster, Server, binary, wait_until};
 use serde_json::Value;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command that has ended.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(super) fn run(mut command: Command) -> Result<Ran> {
 
 /// Repeats a request while no leader serves it.
 pub(super) fn served(mut request: impl FnMut() -> Result<Response>) -> Result<Response> {
-    wait_until("a request to be served", PATIENCE, || {
+    wait_until("a request to be served", TIMEOUT, || {
         let response = request()?;
         Ok((!matches!(response.status, 503 | 504)).then_some(response))
     })
@@ -94,12 +94,12 @@ pub(super) fn key_of_each_shard(server: &Server, prefix: &str) -> Result<Vec<Str
 /// Waits until a node has applied a value, and its disk has it too.
 pub(super) fn await_applied(server: &Server, key: &str, value: &str) -> Result<()> {
     let mut http = server.client();
-    wait_until("a write to be applied", PATIENCE, || {
+    wait_until("a write to be applied", TIMEOUT, || {
         let response = http.get(&format!("/v1/kv/{key}?consistency=stale"))?;
         Ok((response.text() == value).then_some(()))
     })?;
     // A replica applies what the others have committed, even before its own log has it.
-    wait_until("a write to be durable", PATIENCE, || {
+    wait_until("a write to be durable", TIMEOUT, || {
         let route = http.get(&format!("/v1/cluster/route?key={key}"))?.json();
         let mut replicas = route["replicas"].as_array().into_iter().flatten();
         let own = replicas.find(|replica| replica["apply_lag"].is_u64());
@@ -110,7 +110,7 @@ pub(super) fn await_applied(server: &Server, key: &str, value: &str) -> Result<(
 /// Waits until the cluster has three working replicas of each shard and of nothing else, and three active nodes.
 pub(super) fn await_three_copies(cluster: &Cluster, at: usize) -> Result<Value> {
     let mut last = Value::Null;
-    let whole = wait_until("three copies of everything", PATIENCE, || {
+    let whole = wait_until("three copies of everything", TIMEOUT, || {
         last = cluster.document(at, "/v1/cluster")?;
         let all = |list: &Value, holds: &dyn Fn(&Value) -> bool| {
             list.as_array().is_some_and(|list| list.len() == 3 && list.iter().all(holds))

@@ -8,7 +8,7 @@ use ringfort_testkit::{Cluster, ServerOptions, wait_until};
 use serde_json::Value;
 
 use super::support::{
-    PATIENCE, await_applied, await_three_copies, copy_directory, files_of, get, kept,
+    TIMEOUT, await_applied, await_three_copies, copy_directory, files_of, get, kept,
     key_of_each_shard, put, recover,
 };
 use crate::{disk_engine, with_small_segments};
@@ -64,7 +64,7 @@ fn two_of_five_nodes_continue_by_way_of_a_report_and_a_plan() -> Result<()> {
 
     // The other survivor starts too early.
     cluster.spawn(0)?;
-    wait_until("the second start of n0", PATIENCE, || {
+    wait_until("the second start of n0", TIMEOUT, || {
         Ok(cluster.node(0).log_text().matches("serving clients").nth(1).map(drop))
     })?;
     cluster.spawn(1)?;

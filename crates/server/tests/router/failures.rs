@@ -8,19 +8,19 @@ use anyhow::{Result, ensure};
 use ringfort_testkit::http::{HttpClient, Response};
 use ringfort_testkit::{Cluster, Router, Server, ServerOptions, Signal, free_ports, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node() -> ServerOptions {
     ServerOptions::new().set("cluster.shards", "2")
 }
 
-fn patient(server: &Server) -> HttpClient {
+fn with_long_timeout(server: &Server) -> HttpClient {
     server.client().with_header("Ringfort-Timeout-Ms", "60000")
 }
 
 fn await_text(port: u16, target: &str, text: &str) -> Result<Response> {
     let mut client = HttpClient::new(port);
-    wait_until(text, PATIENCE, || {
+    wait_until(text, TIMEOUT, || {
         Ok(client.get(target).ok().filter(|answer| answer.text().contains(text)))
     })
 }
@@ -40,7 +40,7 @@ fn without_a_node_it_refuses_at_once_and_serves_again() -> Result<()> {
             ("GET", "/v1/kv", None),
             ("GET", "/v1/cluster", None),
         ] {
-            let answer = patient(&router).call(method, target)?;
+            let answer = with_long_timeout(&router).call(method, target)?;
             ensure!(
                 (answer.status, answer.json()["outcome"].as_str()) == (503, outcome),
                 "{}",
@@ -51,8 +51,8 @@ fn without_a_node_it_refuses_at_once_and_serves_again() -> Result<()> {
         ensure!(router.client().get("/livez")?.status == 200);
         node.restart()?;
         router.await_ready()?;
-        ensure!(patient(&router).put("a", b"1")?.status == 200);
-        ensure!(patient(&router).get("/v1/kv/refused")?.status == 404);
+        ensure!(with_long_timeout(&router).put("a", b"1")?.status == 200);
+        ensure!(with_long_timeout(&router).get("/v1/kv/refused")?.status == 404);
         node.kill()?;
     }
     Ok(())
@@ -65,7 +65,7 @@ fn it_outlives_the_node_that_it_was_given_and_is_not_ready_without_a_quorum() ->
     await_text(router.port(), "/readyz", "3 of 3 nodes answer")?;
     cluster.kill(0)?;
     for key in 0..16 {
-        let answer = patient(&router).put(&key.to_string(), b"1")?;
+        let answer = with_long_timeout(&router).put(&key.to_string(), b"1")?;
         ensure!(answer.status == 200, "{}", answer.text());
     }
     let down = format!("ringfort_router_node_up{{address=\"127.0.0.1:{}\"}} 0", cluster.ports()[0]);
@@ -84,7 +84,7 @@ fn a_silent_node_costs_the_deadline_and_further_requests_are_shed() -> Result<()
             .set("limits.inflight_requests", "2")
             .set("listen.health", &format!("127.0.0.1:{health}"))
     })?;
-    ensure!(patient(&router).put("a", b"1")?.status == 200);
+    ensure!(with_long_timeout(&router).put("a", b"1")?.status == 200);
     node.pause()?;
     let put = |timeout_ms: &str| {
         let mut client = router.client().with_header("Ringfort-Timeout-Ms", timeout_ms);
@@ -92,7 +92,7 @@ fn a_silent_node_costs_the_deadline_and_further_requests_are_shed() -> Result<()
     };
     let (begun, waiting) = (Instant::now(), [put("2000"), put("2000")]);
     await_text(health, "/metrics", "ringfort_requests_pending 2\n")?;
-    let shed = patient(&router).put("shed", b"1")?;
+    let shed = with_long_timeout(&router).put("shed", b"1")?;
     ensure!((shed.status, shed.header("retry-after")) == (429, Some("1")), "{}", shed.text());
     ensure!(shed.json()["outcome"] == "not_applied");
     let metrics = await_text(health, "/metrics", "ringfort_router_saturation 1.0\n")?;
@@ -117,12 +117,12 @@ fn a_stop_fails_readiness_first_and_answers_what_has_begun() -> Result<()> {
     let mut router =
         Router::start(&[node.port()], |options| options.set("router.stop_delay", "2s"))?;
     let mut slow = TcpStream::connect(("127.0.0.1", router.port()))?;
-    slow.set_read_timeout(Some(PATIENCE))?;
+    slow.set_read_timeout(Some(TIMEOUT))?;
     slow.write_all(b"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nRingfort-Timeout-Ms: 60000\r\nContent-Length: 2\r\n\r\n1")?;
     router.signal(Signal::TERM)?;
     ensure!(await_text(router.port(), "/readyz", "the router is stopping")?.status == 503);
-    ensure!(patient(&router).put("b", b"1")?.status == 200);
-    wait_until("the listener to close", PATIENCE, || Ok(router.client().get("/livez").err()))?;
+    ensure!(with_long_timeout(&router).put("b", b"1")?.status == 200);
+    wait_until("the listener to close", TIMEOUT, || Ok(router.client().get("/livez").err()))?;
     slow.write_all(b"2")?;
     let mut answer = String::new();
     slow.read_to_string(&mut answer)?;

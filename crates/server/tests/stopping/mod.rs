@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{Server, ServerOptions, Signal, free_ports, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Without a leader for this long, and up to twice that, a group elects another one.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 /// What a stop may cost a key: far from an election, and room for a machine that does much else.
@@ -93,7 +93,7 @@ fn a_node_that_stops_hands_its_leadership_over() -> Result<()> {
         .map(|number| Writer::start(nodes[others[number % 2]].port(), format!("key-{number}")))
         .collect();
     let mut client = nodes[others[0]].client();
-    wait_until("all keys to be written", PATIENCE, || {
+    wait_until("all keys to be written", TIMEOUT, || {
         for number in 0..4 * SHARDS {
             if client.get(&format!("/v1/kv/key-{number}"))?.status != 200 {
                 return Ok(None);
@@ -105,7 +105,7 @@ fn a_node_that_stops_hands_its_leadership_over() -> Result<()> {
     let status = nodes[most].terminate()?;
     let stopped = began.elapsed();
     ensure!(status.success(), "{status}\n{}", nodes[most].log_text());
-    wait_until("the others to lead everything", PATIENCE, || {
+    wait_until("the others to lead everything", TIMEOUT, || {
         let led = leaders(&nodes[others[0]])?;
         Ok((led[most] == 0 && led.iter().sum::<usize>() == SHARDS).then_some(()))
     })?;
@@ -144,7 +144,7 @@ fn sighup_reads_the_certificates_again() -> Result<()> {
     let mut node = options.start()?;
     let says = |node: &mut Server, what: &str| {
         node.signal(Signal::HUP)?;
-        wait_until(what, PATIENCE, || Ok(node.log_text().contains(what).then_some(())))
+        wait_until(what, TIMEOUT, || Ok(node.log_text().contains(what).then_some(())))
     };
     std::fs::write(&cert, "nonsense")?;
     says(&mut node, "SIGHUP: the certificates in use are kept: ")?;

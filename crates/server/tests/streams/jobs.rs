@@ -97,11 +97,11 @@ fn each_job_is_done_and_is_repeated_only_after_its_lease() -> Result<()> {
         &Group { began: Instant::now(), deliveries: Mutex::default(), has_ended: false.into() },
         &cluster.ports(),
     );
-    let patience = Duration::from_secs(120 + jobs / 200);
+    let timeout = Duration::from_secs(120 + jobs / 200);
     let mut disturb = || {
         for node in 0..3 {
             let done = |sevenths: u64| {
-                wait_until("jobs", patience, || {
+                wait_until("jobs", timeout, || {
                     Ok((group.len() >= jobs * sevenths / 7).then_some(()))
                 })
             };
@@ -111,7 +111,7 @@ fn each_job_is_done_and_is_repeated_only_after_its_lease() -> Result<()> {
             cluster.start_node(node.try_into()?)?;
         }
         let idle = json!([{"name": "g", "pending": 0, "backlog": 0}]);
-        wait_until("the last job", patience, || {
+        wait_until("the last job", timeout, || {
             Ok((cluster.node(0).client().get("/v1/streams/jobs/info")?.json()["groups"] == idle)
                 .then_some(()))
         })

@@ -6,7 +6,7 @@ use ringfort_testkit::{Router, ServerOptions};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, add_user, basic, client};
+use crate::auth::support::{TIMEOUT, add_user, basic, client};
 use crate::mixed_cluster;
 use crate::watch::post;
 
@@ -30,7 +30,7 @@ fn names(client: &mut HttpClient, query: &str) -> Result<Vec<String>> {
 fn streams_of_all_shards_are_listed_in_order_and_apart_from_keys() -> Result<()> {
     let cluster = mixed_cluster()?;
     let router = Router::start(&cluster.ports(), |options| options)?;
-    let mut writer = cluster.node(0).client().with_timeout(PATIENCE);
+    let mut writer = cluster.node(0).client().with_timeout(TIMEOUT);
     let mut expected: Vec<_> = (10..40).map(|number| format!("s{number}")).collect();
     for name in expected.iter().map(String::as_str).chain(["gone", "%FF%FF"]) {
         post(&mut writer, &format!("/v1/streams/{name}"), b"message")?;
@@ -42,7 +42,7 @@ fn streams_of_all_shards_are_listed_in_order_and_apart_from_keys() -> Result<()>
     );
     expected.push("//8=".into());
     for server in [cluster.node(0), cluster.node(1), &*router] {
-        let mut client = server.client().with_timeout(PATIENCE);
+        let mut client = server.client().with_timeout(TIMEOUT);
         assert_eq!(names(&mut client, "limit=7")?, expected);
         assert_eq!(names(&mut client, "prefix=s1")?, expected[..10]);
         assert_eq!(names(&mut client, "prefix=%FF")?, ["//8="]);
@@ -59,7 +59,7 @@ fn streams_of_all_shards_are_listed_in_order_and_apart_from_keys() -> Result<()>
 #[test]
 fn the_stream_with_the_marks_of_watches_is_not_listed() -> Result<()> {
     let server = ServerOptions::new().set("cluster.shards", "300").start()?;
-    let lines = server.client().with_timeout(PATIENCE).lines("/v1/watch")?;
+    let lines = server.client().with_timeout(TIMEOUT).lines("/v1/watch")?;
     assert!(lines.map_while(Result::ok).any(|line| line.contains("token")));
     assert_eq!(names(&mut server.client(), "limit=10")?, [""; 0]);
     Ok(())

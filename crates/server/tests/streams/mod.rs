@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use ringfort_testkit::{Router, ServerOptions, wait_until};
 use serde_json::{Value, json};
 
-use crate::auth::support::{PATIENCE, send};
+use crate::auth::support::{TIMEOUT, send};
 use crate::eviction::metric;
 use crate::mixed_cluster;
 use crate::txn::{block_on, key, library};
@@ -23,7 +23,7 @@ fn messages_are_read_claimed_acknowledged_and_deleted() -> Result<()> {
     let router = Router::start(&cluster.ports(), |options| options)?;
     for server in [cluster.node(1), &*router] {
         let (mut client, stream, large) =
-            (server.client().with_timeout(PATIENCE), "/v1/streams/a%2Fb", "x".repeat(1 << 20));
+            (server.client().with_timeout(TIMEOUT), "/v1/streams/a%2Fb", "x".repeat(1 << 20));
         assert_eq!(
             client.get(stream)?.json(),
             json!({"items": [], "first_id": 1, "last_id": 0, "generation": 0})
@@ -56,7 +56,7 @@ fn messages_are_read_claimed_acknowledged_and_deleted() -> Result<()> {
                 .map(|answer| answer["items"].clone())
         };
         let (late, held) = (claim("g", "lease=1ms")?, claim("other", "lease=1h")?);
-        let again = wait_until("the end of the lease", PATIENCE, || {
+        let again = wait_until("the end of the lease", TIMEOUT, || {
             Ok(Some(claim("g", "lease=1h")?).filter(|items| items[0]["id"] == 1))
         })?;
         assert_eq!(
@@ -92,12 +92,12 @@ fn reads_and_claims_wait_for_an_append_and_not_for_a_stop() -> Result<()> {
     let mut server = ServerOptions::new().start()?;
     let router = Router::start(&[server.port()], |options| options)?;
     let await_waiting = |server: &_, count| {
-        wait_until("the requests", PATIENCE, || {
+        wait_until("the requests", TIMEOUT, || {
             Ok((metric(server, "ringfort_watchers")? == count).then_some(()))
         })
     };
     let ask = |method: &'static str, target: &'static str| {
-        let mut client = router.client().with_timeout(PATIENCE);
+        let mut client = router.client().with_timeout(TIMEOUT);
         std::thread::spawn(move || {
             client.call(method, target).unwrap().json()["items"].as_array().map(Vec::len)
         })
@@ -123,10 +123,10 @@ fn a_claim_reports_and_clears_pending_messages_that_have_expired() -> Result<()>
         stream.append("brief", Some(3 * second), None).await?;
         assert_eq!(stream.claim("g", 5, second, Duration::ZERO).await?.items.len(), 1);
         stream.append("lasting", None, None).await?;
-        wait_until("the expiry", PATIENCE, || {
+        wait_until("the expiry", TIMEOUT, || {
             Ok((server.client().get("/v1/streams/s/info")?.json()["first_id"] == 2).then_some(()))
         })?;
-        let claimed = stream.claim("g", 5, PATIENCE, Duration::ZERO).await?;
+        let claimed = stream.claim("g", 5, TIMEOUT, Duration::ZERO).await?;
         assert_eq!((&claimed.expired[..], claimed.items[0].message.id), (&[1][..], 2));
         assert_eq!(stream.ack("g", &[&claimed.items[0].receipt]).await?, [true]);
         assert_eq!(stream.info().await?.unwrap().groups[0].pending, 0);
@@ -168,7 +168,7 @@ fn a_stream_whose_messages_have_all_expired_is_read() -> Result<()> {
     let mut client = server.client();
     post(&mut client, "/v1/streams/s?ttl=1ms", b"")?;
     let empty = json!({"items": [], "first_id": 2, "last_id": 1, "generation": 1});
-    wait_until("the expiry", PATIENCE, || {
+    wait_until("the expiry", TIMEOUT, || {
         Ok((client.get("/v1/streams/s")?.json() == empty).then_some(()))
     })?;
     assert_eq!(client.get("/v1/streams/s?wait=50ms")?.json(), empty);
@@ -181,7 +181,7 @@ fn the_claim_of_a_client_that_has_gone_waits_no_more_and_a_pipelined_request_is_
     let node = ServerOptions::new().start()?;
     let router = Router::start(&[node.port()], |options| options)?;
     let await_waiting = |count| {
-        wait_until("the claim", PATIENCE / 2, || {
+        wait_until("the claim", TIMEOUT / 2, || {
             Ok((metric(&node, "ringfort_watchers")? == count).then_some(()))
         })
     };
@@ -212,7 +212,7 @@ fn the_claim_of_a_client_that_has_gone_waits_no_more_and_a_pipelined_request_is_
 #[test]
 fn group_names_messages_and_receipts_are_accepted_up_to_their_limits() -> Result<()> {
     let server = ServerOptions::new().start()?;
-    let mut client = server.client().with_timeout(PATIENCE);
+    let mut client = server.client().with_timeout(TIMEOUT);
     post(&mut client, "/v1/streams/s", b"m")?;
     let claimed = post(&mut client, "/v1/streams/s/groups/g/claim", b"")?;
     for (excess, status) in [(0_usize, 200), (1, 400)] {

@@ -66,7 +66,7 @@ fn a_node_that_starts_answers_with_tls() -> Result<()> {
     let own = format!("127.0.0.1:{}", server.peer_port());
     server.set_options(|options| options.set("cluster.seeds", &own));
     server.spawn()?;
-    wait_until("the node to listen", PATIENCE, || Ok(connect(server.port()).ok()))?;
+    wait_until("the node to listen", TIMEOUT, || Ok(connect(server.port()).ok()))?;
     visit(server.port(), &setup.tls)?;
     ensure!(server.client().put("a", b"1")?.text().contains("the node is starting"));
     ensure!(HttpClient::new(server.port()).get("/livez")?.status == 400);
@@ -78,7 +78,7 @@ fn a_connection_beyond_the_limit_is_answered_with_tls() -> Result<()> {
     let setup = Setup::new()?;
     let server = setup.options().set("limits.connections", "1").start()?;
     let mut held = server.client();
-    wait_until("a place", PATIENCE, || Ok((held.put("a", b"1")?.status == 200).then_some(())))?;
+    wait_until("a place", TIMEOUT, || Ok((held.put("a", b"1")?.status == 200).then_some(())))?;
     ensure!(server.client().put("a", b"2")?.status == 503);
     visit(server.port(), &setup.tls).map(drop)
 }

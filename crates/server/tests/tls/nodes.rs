@@ -63,7 +63,7 @@ fn an_expiry_is_a_metric_and_a_warning_on_every_node() -> Result<()> {
     await_log(cluster.node(0), warning)?;
     let await_shown = |expected| {
         (0..2).try_for_each(|node| {
-            wait_until("the warning to change", PATIENCE, || {
+            wait_until("the warning to change", TIMEOUT, || {
                 Ok((warnings(cluster.node(node))?.contains(warning) == expected).then_some(()))
             })
         })

@@ -41,7 +41,7 @@ fn a_revoked_client_is_refused_and_audited_at_any_log_level() -> Result<()> {
     let tls = ClientTls::new(&ann.ca, Some(&ann))?;
     visit(server.port(), &tls)?;
     fs::write(&crl, setup.authority.revocation_list(&[&ann])?)?;
-    wait_until("the revocation", PATIENCE, || Ok(visit(server.port(), &tls).err()))?;
+    wait_until("the revocation", TIMEOUT, || Ok(visit(server.port(), &tls).err()))?;
     assert_fails(visit(server.port(), &tls), "CertificateRevoked");
     visit(server.port(), &ClientTls::new(&bob.ca, Some(&bob))?)?;
     await_log(&server, "audit: a connection was refused: the client certificate is revoked")

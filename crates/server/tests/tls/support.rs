@@ -10,7 +10,7 @@ use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{Server, ServerOptions, wait_until};
 use rustls::HandshakeKind;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const RELOADED: &str = "files have changed: the certificates were read again";
 
 /// An authority, a server's certificate, and a client that trusts it.
@@ -36,7 +36,7 @@ impl Setup {
 
 pub(super) fn connect(port: u16) -> Result<TcpStream> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 
@@ -57,7 +57,7 @@ pub(super) fn assert_fails<T>(result: Result<T, impl ToString>, with: &str) {
 }
 
 pub(super) fn await_log(server: &Server, text: &str) -> Result<()> {
-    let logged = wait_until(text, PATIENCE, || Ok(server.log_text().contains(text).then_some(())));
+    let logged = wait_until(text, TIMEOUT, || Ok(server.log_text().contains(text).then_some(())));
     logged.with_context(|| server.log_text())
 }
 

@@ -14,7 +14,7 @@ use ringfort_types::Key;
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, add_user_with, basic, client, send};
+use crate::auth::support::{TIMEOUT, add_user_with, basic, client, send};
 use crate::mixed_cluster;
 
 fn txn(client: &mut HttpClient, body: &Value) -> Result<Response> {
@@ -48,7 +48,7 @@ pub(crate) fn key(text: &str) -> Key {
 }
 
 pub(crate) fn library(ports: &[u16]) -> Result<Client> {
-    library_with(ports, PATIENCE)
+    library_with(ports, TIMEOUT)
 }
 
 fn library_with(ports: &[u16], timeout: std::time::Duration) -> Result<Client> {

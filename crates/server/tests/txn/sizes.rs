@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use ringfort_testkit::{Cluster, wait_until};
 use serde_json::{Value, json};
 
-use super::{PATIENCE, put, txn};
+use super::{TIMEOUT, put, txn};
 use crate::auth::support::send;
 
 fn peak_mib(cluster: &Cluster) -> Result<u64> {
@@ -26,7 +26,7 @@ fn a_transaction_reads_up_to_its_limit_and_is_refused_beyond_it_without_reading_
     cluster.await_feature_level()?;
     let (mut http, value) = (cluster.node(0).client(), "v".repeat(2 << 20));
     for number in 0..100 {
-        wait_until("a put", PATIENCE, || {
+        wait_until("a put", TIMEOUT, || {
             Ok((http.put(&format!("k{number}"), value.as_bytes())?.status == 200).then_some(()))
         })?;
     }
@@ -68,7 +68,7 @@ fn filled(count: usize) -> Result<(Cluster, String)> {
     cluster.await_feature_level()?;
     let (mut http, value) = (cluster.node(0).client(), "v".repeat(1 << 20));
     for number in 0..count {
-        wait_until("a put", PATIENCE, || {
+        wait_until("a put", TIMEOUT, || {
             Ok((http.put(&format!("k{number}"), value.as_bytes())?.status == 200).then_some(()))
         })?;
     }
@@ -106,7 +106,7 @@ fn new_deadlines_need_room_for_their_values() -> Result<()> {
         let refusal = txn(&mut http, &expiring(count))?.text();
         assert!(refusal.contains("more than 100 operations"), "{refusal}");
     }
-    wait_until("a few to fit", PATIENCE, || {
+    wait_until("a few to fit", TIMEOUT, || {
         Ok((txn(&mut http, &expiring(2))?.status == 200).then_some(()))
     })
 }

@@ -7,7 +7,7 @@ use ringfort_testkit::{Cluster, binary, node_id, wait_until};
 use serde_json::json;
 
 use super::{assert_refused, put, txn};
-use crate::auth::support::PATIENCE;
+use crate::auth::support::TIMEOUT;
 
 /// Returns the standard output.
 fn ringfort(arguments: &[&str]) -> Result<String> {
@@ -36,21 +36,21 @@ fn with_stuck_lock() -> Result<(Cluster, String)> {
     let body = json!({"ops": keys.each_ref().map(|key| put(key, "half"))});
     // The transaction waits for the second node, and gives its lock up after a while. So its home has to be killed in time.
     cluster.node_mut(1).pause()?;
-    wait_until("a lock that stays", PATIENCE, || {
+    wait_until("a lock that stays", TIMEOUT, || {
         let mut client = cluster.node(2).client();
         std::thread::scope(|scope| {
             let asking =
                 scope.spawn(|| println!("{:?}", txn(&mut client, &body).map(|it| it.text())));
             let ends = || Ok((asking.is_finished() || locks(&cluster)? > 0).then_some(()));
-            wait_until("a lock", PATIENCE, ends).and_then(|()| cluster.kill(2))
+            wait_until("a lock", TIMEOUT, ends).and_then(|()| cluster.kill(2))
         })?;
-        let age_ms = wait_until("the lock to age or end", PATIENCE, || {
+        let age_ms = wait_until("the lock to age or end", TIMEOUT, || {
             let oldest = &cluster.document(0, "/v1/diagnostics")?["locks"]["oldest"][0];
             Ok(Some(oldest["age_ms"].as_u64()).filter(|age| age.is_none_or(|age| age > 2500)))
         })?;
         if age_ms.is_none() {
             cluster.spawn(2)?;
-            wait_until("its start", PATIENCE, || Ok(cluster.document(2, "/version").ok()))?;
+            wait_until("its start", TIMEOUT, || Ok(cluster.document(2, "/version").ok()))?;
         }
         Ok(age_ms)
     })?;
@@ -59,7 +59,7 @@ fn with_stuck_lock() -> Result<(Cluster, String)> {
 }
 
 fn await_abort(cluster: &Cluster, key: &str) -> Result<()> {
-    wait_until("the end of the lock", PATIENCE, || Ok((locks(cluster)? == 0).then_some(())))?;
+    wait_until("the end of the lock", TIMEOUT, || Ok((locks(cluster)? == 0).then_some(())))?;
     assert_eq!(cluster.node(0).client().get(&format!("/v1/kv/{key}"))?.status, 404);
     Ok(())
 }
@@ -81,7 +81,7 @@ fn a_lock_is_shown_and_blocks_its_key_until_its_home_returns() -> Result<()> {
     ensure!(client.get("/metrics")?.text().contains("ringfort_txn_locks 1\n"));
     let endpoint = format!("--endpoint=http://127.0.0.1:{}", cluster.node(0).port());
     ensure!(ringfort(&["cluster", "locks", &endpoint])?.contains(&key));
-    wait_until("the doctor's finding", PATIENCE, || {
+    wait_until("the doctor's finding", TIMEOUT, || {
         Ok(ringfort(&["doctor", &endpoint])?.contains("start the nodes of shard").then_some(()))
     })?;
     cluster.start_all()?;

@@ -17,7 +17,7 @@ use crate::routers::number_from_environment;
 const CLIENTS: usize = 32;
 const BALANCE: i64 = 100;
 const TIMEOUT: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
 struct Tally {
@@ -115,7 +115,7 @@ impl Banks {
 
     fn await_progress(&self) -> Result<()> {
         let before = self.committed();
-        let progress = wait_until("progress of every client", PATIENCE, || {
+        let progress = wait_until("progress of every client", WAIT_TIMEOUT, || {
             Ok(self.committed().iter().zip(&before).all(|(now, before)| now > before).then_some(()))
         });
         progress.with_context(|| format!("from {before:?} to {:?}", self.committed()))
@@ -192,7 +192,7 @@ fn transfers_keep_their_sum_and_happen_once() -> Result<()> {
         }
         Ok(())
     })?;
-    wait_until("the end of all locks", PATIENCE, || {
+    wait_until("the end of all locks", WAIT_TIMEOUT, || {
         let locks = |node| Ok(cluster.document(node, "/v1/diagnostics")?["locks"]["count"] == 0);
         Ok((0..3).map(locks).collect::<Result<Vec<_>>>()?.iter().all(|it| *it).then_some(()))
     })

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ringfort_testkit::client::{Client, Event, Increment, Op, Txn, WatchOptions};
 use ringfort_testkit::{Router, ServerOptions};
 
-use crate::auth::support::PATIENCE;
+use crate::auth::support::TIMEOUT;
 use crate::mixed_cluster;
 use crate::txn::{block_on, key, library};
 
@@ -40,7 +40,7 @@ fn each_change_comes_once_while_every_node_is_killed_in_turn() -> Result<()> {
             }
             for (watch, counts) in watches.iter_mut().zip(&mut counts) {
                 while *counts != [10 * (node + 1); 8] {
-                    match tokio::time::timeout(PATIENCE, watch.next()).await?? {
+                    match tokio::time::timeout(TIMEOUT, watch.next()).await?? {
                         Event::Put(change) => {
                             let count = &mut counts[usize::from(change.key.as_bytes()[2] - b'0')];
                             *count += 1;
@@ -66,18 +66,18 @@ fn a_local_copy_follows_and_drops_what_was_deleted_while_its_history_went() -> R
         let mut copy = Arc::new(library(&[router.port()])?).local_copy("c/").await?;
         assert_eq!(copy.items().len(), 2);
         http.put("c/a", b"2")?;
-        tokio::time::timeout(PATIENCE, copy.changed()).await?;
+        tokio::time::timeout(TIMEOUT, copy.changed()).await?;
         assert_eq!(copy.get(&key("c/a")), Some("2".into()));
         router.kill()?;
         let mut watch = super::Lines::open(server.client(), "/v1/watch?prefix=c/")?;
         let target = format!("/v1/watch?prefix=c/&from={}", super::token(&watch.next()?));
         http.call("DELETE", "/v1/kv/c/b")?;
-        ringfort_testkit::wait_until("the trim", PATIENCE, || {
+        ringfort_testkit::wait_until("the trim", TIMEOUT, || {
             Ok(http.lines(&target)?.next().transpose()?.filter(|status| status.contains("410")))
         })?;
         router.spawn()?;
-        tokio::time::timeout(PATIENCE, copy.changed()).await?;
-        ensure!(copy.items().len() == 1 && copy.staleness() < PATIENCE && copy.error().is_none());
+        tokio::time::timeout(TIMEOUT, copy.changed()).await?;
+        ensure!(copy.items().len() == 1 && copy.staleness() < TIMEOUT && copy.error().is_none());
         Ok(())
     })
 }

@@ -5,7 +5,7 @@ use ringfort_testkit::{Cluster, Router, ServerOptions, node_id, wait_until};
 use serde_json::json;
 
 use super::{Lines, post, token};
-use crate::auth::support::PATIENCE;
+use crate::auth::support::TIMEOUT;
 use crate::eviction::metric;
 
 #[test]
@@ -46,7 +46,7 @@ fn a_token_before_a_trimmed_delete_is_refused_and_the_one_behind_it_is_not() -> 
     client.call("DELETE", "/v1/kv/a")?;
     let delete = watch.expect(&json!({"type": "delete"}))?;
     let target = format!("/v1/watch?key=a&from={}", token(&put));
-    wait_until("the trim", PATIENCE, || {
+    wait_until("the trim", TIMEOUT, || {
         Ok(client.lines(&target)?.next().transpose()?.filter(|status| status.contains("410")))
     })?;
     let gone = client.get(&target)?;
@@ -84,7 +84,7 @@ fn watchers_have_a_limit_of_their_own_and_leave_with_their_connections() -> Resu
         }
         assert_eq!(server.client().put("a", b"1")?.status, 200);
         all.drain(..).try_for_each(|mut watch| watch.expect(&json!({"key": "a"})).map(drop))?;
-        wait_until("the watchers to leave", PATIENCE, || {
+        wait_until("the watchers to leave", TIMEOUT, || {
             Ok((metric(server, "ringfort_watchers")? + metric(&node, "ringfort_watchers")? == 0)
                 .then_some(()))
         })?;
@@ -100,9 +100,9 @@ fn history_makes_room_for_keys() -> Result<()> {
         .set("cluster.shards", "2")
         .start()?;
     let (mut client, _all) =
-        (server.client().with_timeout(PATIENCE), Lines::open(server.client(), "/v1/watch")?);
+        (server.client().with_timeout(TIMEOUT), Lines::open(server.client(), "/v1/watch")?);
     let (mut keys, mut most) = (0, 0);
-    wait_until("a full node without history", PATIENCE, || {
+    wait_until("a full node without history", TIMEOUT, || {
         while client.put(&keys.to_string(), &vec![7; 256 << 10])?.status == 200 {
             (keys, most) = (keys + 1, most.max(metric(&server, "ringfort_history_bytes")?));
         }
@@ -118,9 +118,9 @@ fn a_shard_without_a_majority_costs_the_others_no_history() -> Result<()> {
     let mut cluster = Cluster::start(5, 3, |_, options| options.set("server.workers", "1"))?;
     cluster.await_feature_level()?;
     let _all = Lines::open(cluster.node(0).client(), "/v1/watch?keys_only=true")?;
-    let mut client = cluster.node(0).client().with_timeout(PATIENCE);
+    let mut client = cluster.node(0).client().with_timeout(TIMEOUT);
     for key in 0..100 {
-        wait_until("a put", PATIENCE, || {
+        wait_until("a put", TIMEOUT, || {
             Ok((client.put(&key.to_string(), &vec![7; 64 << 10])?.status == 200).then_some(()))
         })?;
     }
@@ -131,13 +131,13 @@ fn a_shard_without_a_majority_costs_the_others_no_history() -> Result<()> {
     cluster.await_agreement()?;
     // The budget is decided each second. A key that expires shows that the workers have run for several.
     let mut client = cluster.node(cluster.live()[0]).client();
-    client = client.with_header("Ringfort-Timeout-Ms", "1000").with_timeout(PATIENCE);
+    client = client.with_header("Ringfort-Timeout-Ms", "1000").with_timeout(TIMEOUT);
     let mut key = 0;
-    wait_until("a put into a shard with a majority", PATIENCE, || {
+    wait_until("a put into a shard with a majority", TIMEOUT, || {
         key += 1;
         Ok((client.put(&format!("{key}?ttl=6s"), b"")?.status == 200).then_some(()))
     })?;
-    wait_until("the key to expire", PATIENCE, || {
+    wait_until("the key to expire", TIMEOUT, || {
         Ok((client.get(&format!("/v1/kv/{key}"))?.status == 404).then_some(()))
     })?;
     for node in cluster.live().into_iter().map(|node| cluster.node(node)) {
@@ -155,7 +155,7 @@ fn eviction_is_seen_and_spares_streams() -> Result<()> {
         .set("cluster.shards", "2")
         .start()?;
     let (mut client, mut watch) = (
-        server.client().with_header("Ringfort-Timeout-Ms", "30000").with_timeout(PATIENCE),
+        server.client().with_header("Ringfort-Timeout-Ms", "30000").with_timeout(TIMEOUT),
         Lines::open(server.client(), "/v1/watch?key=first")?,
     );
     let _all = Lines::open(server.client(), "/v1/watch?prefix=cache/")?;

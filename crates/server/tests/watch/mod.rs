@@ -9,7 +9,7 @@ use ringfort_testkit::{Router, ServerOptions};
 use serde_json::{Value, json};
 
 use crate::auth::routed::Routed;
-use crate::auth::support::{PATIENCE, add_user, basic, client, manage, send};
+use crate::auth::support::{TIMEOUT, add_user, basic, client, manage, send};
 use crate::mixed_cluster;
 
 /// The answer to a watch.
@@ -21,7 +21,7 @@ struct Lines {
 impl Lines {
     fn open(client: HttpClient, target: &str) -> Result<Self> {
         let mut rest = client
-            .with_timeout(PATIENCE)
+            .with_timeout(TIMEOUT)
             .with_header("Ringfort-Timeout-Ms", "60000")
             .lines(target)?;
         let head = rest
@@ -77,7 +77,7 @@ fn each_kind_of_change_appears_and_each_token_resumes_at_any_node() -> Result<()
     let cluster = mixed_cluster()?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     for (prefix, server) in [("n/", cluster.node(1)), ("r/", &*router)] {
-        let (mut client, key) = (server.client().with_timeout(PATIENCE), format!("{prefix}a"));
+        let (mut client, key) = (server.client().with_timeout(TIMEOUT), format!("{prefix}a"));
         let mut watch = Lines::open(server.client(), &format!("/v1/watch?prefix={prefix}"))?;
         ensure!(
             watch.head.contains(&"content-type: application/x-ndjson".to_owned()),
@@ -130,7 +130,7 @@ fn each_kind_of_change_appears_and_each_token_resumes_at_any_node() -> Result<()
 #[test]
 fn the_state_and_the_changes_during_its_copy_leave_no_gap() -> Result<()> {
     let cluster = mixed_cluster()?;
-    let mut client = cluster.node(0).client().with_timeout(PATIENCE);
+    let mut client = cluster.node(0).client().with_timeout(TIMEOUT);
     let mut write = |op: &str, value: Option<String>, step| {
         let ops: Vec<_> = (0..1000)
             .step_by(step)
@@ -233,7 +233,7 @@ fn a_watch_needs_read_and_ends_with_it_while_others_go_on() -> Result<()> {
     let routed = Routed::start(|options| options)?;
     for server in [&routed.node, &*routed.router()?] {
         ["a", "b"].into_iter().try_for_each(|name| add_user(&routed.node, name).map(drop))?;
-        ringfort_testkit::wait_until("the users", PATIENCE, || {
+        ringfort_testkit::wait_until("the users", TIMEOUT, || {
             Ok((client(server, &basic("b")).put("b", b"")?.status == 200).then_some(()))
         })?;
         for target in [

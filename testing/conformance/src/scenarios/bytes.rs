@@ -4,7 +4,7 @@ use anyhow::Result;
 use ringfort_testkit::wait_until;
 use serde_json::{Value, json};
 
-use crate::scene::{PATIENCE, Scene, column};
+use crate::scene::{Scene, TIMEOUT, column};
 
 /// Among them are UTF-8, a byte-order mark, a surrogate, and bytes that are no UTF-8.
 const ODD: [&str; 16] = [
@@ -29,7 +29,7 @@ const ODD: [&str; 16] = [
 pub(super) fn any_key(scene: &Scene<'_>) -> Result<()> {
     let client = scene.client()?;
     let stale = |key: &str, value: &str| {
-        wait_until("a stale read to show the value", PATIENCE, || {
+        wait_until("a stale read to show the value", TIMEOUT, || {
             let item =
                 client.ok(json!({"do": "call", "op": {"op": "get", "key": key}, "stale": true}))?;
             Ok((item["value"] == value).then_some(()))

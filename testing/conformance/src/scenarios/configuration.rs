@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::watches::next;
 use crate::driver::Driver;
 use crate::proxy::Fault;
-use crate::scene::{Client, PATIENCE, Scene, increment, verdict};
+use crate::scene::{Client, Scene, TIMEOUT, increment, verdict};
 
 const PASSWORD: &str = " p@ss:w/rd,ä+";
 const PASSWORD_IN_URL: &str = "%20p%40ss%3Aw%2Frd%2C%C3%A4+";
@@ -165,7 +165,7 @@ impl Secured {
         let server = options.set("cluster.shards", "4").start()?;
         let secured = Self { server, authority, ca: files.ca.display().to_string(), home };
         let grants = json!({"grants": [{"prefix": scene.prefix, "allow": ["read", "write"]}]});
-        wait_until("authentication", PATIENCE, || {
+        wait_until("authentication", TIMEOUT, || {
             Ok(secured.call("root:root", "PUT", "/v1/auth/roles/app", &grants).ok())
         })?;
         secured.add_user("ada")?;

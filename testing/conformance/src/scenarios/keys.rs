@@ -4,7 +4,7 @@ use anyhow::Result;
 use ringfort_testkit::wait_until;
 use serde_json::{Value, json};
 
-use crate::scene::{PATIENCE, Scene, column, increment, verdict};
+use crate::scene::{Scene, TIMEOUT, column, increment, verdict};
 
 pub(super) fn reads_and_writes(scene: &Scene<'_>) -> Result<()> {
     let (client, key) = (scene.client()?, scene.key("a"));
@@ -14,7 +14,7 @@ pub(super) fn reads_and_writes(scene: &Scene<'_>) -> Result<()> {
     assert_eq!(client.ok(get.clone())?, json!({"value": "", "version": first}));
     let second = client.put(&key, "two")?;
     assert!(second.as_u64() > first.as_u64());
-    wait_until("a stale read to show the value", PATIENCE, || {
+    wait_until("a stale read to show the value", TIMEOUT, || {
         let item = client.ok(json!({"do": "call", "op": get, "stale": true}))?;
         Ok((item == json!({"value": "two", "version": second})).then_some(()))
     })?;
@@ -75,7 +75,7 @@ pub(super) fn times_to_live(scene: &Scene<'_>) -> Result<()> {
     let never = json!({"op": "put", "key": key, "value": "", "ttl_ms": 0});
     assert_eq!(client.fails(never)?, "invalid_argument not_applied");
     client.ok(json!({"op": "put", "key": key, "value": "4", "ttl_ms": 1}))?;
-    wait_until("the key to expire", PATIENCE, || Ok(client.value(&key)?.is_null().then_some(())))
+    wait_until("the key to expire", TIMEOUT, || Ok(client.value(&key)?.is_null().then_some(())))
 }
 
 pub(super) fn counters(scene: &Scene<'_>) -> Result<()> {

@@ -5,7 +5,7 @@ use ringfort_testkit::wait_until;
 use serde_json::{Value, json};
 
 use crate::proxy::Fault;
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::{Scene, TIMEOUT};
 
 pub(super) fn exclusion(scene: &Scene<'_>) -> Result<()> {
     let (client, [key, report]) = (scene.client()?, ["lock", "report"].map(|name| scene.key(name)));
@@ -18,7 +18,7 @@ pub(super) fn exclusion(scene: &Scene<'_>) -> Result<()> {
         assert_eq!(client.error(contender)?["code"], "lock_held");
     }
     let id = client.value(&key)?;
-    wait_until("a renewal", PATIENCE, || {
+    wait_until("a renewal", TIMEOUT, || {
         let item = client.ok(json!({"op": "get", "key": key}))?;
         assert_eq!(item["value"], id);
         Ok((item["version"] != acquired["fencing_number"]).then_some(()))

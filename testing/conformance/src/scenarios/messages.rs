@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::watches::{interrupt, next};
 use crate::proxy::Fault;
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::{Scene, TIMEOUT};
 
 pub(super) fn channels(scene: &Scene<'_>) -> Result<()> {
     let (writer, (proxy, client)) = (scene.client()?, scene.proxied("30s")?);
@@ -55,7 +55,7 @@ pub(super) fn consumers(scene: &Scene<'_>) -> Result<()> {
     );
     let consume = json!({"do": "consume", "stream": stream, "group": "a/b c", "lease_ms": 1000, "fail_first": true});
     let (consumer, _) = client.open(consume)?;
-    wait_until("failed claims", PATIENCE, || Ok((proxy.faults() >= 6).then_some(())))?;
+    wait_until("failed claims", TIMEOUT, || Ok((proxy.faults() >= 6).then_some(())))?;
     proxy.set(|_| Fault::None);
     for deliveries in 1..=2 {
         let event = scene.driver.event(&consumer)?;
@@ -65,7 +65,7 @@ pub(super) fn consumers(scene: &Scene<'_>) -> Result<()> {
         );
     }
     let info = format!("/v1/streams/{}/info", stream.replace('/', "%2F"));
-    wait_until("the acknowledgement", PATIENCE, || {
+    wait_until("the acknowledgement", TIMEOUT, || {
         let groups = HttpClient::new(scene.ports[0]).get(&info)?.json()["groups"].take();
         Ok((groups == json!([{"name": "a/b c", "pending": 0, "backlog": 0}])).then_some(()))
     })?;

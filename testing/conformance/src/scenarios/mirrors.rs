@@ -4,7 +4,7 @@ use anyhow::Result;
 use ringfort_testkit::{MirroredPair, wait_until};
 use serde_json::json;
 
-use crate::scene::{Client, PATIENCE, Scene, increment, url};
+use crate::scene::{Client, Scene, TIMEOUT, increment, url};
 
 pub(super) fn switchover(scene: &Scene<'_>) -> Result<()> {
     let pair = MirroredPair::start(1, std::time::Duration::ZERO, |options| options)?;
@@ -17,7 +17,7 @@ pub(super) fn switchover(scene: &Scene<'_>) -> Result<()> {
         let (watch, _) = client.open(json!({"do": "watch", "key": "watched"}))?;
         pair.await_following(1 - primary)?;
         pair.command(primary, &json!({"action": "switchover"}))?;
-        wait_until("the new primary", PATIENCE, || {
+        wait_until("the new primary", TIMEOUT, || {
             count += client.all((0..8).map(|_| increment("n")))?.len();
             Ok((pair.status(primary)?["state"] == "following").then_some(()))
         })?;

@@ -5,7 +5,7 @@ use ringfort_testkit::wait_until;
 use serde_json::{Value, json};
 
 use crate::proxy::{Fault, Proxy};
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::{Scene, TIMEOUT};
 
 /// The next event in words: its type, its key without the scene's prefix, and its value.
 pub(super) fn next(scene: &Scene<'_>, watch: &str) -> Result<String> {
@@ -88,7 +88,7 @@ pub(super) fn local_copy(scene: &Scene<'_>) -> Result<()> {
     let (copy, _) = client.open(json!({"do": "copy", "prefix": scene.prefix}))?;
     let items = || client.ok(json!({"do": "copied", "handle": copy}));
     let becomes = |wanted: Value| {
-        wait_until("the copy to follow", PATIENCE, || Ok((items()? == wanted).then_some(())))
+        wait_until("the copy to follow", TIMEOUT, || Ok((items()? == wanted).then_some(())))
     };
     assert_eq!(items()?, json!([{"key": a, "value": "1"}]));
     writer.put(&b, "2")?;

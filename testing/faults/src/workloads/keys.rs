@@ -8,7 +8,7 @@ use ringfort_testkit::{load, wait_until};
 use serde_json::{Value, json};
 
 use crate::caller::{Attempt, Caller, entry_of};
-use crate::operator::PATIENCE;
+use crate::operator::TIMEOUT;
 
 /// Of each kind.
 const KEYS: u64 = 12;
@@ -61,12 +61,12 @@ pub(crate) fn expires_in_time(caller: &mut Caller, prefix: &str) -> Result<()> {
     for number in 0..KEYS {
         let delete =
             [(key(prefix, LASTING, number), Operation::Delete { condition: Condition::Always })];
-        wait_until("a delete", PATIENCE, || execute(caller, &delete))?;
+        wait_until("a delete", TIMEOUT, || execute(caller, &delete))?;
     }
     let put = json!({"ops": [{"op": "put", "key": format!("{prefix}ttl/last"), "value": "", "ttl_ms": TTL_MS_MAX}]});
     caller.insist(|caller| caller.post("/v1/txn", &put.to_string(), None))?;
     let written_us = caller.now_us();
-    wait_until("all keys to expire", PATIENCE, || {
+    wait_until("all keys to expire", TIMEOUT, || {
         let age = Duration::from_micros(caller.now_us() - written_us);
         let left = caller.list(&format!("prefix={prefix}ttl/"))?;
         ensure!(

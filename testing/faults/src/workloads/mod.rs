@@ -18,7 +18,7 @@ use ringfort_testkit::{Random, wait_until};
 
 use self::watcher::Watcher;
 use crate::caller::Caller;
-use crate::operator::PATIENCE;
+use crate::operator::TIMEOUT;
 use crate::site::{ENTRIES, HOSTS, MIRROR, NODES, Site};
 
 const ROUND_MAX: Duration = Duration::from_secs(3600);
@@ -130,9 +130,9 @@ impl Workloads {
     /// Waits until further writes are acknowledged, and every client is served.
     pub(crate) fn await_writes(&self) -> Result<()> {
         let before = Vec::from_iter(self.served.iter().map(|count| count.load(Ordering::Relaxed)));
-        self.load.await_acknowledged(self.load.acknowledged() + 300, PATIENCE)?;
+        self.load.await_acknowledged(self.load.acknowledged() + 300, TIMEOUT)?;
         self.threads.iter().enumerate().try_for_each(|(at, thread)| {
-            wait_until(&format!("client {at} to be served"), PATIENCE, || {
+            wait_until(&format!("client {at} to be served"), TIMEOUT, || {
                 let is_served = self.served[at].load(Ordering::Relaxed) > before[at] + 5;
                 // `stop` returns the error of one that has ended.
                 Ok((is_served || thread.is_finished()).then_some(()))

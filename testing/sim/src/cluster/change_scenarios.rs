@@ -11,7 +11,7 @@ use ringfort_node::host::ReplicationFactor;
 use super::Run;
 use super::mix::{MILLI, SECOND};
 use super::report::Count;
-use super::script::{PATIENCE, id, usual_cluster};
+use super::script::{TIMEOUT, id, usual_cluster};
 use super::script_calls::put;
 
 /// A cluster that gets a write every 2 ms.
@@ -25,7 +25,7 @@ struct Loaded {
 impl Loaded {
     /// Writes until a condition has held for a second.
     fn until(&mut self, step: &str, condition: impl Fn(&Run) -> Result<(), String>) {
-        let (deadline, mut unmet_at) = (self.run.now + PATIENCE, self.run.now);
+        let (deadline, mut unmet_at) = (self.run.now + TIMEOUT, self.run.now);
         while self.run.now < unmet_at + SECOND {
             for _ in 0..25 {
                 let node = self.nodes[self.sent % self.nodes.len()];

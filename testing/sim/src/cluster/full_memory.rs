@@ -14,7 +14,7 @@ use super::mix::{MILLI, SECOND};
 use super::node::ClusterNode;
 use super::queue::Event;
 use super::report::{Count, Violation};
-use super::script::PATIENCE;
+use super::script::TIMEOUT;
 use super::sizes::Size;
 
 /// The memory of the node, besides the data that it has already. Puts are refused at half of it, and eviction keeps a quarter.
@@ -144,7 +144,7 @@ impl Run {
         self.clients.script.push_back(call);
         self.queue.push(self.now + 1, Event::Client { client: 0, wake: Wake::Think });
         self.idle(PACE)?;
-        self.await_clients(self.now + PATIENCE)?;
+        self.await_clients(self.now + TIMEOUT)?;
         let used = self.stored_on(filled.node).saturating_sub(filled.base);
         if used > LIMIT {
             let what = format!("node {} uses {used} of {LIMIT} bytes", filled.node);

@@ -7,7 +7,7 @@ use ringfort_placement::{Replica, ShardPlacement};
 use super::formed::Formed;
 use super::mix::SECOND;
 use super::node::ClusterNode;
-use super::script::{PATIENCE, id, usual_cluster};
+use super::script::{TIMEOUT, id, usual_cluster};
 use super::sizes::{MEMORY_SPARE, Size};
 use super::{Mutant, Run, number};
 
@@ -82,7 +82,7 @@ fn without_the_guard_a_shard_moves_to_a_node_without_room() {
     run.options.mutant = Some(Mutant::WithoutNode(NodeGuard::MovesNeedRoom));
     run.until(Run::has_detectors);
     join(&mut run, Size::Memory(2 << 20));
-    let violation = run.run_until(run.now + PATIENCE, |_| Err("no violation".into())).unwrap_err();
+    let violation = run.run_until(run.now + TIMEOUT, |_| Err("no violation".into())).unwrap_err();
     assert_eq!(violation.name, "moves_need_room", "{violation}");
 }
 

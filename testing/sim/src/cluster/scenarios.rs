@@ -12,7 +12,7 @@ use super::Run;
 use super::mix::{MILLI, SECOND};
 use super::node::ClusterNode;
 use super::report::Count;
-use super::script::{PATIENCE, cluster, id};
+use super::script::{TIMEOUT, cluster, id};
 use crate::{PowerLoss, SimDisk};
 
 fn replicas(factor: u8) -> Command {
@@ -291,7 +291,7 @@ fn a_node_can_be_stopped_only_when_it_holds_nothing() {
             tasks.any(|task| task.kind == TaskKind::Drain && task.state == TaskState::Done)
         })
     };
-    let until = run.now + PATIENCE;
+    let until = run.now + TIMEOUT;
     while !shown_as_done(&run) {
         assert!(run.now < until, "the drain does not end");
         run.pass(100 * MILLI);
@@ -318,7 +318,7 @@ fn a_snapshot_that_stalls_is_completed() {
         let mut states = groups.flat_map(|(_, _, status)| status.peers);
         states.any(|peer| matches!(peer.state, ReplicationState::Snapshot { offset: 1.., .. }))
     };
-    let until = run.now + PATIENCE;
+    let until = run.now + TIMEOUT;
     while !is_under_way(&run) {
         assert!(run.now < until, "no snapshot is sent");
         run.must_step();

@@ -18,7 +18,7 @@ use super::{Run, RunOptions};
 use crate::Random;
 
 /// The longest time for any step.
-pub(super) const PATIENCE: u64 = 60 * SECOND;
+pub(super) const TIMEOUT: u64 = 60 * SECOND;
 
 /// A cluster of founders with clients. The seed chooses times and limits.
 #[cfg(test)]
@@ -109,7 +109,7 @@ impl Run {
     }
 
     pub(super) fn until(&mut self, condition: impl Fn(&Self) -> Result<(), String>) {
-        let reached: Result<(), Violation> = self.run_until(self.now + PATIENCE, condition);
+        let reached: Result<(), Violation> = self.run_until(self.now + TIMEOUT, condition);
         reached.unwrap_or_else(|violation| panic!("{violation}"));
     }
 

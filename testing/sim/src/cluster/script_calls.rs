@@ -5,7 +5,7 @@ use ringfort_check::{Condition, Operation, Outcome};
 use super::Run;
 use super::clients::{Call, Wake};
 use super::queue::Event;
-use super::script::PATIENCE;
+use super::script::TIMEOUT;
 
 /// An unconditional put of a value with this length.
 pub(super) fn put(bytes: usize, ttl_ms: Option<u64>) -> Operation {
@@ -41,7 +41,7 @@ impl Run {
 
     /// Waits until all calls have ended.
     pub(super) fn await_calls(&mut self) {
-        let ended = self.await_clients(self.now + 5 * PATIENCE);
+        let ended = self.await_clients(self.now + 5 * TIMEOUT);
         ended.unwrap_or_else(|violation| panic!("{violation}"));
     }
 

@@ -8,7 +8,7 @@ use ringfort_types::ShardId;
 use super::clients::{Call, Wake, shard_of};
 use super::mix::{MILLI, SECOND};
 use super::queue::Event;
-use super::script::{PATIENCE, cluster, id, usual_cluster};
+use super::script::{TIMEOUT, cluster, id, usual_cluster};
 use super::script_calls::put;
 use super::{Mutant, Run};
 
@@ -106,7 +106,7 @@ impl Scene {
     }
 
     fn until(&mut self, holds: impl Fn(&Self) -> bool) {
-        let end = self.run.now + PATIENCE;
+        let end = self.run.now + TIMEOUT;
         while !holds(self) {
             assert!(self.run.now < end, "the scene does not continue:\n{}", self.run.describe());
             self.run.must_step();

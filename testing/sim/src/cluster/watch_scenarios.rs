@@ -5,7 +5,7 @@ use ringfort_request::{FROM_STATE, Note, Selector, Watch, WatchBatch, WatchFrom}
 
 use super::mix::{MILLI, SECOND};
 use super::report::Count;
-use super::script::{PATIENCE, usual_cluster};
+use super::script::{TIMEOUT, usual_cluster};
 use super::{Run, RunOptions, run};
 
 #[test]
@@ -91,7 +91,7 @@ fn open(run: &mut Run, prefix: String, from: WatchFrom) -> (usize, WatchId) {
                 run.plan_turns(0);
                 return id;
             }
-            Err(refusal) => assert!(run.now < PATIENCE, "{refusal:?}"),
+            Err(refusal) => assert!(run.now < TIMEOUT, "{refusal:?}"),
         }
         run.pass(100 * MILLI);
     }

@@ -13,7 +13,7 @@ use super::{Run, calls, consumers};
 
 const WATCHERS: usize = 6;
 /// How long one waits for its first line.
-const PATIENCE: u64 = 5 * SECOND;
+const FIRST_LINE_TIMEOUT: u64 = 5 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
 struct Connection {
@@ -192,7 +192,8 @@ impl Run {
             batch.changes.truncate(self.random.index(batch.changes.len() + 1));
             (batch.note, batch.token) = (None, None);
         }
-        let is_late = batch.is_none() && opened.is_some_and(|opened| self.now > opened + PATIENCE);
+        let is_late =
+            batch.is_none() && opened.is_some_and(|opened| self.now > opened + FIRST_LINE_TIMEOUT);
         let ends = breaks
             || is_late
             || batch.as_ref().is_some_and(|batch| matches!(batch.note, Some(Note::End(_))));

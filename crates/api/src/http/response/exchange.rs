@@ -21,7 +21,7 @@ pub(crate) struct Outbox {
     message: Cell<Option<Bytes>>,
     is_open: Cell<bool>,
     /// The client may take any time for the message.
-    is_patient: Cell<bool>,
+    is_unmonitored: Cell<bool>,
 }
 
 impl Outbox {
@@ -52,7 +52,7 @@ impl Outbox {
 
     /// Sends a piece of a watch. A client may take any time for it, unless changes stay in memory meanwhile.
     pub(crate) async fn send_of_watch(&self, link: &Link, piece: Bytes, holds_changes: bool) {
-        self.is_patient.set(!holds_changes);
+        self.is_unmonitored.set(!holds_changes);
         link.holds_changes.set(holds_changes && !link.is_http2.get());
         self.send(piece, None::<()>).await;
         link.holds_changes.set(false);
@@ -98,7 +98,7 @@ impl Frames for Exchange {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Piece>>> {
         self.advance(cx);
         match (self.outbox.message.take(), &self.call) {
-            (Some(message), _) if self.outbox.is_patient.get() => {
+            (Some(message), _) if self.outbox.is_unmonitored.get() => {
                 Poll::Ready(Some(Frame::data(Piece::unmonitored(message))))
             }
             (Some(message), _) => {

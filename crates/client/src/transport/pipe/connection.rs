@@ -16,7 +16,7 @@ use ringfort_request::pipe::{MESSAGE_REQUESTS_MAX, PATH};
 use tokio::time::{Instant, timeout};
 
 use super::status::{is_unprocessed, is_unsupported};
-use super::table::{Driver, End, PATIENCE};
+use super::table::{Driver, End, OPEN_WAIT_MAX};
 use crate::endpoint::Endpoint;
 use crate::generated::v1::PipeResponses;
 use crate::options::timeout_ms;
@@ -55,7 +55,7 @@ pub(super) async fn run(
     authorization: Option<HeaderValue>,
 ) {
     let mut opening = pin!(timeout(OPEN_TIME_MAX, open(&endpoint, tls.as_ref(), authorization)));
-    let opened = match timeout(PATIENCE, &mut opening).await {
+    let opened = match timeout(OPEN_WAIT_MAX, &mut opening).await {
         Ok(opened) => opened,
         Err(_) => {
             driver.set_late(true);

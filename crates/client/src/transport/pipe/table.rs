@@ -12,7 +12,7 @@ use crate::generated::v1::{PipeRequest, PipeResponse};
 /// A pipe that owes answers and is silent for this long may be dead. It is no longer than the shortest attempt that leaves time for another.
 const SILENCE_MAX: Duration = Duration::from_millis(900);
 /// Calls with much more time wait for this long for a pipe that is being opened.
-pub(super) const PATIENCE: Duration = Duration::from_millis(200);
+pub(super) const OPEN_WAIT_MAX: Duration = Duration::from_millis(200);
 /// With fewer requests at the server, no call waits for others.
 const GATHER_FROM: usize = 8;
 /// The most calls of a pipe, including those that have left without an answer.
@@ -135,7 +135,7 @@ impl Pipe {
     /// Adds a request to the queue. `None`: the pipe does not take it.
     pub(super) fn enqueue(self: &Arc<Self>, mut queued: Queued, now: Instant) -> Option<Place> {
         let mut table = self.lock();
-        let can_wait = table.phase == Phase::Opening && queued.due >= now + 4 * PATIENCE;
+        let can_wait = table.phase == Phase::Opening && queued.due >= now + 4 * OPEN_WAIT_MAX;
         if table.phase != Phase::Open && !can_wait || table.owed >= SLOTS_MAX {
             return None;
         }

@@ -14,7 +14,7 @@ const OPEN_MAX: usize = 256;
 /// How many answers are kept for commands that are sent again.
 const ANSWERS_KEPT: usize = 256;
 /// How long a command waits for a condition that will soon hold.
-const PATIENCE: Duration = Duration::from_secs(3);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The commands that have arrived.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +84,7 @@ impl OpenCommands {
                     self.proposed = propose(updates).map(|id| (id, done));
                     break;
                 }
-                Decision::Wait(_) if now.since(open.arrived) < PATIENCE => break,
+                Decision::Wait(_) if now.since(open.arrived) < WAIT_TIMEOUT => break,
                 Decision::Wait(refusal) => Err(refusal),
             };
             let answer = (open.from, open.id, result);

@@ -8,7 +8,7 @@ use super::super::formation_record::{FormationRecord, NodeInfo, NodeName};
 use super::{Formation, FormationEffect, contacts};
 
 /// A delay of this length is reported.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 /// The maximum number of warnings. They are remembered, so that each is emitted once.
 const WARNINGS_MAX: usize = 256;
 
@@ -39,7 +39,7 @@ impl Formation {
 
     /// Warns of silent addresses and of the reason why no cluster is formed, if this lasts too long.
     pub(super) fn warn_of_delays(&mut self, now: Monotonic) {
-        let is_late = self.since.is_some_and(|since| now.since(since) >= PATIENCE);
+        let is_late = self.since.is_some_and(|since| now.since(since) >= WARN_AFTER);
         if self.state.formed.is_some() || !is_late {
             return;
         }
@@ -48,14 +48,14 @@ impl Formation {
             // DNS may have many outdated addresses.
             !contact.is_hint
                 && contact.name.as_ref() != Some(self.me())
-                && self.contacts.silent_for(address, now) >= PATIENCE
+                && self.contacts.silent_for(address, now) >= WARN_AFTER
         };
         let silent: Vec<_> =
             self.contacts.all().filter(is_silent).map(|(address, _)| address.clone()).collect();
         for address in silent {
             self.warn(format!(
                 "{address} has not answered for {} s. Start the node there, or correct cluster.seeds or the node's listen.advertise_peer.",
-                PATIENCE.as_secs()
+                WARN_AFTER.as_secs()
             ));
         }
         self.warn(self.waiting_for());

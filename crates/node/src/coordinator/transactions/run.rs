@@ -31,7 +31,7 @@ use crate::pending::failure_of;
 /// The steps end this long before the request, so that its answer can say what happened.
 const ANSWER_TIME: Duration = Duration::from_millis(50);
 /// How long a prepare that does not wait may take at first. A silent shard blocks the keys of the others no longer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Attempts are repeated this often after a shard was unavailable.
 const FAILURES_MAX: u32 = 2;
 /// After so many reads that were disturbed, a transaction takes locks.
@@ -183,7 +183,8 @@ impl Run {
     ) {
         let mut context = self.context.clone();
         if matches!(step, TxnStep::Prepare { waits: false, .. }) && self.failures < FAILURES_MAX {
-            context.deadline = context.deadline.min(turn.now + PATIENCE * (1 + self.failures));
+            context.deadline =
+                context.deadline.min(turn.now + PREPARE_TIMEOUT * (1 + self.failures));
         }
         let identity = if matches!(step, TxnStep::Decide(_)) {
             self.plan.identity.clone()

@@ -42,7 +42,7 @@ pub(super) async fn run(arguments: &CreateArguments) -> Result<Exit, Failure> {
             count: count.into(),
             every: continuous.then_some(arguments.full_every),
         }),
-        patience: transfer.retries.retry_for,
+        retry_timeout: transfer.retries.retry_for,
         observer: &observer,
     };
     let intervals =

@@ -45,7 +45,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
         with_users: arguments.with_users,
         resumes: arguments.resume,
         rate: transfer.rate,
-        patience: transfer.retries.retry_for,
+        retry_timeout: transfer.retries.retry_for,
         observer: &observer,
     };
     let prepared = ringfort_backup::prepare(restore).await;
@@ -134,7 +134,7 @@ async fn abandon(
     cluster: &Remote,
     display: &Display,
 ) -> Result<Exit, Failure> {
-    let (patience, observer) =
+    let (retry_timeout, observer) =
         (arguments.transfer.retries.retry_for, |event: Event<'_>| display.show(event));
     let mut decision = Ok(Decision::Go);
     let is_confirmed = |prefix: &Bytes| {
@@ -144,7 +144,7 @@ async fn abandon(
         );
         matches!(decision, Ok(Decision::Go))
     };
-    let abandoned = ringfort_backup::abandon(cluster, patience, &observer, is_confirmed).await;
+    let abandoned = ringfort_backup::abandon(cluster, retry_timeout, &observer, is_confirmed).await;
     display.clear();
     let abandoned = abandoned?;
     if let Decision::Stop(exit) = decision? {

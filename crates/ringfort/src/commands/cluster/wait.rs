@@ -13,7 +13,7 @@ use crate::output::{self, Format};
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// How long the nodes that answer may take to report a task that was accepted, or to answer again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is waited for.
 #[derive(Clone, Copy, Debug)]
@@ -124,7 +124,7 @@ pub(super) async fn wait(
                 Progress::Unknown => "the cluster does not report it any more".to_owned(),
             },
         };
-        if known.elapsed() > PATIENCE {
+        if known.elapsed() > REPORT_TIMEOUT {
             let (kind, node) = goal.parts();
             return Err(Failure::not_done(format_args!(
                 "the {kind} of {node} cannot be followed: {problem}"

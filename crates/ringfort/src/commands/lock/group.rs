@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, wa
 use super::{TICK, code_of_signal, now};
 
 /// How long killed processes may take to end. One that waits for a disk, or that belongs to another user, may never do so.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
 pub(super) struct Group(pub(super) Pid);
@@ -69,7 +69,7 @@ impl Group {
         let asked = asked.await;
         // In any case: a search of `/proc` can miss a process that was just forked.
         let killed = self.signal(Signal::KILL);
-        if self.ends_by(now() + KILL_PATIENCE).await? {
+        if self.ends_by(now() + KILL_TIMEOUT).await? {
             return Ok(());
         }
         asked.and(killed)?;

@@ -18,7 +18,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
 const PAIR_EVERY: Duration = Duration::from_millis(500);
-const PAIR_PATIENCE: Duration = Duration::from_secs(15);
+const PAIR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The status to print, unless the user has declined.
 type Ended = Result<Option<Status>, Failure>;
@@ -125,7 +125,7 @@ async fn pair(primary: &Site<'_>, urls: &[String]) {
     let (began, mut attempts) = (Instant::now(), tokio::time::interval(PAIR_EVERY));
     while let Err(failure) = primary.command(&order(Action::Pair, urls), false).await {
         let why = failure.into_message();
-        if !why.contains("mirror.user") || began.elapsed() > PAIR_PATIENCE {
+        if !why.contains("mirror.user") || began.elapsed() > PAIR_TIMEOUT {
             return output::say(&format!(
                 "warning: the primary does not know this mirror, so it will not fence itself after a promotion. Correct the cause, and run `ringfort mirror start` here: {why}"
             ));

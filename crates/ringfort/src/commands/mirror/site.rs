@@ -11,7 +11,7 @@ use crate::arguments::Connection;
 use crate::exit::{Exit, Failure};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Site<'a> {
     connection: &'a Connection,
@@ -71,7 +71,7 @@ impl<'a> Site<'a> {
                 Ok(status) => status.problem.clone().unwrap_or_else(|| status.summary()),
                 Err(failure) => failure.into_message(),
             };
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_TIMEOUT {
                 let message = format!(
                     "it has not ended within a minute, and goes on; see `ringfort mirror status`: {why}"
                 );

@@ -65,9 +65,9 @@ async fn is_well(two: &Node) {
 fn garbage_instead_of_a_hello_ends_the_connection() {
     run(async {
         // Nothing ends because of the time.
-        let patient =
+        let with_long_timeout =
             PeerOptions { handshake_timeout: Duration::from_secs(3600), ..PeerOptions::default() };
-        let two = Node::start_with(own(2), None, patient);
+        let two = Node::start_with(own(2), None, with_long_timeout);
         two.meet(&[(1, own_peer())]);
         assert!(say(&two, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.is_empty());
         assert!(say(&two, &[0xff; 100]).await.is_empty());

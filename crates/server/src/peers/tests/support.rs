@@ -20,13 +20,13 @@ pub(super) use crate::peers::dial::DialError;
 use crate::peers::*;
 
 /// No test takes longer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a test in one thread.
 pub(super) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     LocalSet::new().block_on(&runtime, async {
-        timeout(PATIENCE, test).await.expect("the test ends in time");
+        timeout(TEST_TIMEOUT, test).await.expect("the test ends in time");
     });
 }
 

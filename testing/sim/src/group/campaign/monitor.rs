@@ -103,7 +103,7 @@ impl Run {
     /// A node without recent heartbeats has failed. Quiesced groups that have a replica there are woken.
     pub(super) fn monitor(&mut self, id: ReplicaId) -> Result<(), Violation> {
         self.plan_at(id, self.mix.heartbeat(), Local::Monitor);
-        let patience = self.mix.settings.election_timeout;
+        let timeout = self.mix.settings.election_timeout;
         let Some(node) = self.cluster.nodes.get(&id) else { return Ok(()) };
         let Some(group) = node.group.as_ref().filter(|group| group.is_quiesced()) else {
             return Ok(());
@@ -112,7 +112,7 @@ impl Run {
         let now = node.clock(self.cluster.now);
         let is_lost = |member: &ReplicaId| {
             let heard = host.heard.iter().find(|heard| heard.id == *member);
-            *member != id && heard.is_none_or(|heard| now.since(heard.at) >= patience)
+            *member != id && heard.is_none_or(|heard| now.since(heard.at) >= timeout)
         };
         if group.configuration().members().iter().any(is_lost) {
             self.wake(id);

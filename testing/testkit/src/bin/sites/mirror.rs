@@ -15,7 +15,7 @@ use crate::{print_times, with_default_shards};
 
 const ROUND_TRIP: Duration = Duration::from_millis(80);
 const MEASURED: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Puts and transfers.
 struct Load {
@@ -37,7 +37,7 @@ pub(crate) fn measure() -> Result<()> {
         |prefix| Load::start(&hosts, &home.path().join(prefix), Bank::open(store.clone(), prefix));
 
     let (load, began, mut lags) = (start("lag-")?, Instant::now(), Vec::new());
-    wait_until("the end of the measurement", PATIENCE, || {
+    wait_until("the end of the measurement", TIMEOUT, || {
         lags.push(Duration::from_millis(pair.status(1)?["lag_ms"].as_u64().context("no lag")?));
         Ok((began.elapsed() > MEASURED).then_some(()))
     })?;
@@ -82,14 +82,14 @@ impl Load {
 
     fn run_on(&self) -> Result<()> {
         let wanted = self.bank.acknowledged() + 1000;
-        wait_until("transfers", PATIENCE, || Ok((self.bank.acknowledged() > wanted).then_some(())))
+        wait_until("transfers", TIMEOUT, || Ok((self.bank.acknowledged() > wanted).then_some(())))
     }
 
     fn stop(mut self, runtime: &Handle) -> Result<Book> {
         self.run_on()?;
         self.puts.signal(Signal::INT)?;
         let book = runtime.block_on(self.bank.close())?;
-        self.puts.wait(PATIENCE)?;
+        self.puts.wait(TIMEOUT)?;
         println!("{}", self.puts.log_text());
         println!(
             "transfers: {} acknowledged, {} refused, {} unknown",

@@ -77,14 +77,14 @@ impl Garbage {
 
 /// How much one look may begin to write again.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct RewriteBudget {
     /// The free space that rewrites may fill until their old files are removed.
     space: u64,
     /// Bytes that may still be queued. Ordinary compactions wait behind them.
     work: u64,
 }
 
-impl Allowance {
+impl RewriteBudget {
     /// A full disk has no limit: it refuses puts anyway, and only a rewrite can end that.
     pub(crate) fn new(free: u64, is_full: bool, is_compacting: bool) -> Self {
         match is_full {
@@ -105,13 +105,13 @@ impl Allowance {
 
 /// The times of a worker's looks, and of its retries.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
+pub(crate) struct ReclaimSchedule {
     next: Monotonic,
     /// Looks in a row that have found a failed compaction.
     failing: u32,
 }
 
-impl Looks {
+impl ReclaimSchedule {
     /// Whether it is time for a look. If so, the next one is scheduled.
     pub(crate) fn begin(&mut self, now: Monotonic) -> bool {
         let is_due = now >= self.next;
@@ -137,11 +137,11 @@ mod tests {
 
     #[test]
     fn rewrites_neither_fill_a_disk_nor_delay_other_compactions_for_long() {
-        let mut allowance = Allowance::new(1_000 * MIB, false, false);
+        let mut allowance = RewriteBudget::new(1_000 * MIB, false, false);
         let taken = [501, 200, 500, 1].map(|live| allowance.take(live * MIB));
         assert_eq!(taken, [false, true, true, false]);
-        assert!(!Allowance::new(1_000 * MIB, false, true).take(MIB));
-        assert!(Allowance::new(0, true, true).take(1_000 * MIB));
+        assert!(!RewriteBudget::new(1_000 * MIB, false, true).take(MIB));
+        assert!(RewriteBudget::new(0, true, true).take(1_000 * MIB));
     }
 
     /// The decisions of two looks after one removal from 256 MiB of data.
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn retries_get_rarer() {
-        let mut looks = Looks::default();
+        let mut looks = ReclaimSchedule::default();
         let retries: Vec<_> = (1..=32).filter(|_| looks.retries(true)).collect();
         assert_eq!(retries, [1, 2, 4, 8, 16, 24, 32]);
         assert!(!looks.retries(false) && looks.retries(true));

@@ -8,7 +8,7 @@ use ringfort_request::Code;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
-use crate::reclaim::{Allowance, Garbage, is_worth_writing};
+use crate::reclaim::{Garbage, RewriteBudget, is_worth_writing};
 
 /// Why a growth is refused, if the shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be
 /// what makes a compaction fit on the disk.
@@ -47,7 +47,7 @@ impl<W> Worker<W> {
         let has_failed = self.failed_compaction().is_some();
         let (retries, is_full) = (self.flushes.looks.retries(has_failed), self.is_full());
         let is_compacting = self.replicas.engine.is_compacting();
-        let mut allowance = Allowance::new(self.disk.free, is_full, is_compacting);
+        let mut allowance = RewriteBudget::new(self.disk.free, is_full, is_compacting);
         for group in self.replicas.groups().to_vec() {
             let Ok((open, engine)) = self.replicas.with_engine(group) else { continue };
             if retries {

@@ -8,7 +8,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
 use crate::checkpoint::{Checkpoints, next_generation};
-use crate::reclaim::Looks;
+use crate::reclaim::ReclaimSchedule;
 
 /// On a full disk, a store is flushed when it has shrunk by one part in so many.
 const SHRUNK_SHARE: u64 = 32;
@@ -31,7 +31,7 @@ pub(super) struct Flushes {
     pub(super) due: bool,
     /// Groups with a snapshot in the store that is not yet recorded.
     pub(super) installs: Vec<GroupId>,
-    pub(super) looks: Looks,
+    pub(super) looks: ReclaimSchedule,
 }
 
 impl<W> Worker<W> {

@@ -27,7 +27,7 @@ struct Look {
 
 /// What the connected nodes say about this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reputation {
+pub enum PeerReports {
     /// No leader finds it lagging.
     Current,
     /// Some have not sent their status yet.
@@ -61,7 +61,7 @@ impl CatchUp {
 
     /// Decides. Only voters count. The only replica of a shard has nothing to catch up with.
     #[must_use]
-    pub fn check(&self, me: NodeNumber, map: &ClusterMap, reputation: Reputation) -> ReadyCheck {
+    pub fn check(&self, me: NodeNumber, map: &ClusterMap, peer_reports: PeerReports) -> ReadyCheck {
         let shards = (0..).map(|shard| GroupId::of_shard(ShardId(shard))).zip(map.shards());
         let (mut all, mut behind) = (0, 0);
         for (group, placement) in shards.chain([(GroupId::CATALOG, map.catalog())]) {
@@ -78,10 +78,10 @@ impl CatchUp {
                 "{behind} of {all} replicas are behind, damaged, or have not heard a leader"
             ))
         } else {
-            match reputation {
-                Reputation::Current => None,
-                Reputation::Unknown => Some("waits for the status of other nodes".to_owned()),
-                Reputation::Lagging => Some("replicas wait for snapshots".to_owned()),
+            match peer_reports {
+                PeerReports::Current => None,
+                PeerReports::Unknown => Some("waits for the status of other nodes".to_owned()),
+                PeerReports::Lagging => Some("replicas wait for snapshots".to_owned()),
             }
         };
         let ok = lacking.is_none();

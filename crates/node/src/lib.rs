@@ -158,7 +158,7 @@ mod snapshot_rate;
 mod view;
 mod worker;
 
-pub use catch_up::{CatchUp, Reputation};
+pub use catch_up::{CatchUp, PeerReports};
 pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_cluster::Contact;
 use ringfort_listener::clock;
-use ringfort_node::{Reach, Reputation, Routes, ShardSummary};
+use ringfort_node::{PeerReports, Reach, Routes, ShardSummary};
 use ringfort_request::ReadyCheck;
 use ringfort_types::{GroupId, Lagging, Monotonic, NodeNumber};
 
@@ -70,9 +70,9 @@ pub(crate) async fn checks(host: &Host) -> Vec<ReadyCheck> {
 
 /// Whether the node's own replicas are up to date.
 pub(crate) async fn caught_up(host: &Host) -> ReadyCheck {
-    let reputation = host.on_host(0, reputation).await.unwrap_or(Reputation::Unknown);
+    let peer_reports = host.on_host(0, peer_reports).await.unwrap_or(PeerReports::Unknown);
     let (shared, map) = (&host.shared, host.shared.map());
-    shared.catch_up().check(shared.info.number, &map, reputation)
+    shared.catch_up().check(shared.info.number, &map, peer_reports)
 }
 
 /// Notes how far the replicas of this thread's worker are, for [`caught_up`].
@@ -86,18 +86,18 @@ pub(crate) fn look_at_replicas(host: &Host, shards: &[ShardSummary]) {
 }
 
 /// The worst that a connected node says about this one. Runs on the first worker's thread.
-fn reputation(host: &Host) -> Reputation {
+fn peer_reports(host: &Host) -> PeerReports {
     let warning = Lagging::new(host.shared.info.node_id.as_str()).to_string();
     let said_by = |node| {
         host.with_driver(|driver| match driver.member().and_then(|own| own.peer_status(node)) {
-            None => Reputation::Unknown,
-            Some(status) if status.warnings.contains(&warning) => Reputation::Lagging,
-            Some(_) => Reputation::Current,
+            None => PeerReports::Unknown,
+            Some(status) if status.warnings.contains(&warning) => PeerReports::Lagging,
+            Some(_) => PeerReports::Current,
         })
     };
     let directory = host.peers.directory();
     let up = directory.peers.keys().copied().filter(|node| host.peers.is_up(*node) == Some(true));
-    up.map(said_by).max().unwrap_or(Reputation::Current)
+    up.map(said_by).max().unwrap_or(PeerReports::Current)
 }
 
 /// How this node reaches each of the others. Runs on the first worker's thread.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ringfort_check::{Condition, Operation};
-use ringfort_node::{CatchUp, Reputation, ShardSummary};
+use ringfort_node::{CatchUp, PeerReports, ShardSummary};
 use ringfort_placement::ShardPlacement;
 use ringfort_raft::Status;
 use ringfort_types::{NodeNumber, ShardId};
@@ -169,7 +169,7 @@ impl Run {
             for _ in 0..2 {
                 catch_up.handle_groups(0, open.iter().map(|(group, _, status)| (*group, status)));
             }
-            let check = catch_up.check(NodeNumber(number), process.map(), Reputation::Current);
+            let check = catch_up.check(NodeNumber(number), process.map(), PeerReports::Current);
             if !check.ok {
                 return Err(format!("node {node} has not caught up: {}", check.detail));
             }

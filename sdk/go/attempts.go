@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	patienceFirst = 2 * time.Second
-	// patienceShared is the least patience of a batch, so that a call at its deadline cannot spoil an attempt for the others.
-	patienceShared = 250 * time.Millisecond
-	largeBytes     = 64 << 10
-	pauseFirst     = 10 * time.Millisecond
-	pauseMax       = 500 * time.Millisecond
+	attemptTimeoutFirst = 2 * time.Second
+	// attemptTimeoutShared is the least timeout of a batch, so that a call at its deadline cannot spoil an attempt for the others.
+	attemptTimeoutShared = 250 * time.Millisecond
+	largeBytes           = 64 << 10
+	pauseFirst           = 10 * time.Millisecond
+	pauseMax             = 500 * time.Millisecond
 	// attemptTimeMin must be left for a retry. With less, it could only put a write in doubt.
 	attemptTimeMin = 10 * time.Millisecond
 	// callAgeMax ends a call that a suspension of the machine has interrupted. The servers may have forgotten its first attempt.
@@ -30,10 +30,10 @@ type attempts struct {
 	begun              stamp
 
 	// These describe the latest attempt.
-	auth     *authorization
-	patience time.Duration
+	auth    *authorization
+	timeout time.Duration
 
-	expired     time.Duration // the patience of the latest attempt that has timed out
+	expired     time.Duration // the timeout of the latest attempt that has timed out
 	pauseBound  time.Duration
 	tlsRefusals int
 	renewed     time.Time
@@ -101,8 +101,8 @@ func (a *attempts) send(r *request) *failure {
 		return interruption(nil, errClosed)
 	}
 	defer c.tasks.Done()
-	a.auth, a.patience = auth, a.nextPatience(r)
-	answer, f := a.endpoint().exchange(a.ctx, r, r.header(auth, a.patience), a.patience+r.wait(), a.deadline)
+	a.auth, a.timeout = auth, a.nextTimeout(r)
+	answer, f := a.endpoint().exchange(a.ctx, r, r.header(auth, a.timeout), a.timeout+r.wait(), a.deadline)
 	if f != nil {
 		return a.judge(f)
 	}
@@ -112,26 +112,26 @@ func (a *attempts) send(r *request) *failure {
 	return nil
 }
 
-func (a *attempts) nextPatience(r *request) time.Duration {
+func (a *attempts) nextTimeout(r *request) time.Duration {
 	wait := r.wait()
 	left, all := time.Until(a.earliest)-wait, time.Until(a.deadline)-wait
-	patience := min(patienceFirst, left/2)
+	timeout := min(attemptTimeoutFirst, left/2)
 	switch {
 	case len(r.body) >= largeBytes, r.effect == unrepeatable, a.expired > 0 && left < 4*a.expired:
-		patience = left
+		timeout = left
 	case a.expired > 0:
-		patience = 2 * a.expired
+		timeout = 2 * a.expired
 	}
 	if a.earliest.Before(a.deadline) {
-		patience = max(patience, patienceShared)
+		timeout = max(timeout, attemptTimeoutShared)
 	}
-	return min(patience, all)
+	return min(timeout, all)
 }
 
 // note learns from a failed attempt.
 func (a *attempts) note(f *failure) {
 	if f.timedOut {
-		a.expired = a.patience
+		a.expired = a.timeout
 	}
 	if f.repeats() || f.err.Code == ErrTLS || f.err.Code == ErrInvalidResponse {
 		a.leave(f)

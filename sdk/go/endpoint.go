@@ -52,10 +52,10 @@ func newEndpoint(host, path string, config *tls.Config) *endpoint {
 	}}
 }
 
-// exchange sends a request once. It waits for the head of the answer for patience, and for the rest until deadline.
-func (e *endpoint) exchange(ctx context.Context, r *request, header http.Header, patience time.Duration, deadline time.Time) (answer, *failure) {
+// exchange sends a request once. It waits for the head of the answer for timeout, and for the rest until deadline.
+func (e *endpoint) exchange(ctx context.Context, r *request, header http.Header, timeout time.Duration, deadline time.Time) (answer, *failure) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(patience, func() { cancel(context.DeadlineExceeded) })
+	timer := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) })
 	defer timer.Stop()
 	response, f := e.roundTrip(ctx, r, header)
 	if f != nil {

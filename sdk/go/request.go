@@ -47,8 +47,8 @@ func (r *request) targetNow() string {
 	return r.target
 }
 
-func (r *request) header(auth *authorization, patience time.Duration) http.Header {
-	limit := patience - min(patience/10, 100*time.Millisecond)
+func (r *request) header(auth *authorization, timeout time.Duration) http.Header {
+	limit := timeout - min(timeout/10, 100*time.Millisecond)
 	header := http.Header{
 		"User-Agent":          {"ringfort-go"},
 		"Ringfort-Timeout-Ms": {strconv.FormatInt(max(min(limit, timeoutMax).Milliseconds(), 1), 10)},

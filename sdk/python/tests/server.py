@@ -17,7 +17,7 @@ Reply = tuple[int, dict[str, Any] | list[Line]] | None
 
 STORED = {"status": 200, "version": 1}
 ABSENT = {"status": 404, "code": "key_not_found"}
-PATIENCE = 10
+WAIT_MAX = 10
 
 
 @dataclass
@@ -76,7 +76,7 @@ class Server(ThreadingHTTPServer):
         self.reply = lambda _: replies[min(len(self.batches), len(replies)) - 1]
 
     def store_after_gate(self, batch: Batch) -> Reply:
-        assert self.gate.wait(PATIENCE)
+        assert self.gate.wait(WAIT_MAX)
         return store(batch)
 
 
@@ -116,4 +116,4 @@ class _Handler(BaseHTTPRequestHandler):
             for line in body if isinstance(body, list) else [body]:
                 self.wfile.write(json.dumps(line).encode() + b"\n")
         if isinstance(body, list):
-            self.server.gate.wait(PATIENCE)
+            self.server.gate.wait(WAIT_MAX)

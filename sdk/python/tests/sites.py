@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qsl
 
-from tests.server import PATIENCE, Line
+from tests.server import WAIT_MAX, Line
 
 EXPIRED = {"status": 409, "code": "session_expired", "outcome": "not_applied"}
 
@@ -137,7 +137,7 @@ class _Handler(BaseHTTPRequestHandler):
             return self._send({"status": 410, "code": "history_gone"})
         self._send({"type": "put", "key": "k", "value": cluster, "version": 1, "token": "state"})
         self._write({"type": "current", "token": cluster})
-        sites.changed.wait_for(lambda: sites.primary != cluster, PATIENCE)
+        sites.changed.wait_for(lambda: sites.primary != cluster, WAIT_MAX)
         self._write({"type": "end", "code": "not_primary", "token": cluster})
 
     def _send(self, body: Line) -> None:

@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ringfort import AsyncClient, Client, ClosedError, DeadlineError
-from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, refusal, results
+from tests.server import ABSENT, STORED, WAIT_MAX, Batch, Reply, Server, refusal, results
 
 
 def run_program(server: Server, program: str) -> str:
     start = f"import os, signal, threading, ringfort\nurl = {server.url!r}\n"
     command = [sys.executable, "-c", start + textwrap.dedent(program)]
-    return subprocess.check_output(command, text=True, timeout=PATIENCE)
+    return subprocess.check_output(command, text=True, timeout=WAIT_MAX)
 
 
 def test_a_cancelled_task_leaves_its_batch_alone(server: Server) -> None:
@@ -23,7 +23,7 @@ def test_a_cancelled_task_leaves_its_batch_alone(server: Server) -> None:
         async with AsyncClient(server.url, timeout=20) as client:
             queued, sent, other = [asyncio.create_task(client.put(key, "")) for key in "abc"]
             asyncio.get_running_loop().call_soon(queued.cancel)
-            batch = await asyncio.to_thread(server.arrivals.get, timeout=PATIENCE)
+            batch = await asyncio.to_thread(server.arrivals.get, timeout=WAIT_MAX)
             sent.cancel()
             await asyncio.wait([sent])
             server.gate.set()
@@ -36,11 +36,11 @@ def test_a_cancelled_task_leaves_its_batch_alone(server: Server) -> None:
 def test_each_call_of_a_batch_has_its_own_deadline(server: Server) -> None:
     async def main() -> None:
         async with AsyncClient(server.url, timeout=20) as client:
-            patient = asyncio.create_task(client.put("a", ""))
+            long = asyncio.create_task(client.put("a", ""))
             with pytest.raises(DeadlineError) as raised:
                 await asyncio.create_task(client.put("b", "", timeout=1))
             server.gate.set()
-            assert (raised.value.outcome, await patient) == ("unknown", 1)
+            assert (raised.value.outcome, await long) == ("unknown", 1)
             assert {(*batch.keys, batch.session) for batch in server.batches} == {
                 ("a", "b", "s1, 1, 1")
             }
@@ -58,13 +58,13 @@ def test_close_ends_a_call_with_its_outcome(server: Server, client: Client) -> N
     server.reply = server.store_after_gate
     with ThreadPoolExecutor() as threads:
         under_way = threads.submit(client.put, "a", "")
-        server.arrivals.get(timeout=PATIENCE)
+        server.arrivals.get(timeout=WAIT_MAX)
         client.close()
         for call, outcome in (
             (under_way, "unknown"),
             (threads.submit(client.put, "b", ""), "not_applied"),
         ):
-            error = call.exception(PATIENCE)
+            error = call.exception(WAIT_MAX)
             assert isinstance(error, ClosedError)
             assert error.outcome == outcome
 
@@ -167,7 +167,7 @@ def test_a_slow_call_gives_up_its_place(
     server.reply = server.store_after_gate
     with ThreadPoolExecutor() as threads:
         puts = [threads.submit(client.put, key, "", idempotency_key=key) for key in "ab"]
-        keys = [server.arrivals.get(timeout=PATIENCE).keys for _ in puts]
+        keys = [server.arrivals.get(timeout=WAIT_MAX).keys for _ in puts]
         server.gate.set()
     assert sorted(keys) == [["a"], ["b"]]
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from ringfort import AsyncClient, Client, LockLostError, LockRefusedError
-from tests.server import ABSENT, PATIENCE, STORED, Batch, Reply, Server, nodes, results
+from tests.server import ABSENT, STORED, WAIT_MAX, Batch, Reply, Server, nodes, results
 
 
 def test_the_time_counts_from_before_the_put(
@@ -36,7 +36,7 @@ def test_a_late_renewal_does_not_revive_a_lock(
     lock = block.enter_context(client.lock("a", ttl=100))
     server.reply = renew_late
     suspend(60)
-    assert "not renewed" in str(lock.wait_lost(PATIENCE))
+    assert "not renewed" in str(lock.wait_lost(WAIT_MAX))
     assert lock.lost
     with pytest.raises(LockLostError):
         block.close()
@@ -50,7 +50,7 @@ def test_a_lock_is_given_up_when_a_node_begins_to_evict(
     server.others = [nodes(evicts=False), nodes(evicts=True)]
     server.script(results(ABSENT), results(STORED))
     with pytest.raises(LockLostError, match="evicts"), client.lock("a", ttl=1.5) as lock:
-        assert lock.wait_lost(PATIENCE)
+        assert lock.wait_lost(WAIT_MAX)
     with pytest.raises(LockRefusedError), client.lock("a"):
         pass
 
@@ -61,7 +61,7 @@ def test_a_cancelled_acquisition_deletes_its_own_value(server: Server) -> None:
     )
 
     async def arrival() -> Batch:
-        return await asyncio.to_thread(server.arrivals.get, timeout=PATIENCE)
+        return await asyncio.to_thread(server.arrivals.get, timeout=WAIT_MAX)
 
     async def main() -> None:
         async with AsyncClient(server.url, timeout=20) as client:

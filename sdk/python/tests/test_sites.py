@@ -16,7 +16,7 @@ from ringfort import (
     TransientError,
     UnauthenticatedError,
 )
-from tests.server import PATIENCE, Server, refusal
+from tests.server import WAIT_MAX, Server, refusal
 from tests.sites import Sites
 from tests.test_retries import verdicts
 
@@ -164,7 +164,7 @@ def test_a_watch_begins_again_on_the_new_primary(sites: Sites, both: Client) -> 
 def test_a_local_copy_follows(sites: Sites, both: Client) -> None:
     with both.local_copy("k") as copy:
         sites.switch_over()
-        assert copy.wait_changed(PATIENCE)
+        assert copy.wait_changed(WAIT_MAX)
         assert (item := copy.get("k")) and item.text() == "b"
 
 

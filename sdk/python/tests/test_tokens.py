@@ -14,7 +14,7 @@ from ringfort import (
     UnauthenticatedError,
     UnavailableError,
 )
-from tests.server import ABSENT, PATIENCE, Batch, Reply, Server, refusal, results, store
+from tests.server import ABSENT, WAIT_MAX, Batch, Reply, Server, refusal, results, store
 
 
 def test_a_token_is_renewed(server: Server, suspend: Callable[[float], None]) -> None:
@@ -49,7 +49,7 @@ def test_a_renewal_that_hangs_fails_no_call(
     server: Server, suspend: Callable[[float], None]
 ) -> None:
     def token() -> str:
-        assert not server.batches or server.gate.wait(PATIENCE)
+        assert not server.batches or server.gate.wait(WAIT_MAX)
         return "t"
 
     with Client(server.url, token=token) as client:
@@ -63,7 +63,7 @@ def test_a_slow_function_outlasts_the_call_that_has_asked_it(server: Server) -> 
 
     def token() -> str:
         threads.append(threading.current_thread())
-        assert server.gate.wait(PATIENCE)
+        assert server.gate.wait(WAIT_MAX)
         return "t"
 
     with Client(server.url, token=token) as client:
@@ -78,7 +78,7 @@ def test_a_function_that_never_returns_is_called_again(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ringfort._engine.credentials._FETCH_MAX", 0.01)
-    waits = [0, PATIENCE]
+    waits = [0, WAIT_MAX]
 
     async def main() -> None:
         async with AsyncClient(server.url, token=lambda: asyncio.sleep(waits.pop(), "t")) as client:
@@ -89,7 +89,7 @@ def test_a_function_that_never_returns_is_called_again(
     asyncio.run(main())
 
 
-def test_the_wait_for_a_token_leaves_an_attempt_its_patience(server: Server) -> None:
+def test_the_wait_for_a_token_leaves_an_attempt_its_timeout(server: Server) -> None:
     async def main() -> None:
         has_left = asyncio.Event()
 
@@ -98,11 +98,11 @@ def test_the_wait_for_a_token_leaves_an_attempt_its_patience(server: Server) -> 
             return "t"
 
         async with AsyncClient(server.url, token=token) as client:
-            hasty, patient = [asyncio.create_task(client.get("a", timeout=t)) for t in (0.5, 3)]
+            short, long = [asyncio.create_task(client.get("a", timeout=t)) for t in (0.5, 3)]
             with pytest.raises(DeadlineError):
-                await hasty
+                await short
             has_left.set()
-            assert await patient is None
+            assert await long is None
 
     server.script(results(ABSENT, ABSENT))
     asyncio.run(main())

@@ -6,7 +6,7 @@ import pytest
 
 from ringfort import Client
 from ringfort._engine.scope import stop
-from tests.server import PATIENCE, Line, Server, refusal
+from tests.server import WAIT_MAX, Line, Server, refusal
 
 
 def put(version: int, token: str) -> Line:
@@ -31,14 +31,14 @@ def test_a_line_of_an_unknown_type_gives_its_token(server: Server, client: Clien
     server.others = [(200, [{"type": "later", "token": "t1"}]), (200, [put(1, "t2")])]
     server.gate.set()
     with client.watch("a") as watch:
-        assert watch.poll(PATIENCE)
+        assert watch.poll(WAIT_MAX)
     assert server.requests[1].query["from"] == "t1"
 
 
 def test_a_head_without_a_line_costs_one_attempt(server: Server) -> None:
     server.others = [(200, []), (200, [put(1, "t1")])]
     with Client(server.url, timeout=1) as client, client.watch("a") as watch:
-        assert watch.poll(PATIENCE)
+        assert watch.poll(WAIT_MAX)
 
 
 def test_a_reset_follows_the_new_connection(server: Server, client: Client) -> None:

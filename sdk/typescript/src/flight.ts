@@ -12,7 +12,7 @@ import { now } from "./time.js";
 import { type Attempt, type Request, waitLeftMs } from "./transport.js";
 
 export const LARGE_BYTES = 64 << 10;
-/** A browser has six connections. In its queue, further attempts would spend their patience. */
+/** A browser has six connections. In its queue, further attempts would spend their timeout. */
 const FOLLOWERS_MAX = 6;
 const SESSION_MOVES_MAX = 2;
 /** A call that is about to time out does not shorten the attempts of the others below this. */
@@ -145,12 +145,12 @@ export class Flight<S> implements Carrier {
     return { value: headers };
   }
 
-  #limits(waitMs = 0, takesAll = false): Pick<Attempt, "patienceMs" | "deadline"> {
+  #limits(waitMs = 0, takesAll = false): Pick<Attempt, "timeoutMs" | "deadline"> {
     const deadlines = this.#deadlines();
     const [earliest, deadline, time] = [Math.min(...deadlines), Math.max(...deadlines), now()];
     const end = Math.max(earliest, Math.min(deadline, time + SHARED_TIME_MIN_MS));
     const leftMs = Math.max(1, end - time - waitMs);
-    return { patienceMs: this.#retries.patience(leftMs, takesAll), deadline };
+    return { timeoutMs: this.#retries.nextTimeout(leftMs, takesAll), deadline };
   }
 
   /** The refusal of all writes, if another session or another cluster may take them. */

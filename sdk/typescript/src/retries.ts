@@ -5,7 +5,7 @@ import { Search } from "./search.js";
 import { now, sleep } from "./time.js";
 import type { Transport } from "./transport.js";
 
-const PATIENCE_MS = 2000;
+const FIRST_TIMEOUT_MS = 2000;
 const PAUSE_MIN_MS = 10;
 const PAUSE_MAX_MS = 500;
 /** A retry with less time would only time out, and turn a known outcome into an unknown one. */
@@ -25,8 +25,8 @@ export class Retries {
   readonly #context: RetryContext;
   readonly #refusedCertificates = new Set<number | undefined>();
   /** Of the latest attempt. There is none while the request has only joined others for a session. */
-  #patienceMs?: number;
-  /** Twice the patience of the latest attempt that has timed out. */
+  #timeoutMs?: number;
+  /** Twice the timeout of the latest attempt that has timed out. */
   #raisedMs?: number;
   #pauseMaxMs = 0;
   #renewedAt = Number.NEGATIVE_INFINITY;
@@ -36,12 +36,12 @@ export class Retries {
     this.search = new Search(context.transport);
   }
 
-  /** The patience of the next attempt. */
-  patience(leftMs: number, takesAll = false): number {
+  /** The timeout of the next attempt. */
+  nextTimeout(leftMs: number, takesAll = false): number {
     const raised = this.#raisedMs;
-    if (takesAll || (raised !== undefined && leftMs < 2 * raised)) this.#patienceMs = leftMs;
-    else this.#patienceMs = raised ?? Math.min(PATIENCE_MS, leftMs / 2);
-    return this.#patienceMs;
+    if (takesAll || (raised !== undefined && leftMs < 2 * raised)) this.#timeoutMs = leftMs;
+    else this.#timeoutMs = raised ?? Math.min(FIRST_TIMEOUT_MS, leftMs / 2);
+    return this.#timeoutMs;
   }
 
   /** Waits for the next attempt. Returns false if none should follow. */
@@ -49,7 +49,7 @@ export class Retries {
     if (signal.aborted || !(await this.#allows(failure))) return false;
     // Another token or endpoint follows at once, so a call does not end with the 401 of a mirror.
     if (failure.code === "unauthenticated") return !signal.aborted && now() < deadline;
-    if (failure.code === "timeout" && this.#patienceMs) this.#raisedMs = 2 * this.#patienceMs;
+    if (failure.code === "timeout" && this.#timeoutMs) this.#raisedMs = 2 * this.#timeoutMs;
     const demandedMs = failure.code === "overloaded" ? (failure.retryAfterMs ?? 0) : 0;
     const pauseMs = Math.max(demandedMs, Math.random() * this.#pauseMaxMs);
     this.#pauseMaxMs = Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, 2 * this.#pauseMaxMs));

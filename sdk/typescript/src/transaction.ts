@@ -20,7 +20,7 @@ import { Scope } from "./signals.js";
 import { now, sleep } from "./time.js";
 
 /** No further run of a function begins after this time. */
-const PATIENCE_MS = 30_000;
+const RETRY_TIMEOUT_MS = 30_000;
 const PAUSE_MIN_MS = 2;
 const PAUSE_MAX_MS = 200;
 
@@ -91,7 +91,7 @@ async function untilCommitted<T>(
     throw unsent(error);
   }
   const { signal, timeoutMs } = options;
-  const end = now() + PATIENCE_MS;
+  const end = now() + RETRY_TIMEOUT_MS;
   for (let pauseMs = PAUSE_MIN_MS; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MAX_MS)) {
     const result = await run({ signal, timeoutMs });
     if (!(result instanceof RingfortError)) return result.value;

@@ -33,7 +33,7 @@ export interface Attempt {
   endpoint: number;
   headers: Record<string, string>;
   /** The limit for the head of the answer, besides the request's wait. */
-  patienceMs: number;
+  timeoutMs: number;
   /** The limit for the whole answer. */
   deadline: number;
   signal: AbortSignal;
@@ -75,9 +75,9 @@ export class Transport {
 
   async #exchange<T>(base: string, request: Request<T>, attempt: Attempt): Promise<Result<T>> {
     const { method, path, body } = request;
-    const { patienceMs } = attempt;
+    const { timeoutMs } = attempt;
     const waitMs = waitLeftMs(request);
-    const serverMs = Math.max(1, Math.floor(patienceMs - Math.min(patienceMs / 10, 100)));
+    const serverMs = Math.max(1, Math.floor(timeoutMs - Math.min(timeoutMs / 10, 100)));
     const headers = { ...attempt.headers };
     headers["ringfort-timeout-ms"] = String(serverMs);
     if (method === "POST") headers["content-type"] = "application/json";
@@ -86,7 +86,7 @@ export class Transport {
     const { signal } = controller;
     const abort = () => controller.abort();
     const detach = onAbort(attempt.signal, abort);
-    let timer = setTimeout(abort, Math.ceil(patienceMs + waitMs));
+    let timer = setTimeout(abort, Math.ceil(timeoutMs + waitMs));
     let response: Response | undefined;
     try {
       const url = base + path + (waitMs > 0 ? `&wait=${waitMs}ms` : "");

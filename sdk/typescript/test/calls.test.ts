@@ -133,7 +133,7 @@ test("a batch that is given up is unknown, also if it begins with a get", async 
   await assert.rejects(batch, { code: "cancelled", outcome: "unknown" });
 });
 
-test("a write keeps its patience if another one has failed to open the session", async () => {
+test("a write keeps its timeout if another one has failed to open the session", async () => {
   const limits: number[] = [];
   let openings = 0;
   const client = new Client("http://a", {

@@ -1,4 +1,4 @@
-"""The attempts of one request: their endpoints, patience and pauses."""
+"""The attempts of one request: their endpoints, timeouts and pauses."""
 
 import asyncio
 import math
@@ -27,7 +27,7 @@ from ringfort.errors import (
 )
 
 LARGE_BYTES = 64 << 10
-_PATIENCE_FIRST = 2
+_TIMEOUT_FIRST = 2
 _PAUSE_FIRST = 0.01
 _PAUSE_MAX = 0.5
 _ATTEMPT_MIN = 0.025
@@ -58,8 +58,8 @@ class Attempts:
         self._wait_end = clock.now() + request.wait
         self._exchange: Exchange | None = None
         self._is_under_way = False
-        self._patience = 0.0
-        self._raised_patience: float | None = None
+        self._timeout = 0.0
+        self._raised_timeout: float | None = None
         self._refused_endpoints: set[int] = set()
         self._renewed = -math.inf
 
@@ -82,7 +82,7 @@ class Attempts:
         request, link, search = self._request, self._link, self._search
         self._exchange = None
         left = deadline() - max(clock.now(), self._wait_end)
-        if authorization := await link.credentials.header(min(_PATIENCE_FIRST, left / 2)):
+        if authorization := await link.credentials.header(min(_TIMEOUT_FIRST, left / 2)):
             headers["Authorization"] = authorization
         # The servers may have forgotten the earlier attempts, and would apply the write again.
         if request.writes and clock.since_boot() - self._began > IDLE_MAX:
@@ -90,13 +90,13 @@ class Attempts:
         if request.body:
             headers["Content-Type"] = "application/json"
         wait = min(max(0, self._wait_end - clock.now()), request.wait)
-        self._patience = self._next_patience(deadline() - clock.now() - wait)
-        limit = self._patience - min(self._patience / 10, 0.1)
+        self._timeout = self._next_timeout(deadline() - clock.now() - wait)
+        limit = self._timeout - min(self._timeout / 10, 0.1)
         headers["Ringfort-Timeout-Ms"] = str(min(max(1, int(limit * 1000)), 60_000))
         target = request.target + (f"&wait={math.ceil(wait * 1000)}ms" if wait else "")
         search.begin_attempt(self._refused_endpoints)
         self._exchange = Exchange(
-            search.endpoint, request, target, headers, self._patience + wait, self._lines
+            search.endpoint, request, target, headers, self._timeout + wait, self._lines
         )
         if self._lines:
             self._lines.on_failure = partial(link.endpoints.leave, search.turn)
@@ -125,7 +125,7 @@ class Attempts:
         if error.outcome != "not_applied" and not self._request.repeats_in_doubt:
             return False
         if isinstance(error, DeadlineError):
-            self._raised_patience = 2 * self._patience
+            self._raised_timeout = 2 * self._timeout
         takes_token = was_sent and not self._search.is_turned_away
         return await self._pause(error, deadline, takes_token=takes_token)
 
@@ -140,12 +140,12 @@ class Attempts:
                 return True
         return self._search.pass_token_on()
 
-    def _next_patience(self, left: float) -> float:
+    def _next_timeout(self, left: float) -> float:
         if len(self._request.body) >= LARGE_BYTES:
             return left
-        if self._raised_patience is None:
-            return min(_PATIENCE_FIRST, left / 2)
-        return left if left < 2 * self._raised_patience else self._raised_patience
+        if self._raised_timeout is None:
+            return min(_TIMEOUT_FIRST, left / 2)
+        return left if left < 2 * self._raised_timeout else self._raised_timeout
 
     async def _pause(self, error: RingfortError, deadline: float, *, takes_token: bool) -> bool:
         pause = random.uniform(0, self._search.pause_max)

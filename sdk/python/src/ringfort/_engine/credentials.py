@@ -31,14 +31,14 @@ class Credentials:
         self._fetching: asyncio.Task[None] | None = None
         self._failure: RingfortError | None = None
 
-    async def header(self, patience: float) -> str | None:
-        """Goes on with the earlier token if its renewal fails, or outlasts the patience."""
+    async def header(self, timeout: float) -> str | None:
+        """Goes on with the earlier token if its renewal fails, or outlasts the timeout."""
         if self._header is None:
             await self.renew(None)
         elif self._function and clock.since_boot() - self._fetched > _TOKEN_AGE_MAX:
             # Other calls do not wait for it.
             self._fetched = clock.since_boot()
-            await asyncio.wait([self._fetch_once(self._function)], timeout=patience)
+            await asyncio.wait([self._fetch_once(self._function)], timeout=timeout)
         return self._header
 
     async def renew(self, used: str | None) -> bool:

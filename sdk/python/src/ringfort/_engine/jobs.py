@@ -25,7 +25,7 @@ C = TypeVar("C", bound=Call[Any])
 
 _SESSION_MOVES_MAX = 2
 _SHARED_TIME_MIN = 0.5
-"""A call that is about to time out leaves the others half of this as their patience."""
+"""A call that is about to time out leaves the others half of this as their timeout."""
 
 
 @dataclass

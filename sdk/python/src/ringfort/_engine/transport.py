@@ -84,7 +84,7 @@ class Exchange:
     request: Request[Any]
     target: str
     headers: dict[str, str]
-    patience: float
+    timeout: float
     """The longest wait for the head or first line of the answer, and for each part of a body."""
     lines: Lines | None
     """Takes the body of a success. The answer then has only the first line."""
@@ -116,7 +116,7 @@ class Transport:
         url = self._urls[exchange.endpoint]
         extensions = {
             "target": (self._path + exchange.target).encode(),
-            "timeout": {"read": None if exchange.lines else exchange.patience},
+            "timeout": {"read": None if exchange.lines else exchange.timeout},
             "trace": exchange.trace,
         }
         request = httpx2.Request(
@@ -128,7 +128,7 @@ class Transport:
         )
         pool = self._waits if exchange.lines or exchange.request.wait else self._calls
         try:
-            async with asyncio.timeout(exchange.patience):
+            async with asyncio.timeout(exchange.timeout):
                 response = await pool.handle_async_request(request)
                 line = await _first_line(response, exchange.lines) if exchange.lines else None
             body = await _body(response) if line is None else line

@@ -15,7 +15,7 @@ use crate::Error;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A node that is full may get room from its next flush.
-const FULL_PATIENCE: Duration = Duration::from_secs(5);
+const FULL_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The encoded answer to a call.
 pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + 'a>>;
@@ -36,18 +36,18 @@ pub struct CallError {
 }
 
 /// A cluster that is opened again and again. Once it has answered, silence is an outage instead of a wrong address.
-pub(crate) struct Revisited<'a> {
+pub(crate) struct ReconnectingCluster<'a> {
     cluster: &'a dyn Cluster,
     has_answered: Cell<bool>,
 }
 
-impl<'a> Revisited<'a> {
+impl<'a> ReconnectingCluster<'a> {
     pub(crate) fn new(cluster: &'a dyn Cluster) -> Self {
         Self { cluster, has_answered: Cell::new(false) }
     }
 }
 
-impl Cluster for Revisited<'_> {
+impl Cluster for ReconnectingCluster<'_> {
     fn call(&self, body: Bytes) -> Reply<'_> {
         Box::pin(async move {
             let reply = self.cluster.call(body).await.inspect(|_| self.has_answered.set(true));
@@ -63,7 +63,7 @@ pub(crate) struct Calls<'a> {
     cluster: &'a dyn Cluster,
     origin: Option<Origin>,
     /// How long a call is repeated.
-    pub(crate) patience: Duration,
+    pub(crate) retry_timeout: Duration,
 }
 
 impl<'a> Calls<'a> {
@@ -71,9 +71,9 @@ impl<'a> Calls<'a> {
     pub(crate) async fn open(
         cluster: &'a dyn Cluster,
         intent: Intent,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<(Self, Description), Error> {
-        let mut calls = Self { cluster, origin: None, patience };
+        let mut calls = Self { cluster, origin: None, retry_timeout };
         let description: Description = calls.call(0, intent).await?;
         if !(1..=SHARDS_MAX).contains(&description.shards) {
             return Err(malformed());
@@ -97,7 +97,7 @@ impl<'a> Calls<'a> {
                 Ok(answer) => return R::Answer::decode(answer).map_err(|_| malformed()),
                 Err(error) => error,
             };
-            let patience = match status {
+            let retry_timeout = match status {
                 Some(410) => return Err(Error::Gap(message)),
                 Some(404) => {
                     return Err(Error::Cluster(format!(
@@ -106,11 +106,11 @@ impl<'a> Calls<'a> {
                 }
                 // A wrong address is reported at once.
                 None if self.origin.is_none() => Duration::ZERO,
-                None | Some(429 | 502..=504) => self.patience,
-                Some(507) => self.patience.min(FULL_PATIENCE),
+                None | Some(429 | 502..=504) => self.retry_timeout,
+                Some(507) => self.retry_timeout.min(FULL_RETRY_TIMEOUT),
                 Some(_) => Duration::ZERO,
             };
-            if began.elapsed() >= patience {
+            if began.elapsed() >= retry_timeout {
                 return Err(Error::Cluster(message));
             }
             tokio::time::sleep(pause).await;
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_cluster_that_has_never_answered_is_given_up_at_once() {
         let flapping = Flapping(Cell::new(false));
-        let cluster = Revisited::new(&flapping);
+        let cluster = ReconnectingCluster::new(&flapping);
         for opens in [false, true, true] {
             let opened = Calls::open(&cluster, Intent::default(), Duration::from_secs(50)).await;
             assert_eq!(opened.is_ok(), opens);

@@ -11,18 +11,18 @@ use ringfort_request::{BackupReport, Intent};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::calls::{Calls, Revisited};
+use crate::calls::{Calls, ReconnectingCluster};
 use crate::copier::Copier;
 use crate::create::{Full, full, report};
 use crate::format::{Manifest, Start, Writer};
-use crate::{Backup, Error, Event, shelf};
+use crate::{Backup, Error, Event, repository};
 
 /// A cluster without changes gets a restore point this often.
 const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
 /// Each report is a change of the catalog.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// How long a stop waits for the last restore point.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The intervals of a continuous backup.
 #[derive(Clone, Copy, Debug)]
@@ -55,13 +55,13 @@ pub async fn continuously(
     intervals: Continuous,
     stopped: impl Future,
 ) -> Result<Option<u64>, Error> {
-    let (cluster, ending) = (Revisited::new(backup.cluster), Ending::default());
+    let (cluster, ending) = (ReconnectingCluster::new(backup.cluster), Ending::default());
     let backup = Backup { cluster: &cluster, ..backup };
     let last_point = async {
         stopped.await;
         ending.is_possible.get().then_some(())?;
         ending.is_wanted.send_replace(true);
-        *timeout(STOP_PATIENCE, ending.label.subscribe().wait_for(Option::is_some))
+        *timeout(STOP_TIMEOUT, ending.label.subscribe().wait_for(Option::is_some))
             .await
             .ok()?
             .ok()?
@@ -125,7 +125,7 @@ async fn note_gap(backup: Backup<'_>, why: &str) -> Result<(), Error> {
         "{why}. A new full backup begins, and there is no restore point until it is complete"
     )));
     // The cluster may have another origin now.
-    let (calls, _) = Calls::open(backup.cluster, Intent::default(), backup.patience).await?;
+    let (calls, _) = Calls::open(backup.cluster, Intent::default(), backup.retry_timeout).await?;
     report(&calls, backup.observer, BackupReport { is_gap: true, ..BackupReport::default() }).await;
     Ok(())
 }
@@ -140,7 +140,8 @@ async fn follow(
     let (calls, mut reported) = (copier.calls.clone(), Instant::now());
     loop {
         start.sequence += 1;
-        let sink = backup.target.create(&shelf::path_of(&start.name, start.sequence), true).await?;
+        let sink =
+            backup.target.create(&repository::path_of(&start.name, start.sequence), true).await?;
         let (mut writer, began) = (Writer::new(sink, backup.key, &start)?, Instant::now());
         let (manifest, is_last) = loop {
             let mut is_wanted = ending.is_wanted.subscribe();
@@ -163,7 +164,7 @@ async fn follow(
             // Retention of another process, or a rule of the bucket, may have deleted it.
             if backup
                 .target
-                .size(&shelf::path_of(&start.name, 0))
+                .size(&repository::path_of(&start.name, 0))
                 .await
                 .is_ok_and(|size| size.is_none())
             {

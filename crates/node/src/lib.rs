@@ -82,7 +82,7 @@
 //!             Output::Disk(owner, request) => host.execute(owner, request),
 //!             Output::Job(job) => host.run(job),
 //!             Output::Response { waiter, result, stages } => host.answer(waiter, result, stages),
-//!             Output::Stream(stream, event) => host.deliver(stream, *event),
+//!             Output::Scan(stream, event) => host.deliver(stream, *event),
 //!             Output::Watch(watch) => host.pull(watch),
 //!             Output::ToWorker(worker, message) => host.tell(worker, message),
 //!             Output::Part(worker, part) => host.pass(worker, part),
@@ -136,7 +136,6 @@ mod coordinator;
 mod driver;
 mod eviction;
 mod forward;
-mod fullness;
 mod guard;
 mod heartbeats;
 mod laggards;
@@ -145,56 +144,50 @@ mod limits;
 pub mod lineage;
 mod listing;
 mod long_log;
-mod measurement;
 mod member;
 mod member_input;
-mod memory;
 mod open;
 mod outbox;
 mod page_shape;
-mod peer_space;
 mod pending;
 mod readiness;
 mod reclaim;
 pub mod recovery;
 mod resend;
-mod room;
 mod snapshot_rate;
-mod space;
 mod view;
 mod worker;
 
-pub use catch_up::{CatchUp, Reputation};
+pub use catch_up::{CatchUp, PeerReports};
 pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
 pub use coordinator::{
-    CoordinatorMessage, KeyRequest, Layout, Part, PartId, Shortage, StreamInput, StreamStats,
-    TxnStats, Wait, WaitId, WaitResult, Waited, Waiter, WatchId, WatchStats,
+    CoordinatorMessage, KeyRequest, Layout, Part, PartId, ScanInput, ScanStats, Shortage, TxnStats,
+    Wait, WaitId, WaitResult, Waited, Waiter, WatchId, WatchStats,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
-pub use fullness::{Fullness, FullnessMonitor};
 pub use guard::{NodeGuard, NodeGuards};
 pub use laggards::Laggards;
 pub use limits::{WORKERS_MAX, WorkerLimits};
-pub use measurement::{AdmissionReport, Measurement};
 pub use member::{Member, MemberEffect};
 pub use member_input::MemberInput;
-pub use memory::{Memory, MemoryReport, MemoryShare, memory_remedy};
 pub use open::{
     CREATION_SOURCE, OpenError, OpenOptions, Opened, WorkerPart, creation_submission,
     expected_groups, open, split_by_worker,
 };
-pub use outbox::Untaken;
+pub use outbox::UnsentReason;
 pub use readiness::Routes;
 pub use ringfort_proto::StreamId;
 pub use ringfort_request::Stages;
 
-pub use room::room_of;
-pub use space::{Holdings, Space, log_takes, log_target};
 pub use view::WorkerView;
+pub use worker::admission::{
+    AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,
+    MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
+};
 pub use worker::{
     HistoryLimits, LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig,
     WorkerError, WorkerStats,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
-    BatchResults, Done, Found, Got, OperationResult, RangeDeleted, Refusal, Request, Response,
+    BatchResults, Done, Found, GetResult, OperationResult, RangeDeleted, Refusal, Request, Response,
 };
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{Epoch, ReplicaId, ShardId, Term, Version};
@@ -131,7 +131,7 @@ impl TryFrom<peer::Response> for ForwardedResponse {
         let result = match wire.what.ok_or(DecodeError::missing("response.what"))? {
             What::Read(wire) => {
                 let (found, staleness_ms) = (wire.found.map(Into::into), wire.staleness_ms);
-                Response::Read(Got { found, staleness_ms }).into()
+                Response::Read(GetResult { found, staleness_ms }).into()
             }
             What::Operation(peer::OperationResult {
                 done: Some(peer::operation_result::Done::Encoded(bytes)),
@@ -189,8 +189,8 @@ impl From<OperationResult> for peer::OperationResult {
     fn from(result: OperationResult) -> Self {
         use peer::operation_result::Done as Wire;
         let done = match result.done {
-            Done::Got(Some(found)) => Wire::Found(found.into()),
-            Done::Got(None) => Wire::Missing(peer::Missing {}),
+            Done::Read(Some(found)) => Wire::Found(found.into()),
+            Done::Read(None) => Wire::Missing(peer::Missing {}),
             Done::Put(version) => Wire::Put(version.0),
             Done::Deleted(Some(revision)) => Wire::Deleted(revision.0),
             Done::Incremented { value, version } => {
@@ -210,8 +210,8 @@ impl TryFrom<peer::OperationResult> for OperationResult {
     fn try_from(wire: peer::OperationResult) -> Result<Self, DecodeError> {
         use peer::operation_result::Done as Wire;
         let done = match wire.done.ok_or(DecodeError::missing("operation_result.done"))? {
-            Wire::Found(found) => Done::Got(Some(found.into())),
-            Wire::Missing(peer::Missing {}) => Done::Got(None),
+            Wire::Found(found) => Done::Read(Some(found.into())),
+            Wire::Missing(peer::Missing {}) => Done::Read(None),
             Wire::Appended(id) => Done::Appended(id),
             Wire::Encoded(_) => {
                 return Err(DecodeError::invalid(

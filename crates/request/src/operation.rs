@@ -302,7 +302,7 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     /// A get. `None` if the key is absent.
-    Got(Option<Found>),
+    Read(Option<Found>),
     /// A put or a change of the time to live, with the new version.
     Put(Version),
     /// A delete, with the shard's revision. `None` if the key was absent.
@@ -324,9 +324,9 @@ impl Done {
     #[must_use]
     pub fn read_bytes(&self) -> usize {
         match self {
-            Self::Got(Some(found)) => found.value.len(),
+            Self::Read(Some(found)) => found.value.len(),
             Self::Consumed(messages) => prost::Message::encoded_len(&**messages),
-            Self::Got(None)
+            Self::Read(None)
             | Self::Put(_)
             | Self::Appended(_)
             | Self::Deleted(_)

@@ -11,8 +11,11 @@ mod health;
 mod map;
 mod monitor;
 mod node;
+pub(crate) mod node_address;
 mod primary;
 mod refresh;
+mod schedule;
+mod standing;
 mod state;
 
 pub use health::{Health, NodeHealth};

@@ -8,7 +8,7 @@ use ringfort_types::{parse_duration, text_file};
 
 use super::Store;
 use super::url::Url;
-use crate::tokens::{Fetch, Fetched, Tokens};
+use crate::execution::tokens::{Fetch, Fetched, Tokens};
 use crate::{Builder, Client, Credentials, Error, Security, Tls, TraceContext};
 
 const FILE_BYTES_MAX: usize = 64 << 10;
@@ -23,6 +23,18 @@ pub struct Config {
     has_user: bool,
     fetch: Option<Fetch>,
     trace: Option<Box<dyn Fn() -> Option<TraceContext> + Send + Sync>>,
+}
+
+impl Store {
+    /// Creates a client; see [`Config::from_url`]. It does not connect yet.
+    pub fn from_url(url: &str) -> Result<Self, Error> {
+        Config::from_url(url)?.build()
+    }
+
+    /// Creates a client; see [`Config::from_env`]. It does not connect yet.
+    pub fn from_env() -> Result<Self, Error> {
+        Config::from_env()?.build()
+    }
 }
 
 impl Config {

@@ -6,13 +6,13 @@ use ringfort_log::Headroom;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{ReadResult, Replica, Submitted};
 use ringfort_request::{
-    Cause, Code, Consistency, Context, Got, MARKS_STREAM, MirrorShard, Operation, Refusal, Request,
-    RequestResult, Response, ShardStep, Step, TxnStep, Write,
+    Cause, Code, Consistency, Context, GetResult, MARKS_STREAM, MirrorShard, Operation, Refusal,
+    Request, RequestResult, Response, ShardStep, Step, TxnStep, Write,
 };
 
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
 
-use super::admission::Full;
+use super::admission::{Full, growth};
 use super::large::Command;
 use super::replicas::Replicas;
 use super::request_table::Wanted;
@@ -20,7 +20,6 @@ use super::stale::is_recent;
 use super::{TxnAccess, Waiter, Worker, follows};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
-use crate::space::growth;
 
 /// Where a request for a shard is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +180,7 @@ impl<W> Worker<W> {
         let group = GroupId::of_shard(shard);
         match open.replica.get(self.replicas.engine.as_ref(), now, key) {
             Ok(ReadResult::Found(found)) => {
-                Some(Ok(Response::Read(Got { found, staleness_ms: None })))
+                Some(Ok(Response::Read(GetResult { found, staleness_ms: None })))
             }
             // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => {

@@ -89,7 +89,7 @@ impl Replica {
             if !has_value || !each.condition().holds(current) {
                 return Ok(Reply::PreconditionFailed { current, operation });
             }
-            results.push(if is_get { Done::Got(found) } else { Done::Put(current) });
+            results.push(if is_get { Done::Read(found) } else { Done::Put(current) });
         }
         let (revision, last_removal) = (self.machine.revision(), removal);
         Ok(ShardAnswer::Snapshot(SnapshotResults { results, revision, last_removal }).into())

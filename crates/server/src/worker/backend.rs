@@ -16,9 +16,9 @@ use ringfort_listener::inflight::BytesInFlight;
 use ringfort_node::{KeyRequest, Layout};
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
-    Get, Got, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted, ReadyCheck,
-    Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest, Stages, StreamRead,
-    Watch, Write,
+    Get, GetResult, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted,
+    ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest, Stages,
+    StreamRead, Watch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -115,7 +115,7 @@ fn worker_of(host: &Host, shard: ShardId) -> usize {
 }
 
 impl Keys for NodeBackend {
-    async fn get(&self, context: &Context, get: Get) -> Result<Got, Refusal> {
+    async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {
         let host = self.host()?;
         let shard = host.shard_of(&get.key);
         let got = self.execute(host, worker_of(host, shard), context, KeyRequest::Get(get)).await;

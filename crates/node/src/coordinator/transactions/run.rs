@@ -33,7 +33,7 @@ use crate::pending::failure_of;
 /// The steps end this long before the request, so that its answer can say what happened.
 const ANSWER_TIME: Duration = Duration::from_millis(50);
 /// How long a prepare that does not wait may take at first. A silent shard blocks the keys of the others no longer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Attempts are repeated this often after a shard was unavailable.
 const FAILURES_MAX: u32 = 2;
 /// After so many reads that were disturbed, a transaction takes locks.
@@ -165,7 +165,8 @@ impl Run {
         if matches!(request.step, TxnStep::Prepare { waits: false, .. })
             && self.failures < FAILURES_MAX
         {
-            context.deadline = context.deadline.min(turn.now + PATIENCE * (1 + self.failures));
+            context.deadline =
+                context.deadline.min(turn.now + PREPARE_TIMEOUT * (1 + self.failures));
         }
         turn.requests.push((Sent::Part(self.ticket, part), context, request));
         self.open += 1;
@@ -478,7 +479,7 @@ fn too_large() -> Refusal {
 /// The version that a get or a check has seen.
 fn version_of(done: &Done) -> Version {
     match done {
-        Done::Got(Some(found)) => found.version,
+        Done::Read(Some(found)) => found.version,
         Done::Put(version) => *version,
         _ => Version::ABSENT,
     }

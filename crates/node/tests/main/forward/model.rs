@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_node::{Forwarded, Forwarder, Untaken};
+use ringfort_node::{Forwarded, Forwarder, UnsentReason};
 use ringfort_proto::ForwardResult;
 use ringfort_request::{
-    Code, Consistency, Done, Got, Identity, OperationResult, Principal, Refusal, Request,
+    Code, Consistency, Done, GetResult, Identity, OperationResult, Principal, Refusal, Request,
     RequestResult, Response, Write,
 };
 use ringfort_sim::Random;
@@ -268,7 +268,7 @@ impl Model {
                 ForwardResult::from(Response::Batch(vec![result]))
             }
             (_, Err(refusal)) => ForwardResult::Refused(refusal),
-            (Request::Get(_), Ok(_)) => ForwardResult::from(Response::Read(Got::default())),
+            (Request::Get(_), Ok(_)) => ForwardResult::from(Response::Read(GetResult::default())),
             (Request::Operations { .. }, Ok(answered)) => {
                 ForwardResult::from(Response::Batch(vec![Ok(answered)]))
             }
@@ -325,7 +325,7 @@ impl Model {
             let ask = sent.forwarded.request.clone();
             let connection = self.connections.get(&node).copied().unwrap_or_default();
             if !calm && self.one_in(10) {
-                self.forwarder.handle_unsent(now, id, Untaken::Unreachable);
+                self.forwarder.handle_unsent(now, id, UnsentReason::Unreachable);
                 continue;
             }
             let arrives = self.ms + 1 + self.random.below(3);

@@ -1,0 +1,26 @@
+//! The methods of [`Client`](crate::Client), by topic, with their options and results.
+//!
+//! Calls for keys go through a [`Requester`](requests::Requester), which gives their requests one deadline and adds a session to
+//! [`writes`]. Locks, transactions, local copies and consumers are built from those calls.
+
+pub(crate) mod auth;
+mod backup;
+pub(crate) mod batches;
+pub(crate) mod changes;
+mod cluster;
+mod consumer;
+pub(crate) mod envelope;
+pub(crate) mod in_place;
+pub(crate) mod keys;
+pub(crate) mod local_copy;
+pub(crate) mod lock;
+pub(crate) mod messages;
+pub(crate) mod range_delete;
+pub(crate) mod ranges;
+pub(crate) mod requests;
+pub(crate) mod scan;
+pub(crate) mod transaction;
+pub(crate) mod txn;
+pub(crate) mod watch;
+pub(crate) mod watch_lines;
+mod writes;

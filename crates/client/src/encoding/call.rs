@@ -1,0 +1,145 @@
+//! A call: a request in a form that each attempt can send.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Method};
+use ringfort_request::Operation;
+use ringfort_retry::RetrySafety;
+use ringfort_types::request::{Consistency, Identity};
+use tokio::time::Instant;
+
+use super::wire::version_asked;
+use crate::transport::protocol::Protocol;
+
+/// Attempts with a body of this size get all of the remaining time, and a connection of their own.
+const LARGE_BODY: usize = 64 << 10;
+
+/// A request, in a form that can be sent repeatedly.
+#[derive(Clone)]
+pub(crate) struct Call {
+    pub(crate) method: Method,
+    /// The encoded path and query.
+    pub(crate) target: String,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) body: Bytes,
+    /// A gateway's batch, in place of the body.
+    pub(crate) batch: Option<Arc<Unencoded>>,
+    /// A call that a pipe may carry. Each attempt over HTTP adds the method, the target, the body and their headers.
+    pub(crate) single: Option<Single>,
+    pub(crate) safety: RetrySafety,
+    /// Whether the route supports `Ringfort-Timeout-Ms`.
+    pub(crate) bounded: bool,
+    /// Whether a healthy server may need most of the timeout.
+    pub(crate) is_slow: bool,
+    /// Whether the last response is the result, also if it is a refusal.
+    pub(crate) is_raw: bool,
+    /// Whether it is a batch or a listing.
+    pub(crate) has_many_keys: bool,
+    /// Whether it is a stale read, which goes to a near node.
+    pub(crate) is_stale: bool,
+    /// The limit of such a read.
+    pub(crate) max_staleness: Option<Duration>,
+    /// The number of checks of a transaction. The position in a refusal counts them.
+    pub(crate) checks: usize,
+    /// Whether the answer may be a stream.
+    pub(crate) takes_stream: bool,
+    /// Each attempt adds the time until then to its query as `wait`, and takes it off its timeout.
+    pub(crate) waits_until: Option<Instant>,
+}
+
+impl Call {
+    pub(crate) fn new(method: Method, target: String, safety: RetrySafety) -> Self {
+        Self {
+            method,
+            target,
+            headers: Vec::new(),
+            body: Bytes::new(),
+            batch: None,
+            single: None,
+            safety,
+            bounded: false,
+            is_slow: false,
+            is_raw: false,
+            has_many_keys: false,
+            is_stale: false,
+            max_staleness: None,
+            checks: 0,
+            takes_stream: false,
+            waits_until: None,
+        }
+    }
+
+    pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.headers.push((name, value));
+        self
+    }
+
+    pub(crate) fn has_header(&self, name: &HeaderName) -> bool {
+        self.headers.iter().any(|(known, _)| known == name)
+    }
+
+    /// Whether one attempt gets all of the time: the request cannot be repeated, or takes long to send or to execute.
+    pub(crate) fn needs_all_time(&self) -> bool {
+        self.safety == RetrySafety::NotIdempotent || self.is_slow || self.is_large()
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.batch.as_ref().map_or(self.body.len(), |batch| batch.bytes) >= LARGE_BODY
+    }
+
+    pub(crate) fn prefers_http2(&self, protocol: Protocol) -> bool {
+        match protocol {
+            // What its reader leaves unread would wait in this process, and a node would close the connection of other calls.
+            _ if self.takes_stream => false,
+            // A large body would fill the server's window, which all streams of a connection share.
+            Protocol::Auto => self.has_many_keys && !self.is_large(),
+            Protocol::Http1 => false,
+            Protocol::PreferHttp2 => !self.is_large(),
+        }
+    }
+}
+
+/// A call for one key.
+#[derive(Clone)]
+pub(crate) struct Single {
+    pub(crate) operation: Operation,
+    pub(crate) identity: Identity,
+    pub(crate) consistency: Consistency,
+}
+
+impl Single {
+    pub(crate) fn is_get(&self) -> bool {
+        matches!(self.operation, Operation::Get { .. })
+    }
+}
+
+/// A batch that each attempt encodes for its node.
+pub(crate) struct Unencoded {
+    pub(super) operations: Vec<Operation>,
+    pub(super) atomic: bool,
+    /// The size of its keys and values.
+    pub(crate) bytes: usize,
+}
+
+impl Unencoded {
+    /// Fails if a condition is not supported in batches.
+    pub(crate) fn new(operations: &[Operation], atomic: bool) -> Result<Self, String> {
+        let mut bytes = 0;
+        for operation in operations {
+            bytes += operation.key().as_bytes().len() + operation.value_bytes();
+            version_asked(operation.condition())?;
+        }
+        Ok(Self { operations: operations.to_vec(), atomic, bytes })
+    }
+}
+
+/// Adds the limit of a stale read to its query.
+pub(crate) fn with_limit(mut call: Call) -> Call {
+    if let Some(limit) = call.max_staleness {
+        call.target =
+            format!("{}&max_staleness={}", call.target, ringfort_types::format_duration(limit));
+    }
+    call
+}

@@ -1,0 +1,386 @@
+//! Disk admission: decides whether a shard may grow, from the free space of this node's disk and log and of the other replicas' disks. Owns
+//! what the worker knows of all these. Also asks for memory, about which `memory` decides, and announces both to other nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ringfort_engine::StorageEngine;
+use ringfort_log::Headroom;
+use ringfort_proto::peer::{self, Channel};
+use ringfort_raft::{Configuration, Guards, quorum_value};
+use ringfort_request::Code;
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
+
+use super::capacities::Rooms;
+use super::memory::{FullMemory, MemoryAdmission};
+use super::peer_budgets::PeerDiskSpace;
+use crate::worker::Worker;
+use crate::worker::eviction::Eviction;
+
+/// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
+
+/// What refuses a put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::worker) enum Full {
+    /// This node's disk.
+    OwnDisk,
+    /// The disks of other replicas: without them the shard has no quorum.
+    QuorumOfDisks,
+    /// The memory of a node.
+    Memory(FullMemory),
+}
+
+/// What a worker knows about disks. All figures are bytes.
+#[derive(Debug)]
+pub(in crate::worker) struct DiskAdmission {
+    /// How much this worker's shards may grow until the host measures the disk again.
+    growth_max: u64,
+    /// Free space at the host's last measurement, including the reserve.
+    pub(in crate::worker) free: u64,
+    headroom: Headroom,
+    /// This node's disk refused a put since the host's last measurement.
+    refused: bool,
+    pub(in crate::worker) peers: PeerDiskSpace,
+    pub(in crate::worker) memory: MemoryAdmission,
+    pub(in crate::worker) eviction: Eviction,
+    pub(in crate::worker) rooms: Rooms,
+    /// When the free space is announced next.
+    announce_due: Monotonic,
+    /// The node is stopping.
+    stops: bool,
+}
+
+impl Default for DiskAdmission {
+    fn default() -> Self {
+        Self {
+            growth_max: u64::MAX,
+            free: u64::MAX,
+            headroom: Headroom::default(),
+            refused: false,
+            peers: PeerDiskSpace::default(),
+            memory: MemoryAdmission::default(),
+            eviction: Eviction::default(),
+            rooms: Rooms::default(),
+            announce_due: Monotonic::default(),
+            stops: false,
+        }
+    }
+}
+
+impl DiskAdmission {
+    /// How much more the log can be written.
+    pub(in crate::worker) fn headroom(&self) -> Headroom {
+        self.headroom
+    }
+
+    /// Whether the log takes no more entries.
+    pub(in crate::worker) fn is_exhausted(&self) -> bool {
+        self.headroom == Headroom::Exhausted
+    }
+
+    /// Whether a growth has to wait for the log's next segment. The catalog is exempt, as from a full disk.
+    pub(in crate::worker) fn awaits_segment(&self, group: GroupId, growth: u64) -> bool {
+        self.headroom == Headroom::Pending && growth > 0 && group != GroupId::CATALOG
+    }
+
+    /// Makes the next tick announce the free space.
+    pub(in crate::worker) fn announce_soon(&mut self) {
+        self.announce_due = Monotonic::default();
+    }
+
+    /// How much shards may grow on this node.
+    fn own(&self) -> u64 {
+        if self.headroom.is_short() { 0 } else { self.growth_max }
+    }
+
+    /// Applies a change. If space or memory ran out or came back by it, the next tick announces that.
+    fn change(&mut self, change: impl FnOnce(&mut Self)) {
+        let is_full = |of: &Self| (of.own() == 0, of.memory.announced() == 0, of.is_exhausted());
+        let before = is_full(self);
+        change(self);
+        // A node that evicts has little room at any time, which leaders soon use up.
+        if before != is_full(self) || self.eviction.is_short {
+            self.announce_soon();
+        }
+    }
+
+    /// The same for a change of the memory.
+    pub(in crate::worker) fn change_memory(&mut self, change: impl FnOnce(&mut MemoryAdmission)) {
+        self.change(|disk| change(&mut disk.memory));
+    }
+
+    /// Counts an admitted growth.
+    pub(in crate::worker) fn admit(&mut self, growth: u64) {
+        self.growth_max = self.growth_max.saturating_sub(growth);
+        self.peers.admit(growth);
+        self.memory.admit(growth);
+    }
+
+    /// Records a refused put.
+    pub(in crate::worker) fn refuse(&mut self, now: Monotonic, growth: u64, full: Full) {
+        match full {
+            Full::Memory(full) => self.memory.refuse(now, growth, full),
+            Full::OwnDisk | Full::QuorumOfDisks => self.peers.refuse(now, growth),
+        }
+        self.refused |= full == Full::OwnDisk;
+    }
+
+    /// The code of the refusal.
+    pub(in crate::worker) fn code(&self, full: Full) -> Code {
+        match full {
+            Full::OwnDisk | Full::QuorumOfDisks => Code::StorageFull,
+            Full::Memory(full) => self.memory.code(full),
+        }
+    }
+
+    /// What keeps a group from growing by `growth` bytes; `None` if it may grow.
+    pub(in crate::worker) fn full_for<'a>(
+        &self,
+        node: NodeNumber,
+        group: GroupId,
+        configuration: impl Fn() -> Option<&'a Configuration>,
+        growth: u64,
+    ) -> Option<Full> {
+        let memory = || self.memory.full_for(node, group, &configuration, growth).map(Full::Memory);
+        self.full_disk_for(node, group, &configuration, growth).or_else(memory)
+    }
+
+    /// Whether a group cannot store so many bytes more until something is removed. Unlike [`Self::full_for`], this leaves out what ends by
+    /// itself: nodes that are silent or have not measured lately, and memory that changes take on their way to the disk.
+    pub(in crate::worker) fn lacks_room<'a>(
+        &self,
+        node: NodeNumber,
+        group: GroupId,
+        configuration: impl Fn() -> Option<&'a Configuration>,
+        bytes: u64,
+    ) -> bool {
+        let is_full = |other: NodeNumber| {
+            let room = self.peers.of(other, group).max(self.peers.lately(other, group));
+            !self.peers.is_silent(other) && bytes > room
+        };
+        let lacks_disk = match self.full_disk_for(node, group, &configuration, bytes) {
+            Some(Full::QuorumOfDisks) => configuration().is_some_and(|of| {
+                of.voters().iter().chain(of.outgoing()).any(|voter| is_full(voter.node()))
+            }),
+            full => full.is_some(),
+        };
+        let memory = match self.memory.holds_data() {
+            true => self.memory.full_for(node, group, configuration, bytes),
+            false => self.memory.full_peer_for(node, group, configuration, bytes),
+        };
+        lacks_disk || memory.is_some_and(|full| full != FullMemory::Unmeasured)
+    }
+
+    /// Which disks keep a group from growing.
+    ///
+    /// The leader's own disk must always have space, because the leader needs its log. The catalog is exempt and may use the reserve: its
+    /// records are small, and may be what frees space.
+    fn full_disk_for<'a>(
+        &self,
+        node: NodeNumber,
+        group: GroupId,
+        configuration: impl FnOnce() -> Option<&'a Configuration>,
+        growth: u64,
+    ) -> Option<Full> {
+        if group == GroupId::CATALOG {
+            return None;
+        }
+        if growth > self.own() {
+            return Some(Full::OwnDisk);
+        }
+        if growth == 0 || self.peers.all_have(growth) {
+            return None;
+        }
+        let of_quorum = quorum_value(configuration()?, Guards::default(), |id| match id.node() {
+            own if own == node => self.own(),
+            other => self.peers.of(other, group),
+        });
+        of_quorum.is_some_and(|bytes| growth > bytes).then_some(Full::QuorumOfDisks)
+    }
+
+    /// Whether the disk has space for a flush of this store. A flush that does not fit would fail, and meanwhile take the space that the
+    /// log needs for its next segment. A flush that just fits is allowed: removing the old snapshot and the log behind it then frees space.
+    pub(in crate::worker) fn fits(&self, engine: &dyn StorageEngine, group: GroupId) -> bool {
+        engine.flush_bytes(group) <= self.free
+    }
+
+    fn is_full(&self, now: Monotonic) -> bool {
+        self.own() < self.peers.needed(now)
+    }
+
+    /// The announcement that is due now, if any, without the numbers of the worker and what depends on the receiver.
+    fn announcement(
+        &mut self,
+        now: Monotonic,
+        nodes: &BTreeSet<NodeNumber>,
+    ) -> Option<peer::DiskSpace> {
+        if now < self.announce_due {
+            return None;
+        }
+        self.announce_due = now + ANNOUNCE_EVERY;
+        self.peers.handle_tick(now, nodes);
+        self.memory.handle_tick(now, nodes);
+        self.rooms.retain(nodes);
+        let memory = self.memory.announced();
+        // Earlier versions know only this figure.
+        let bytes = self.own().min(memory);
+        let memory_bytes = (memory < u64::MAX).then_some(memory);
+        let mut space = peer::DiskSpace {
+            bytes,
+            stops: self.stops,
+            log_is_full: self.is_exhausted(),
+            memory_bytes,
+            memory_limit_bytes: self.memory.limit(),
+            ..peer::DiskSpace::default()
+        };
+        self.eviction.announce(&mut space);
+        Some(space)
+    }
+}
+
+impl<W> Worker<W> {
+    /// Sets how many bytes this worker's shards may grow until the next call. Returns whether this node's disk refused a put since the last
+    /// call.
+    pub fn set_growth_max(&mut self, bytes: u64) -> bool {
+        self.disk.change(|disk| disk.growth_max = bytes);
+        if self.is_full() {
+            self.flush_shrunk();
+        }
+        std::mem::take(&mut self.disk.refused)
+    }
+
+    /// Sets the free space of the disk, including the reserve.
+    pub fn handle_free(&mut self, bytes: u64) {
+        self.disk.free = bytes;
+    }
+
+    /// Sets how much more the log can be written.
+    pub fn handle_headroom(&mut self, headroom: Headroom) {
+        self.disk.change(|disk| disk.headroom = headroom);
+    }
+
+    /// Announces at once that this node is stopping, so that other nodes transfer no leadership to it while it answers the requests in
+    /// flight.
+    pub(in crate::worker) fn announce_stop(&mut self, now: Monotonic) {
+        self.disk.stops = true;
+        self.disk.announce_soon();
+        self.tick_disk(now);
+    }
+
+    pub(in crate::worker) fn tick_disk(&mut self, now: Monotonic) {
+        let nodes = self.placement.nodes();
+        let Some(announced) = self.disk.announcement(now, nodes) else { return };
+        let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
+        let room = (worker == 0).then(|| self.own_room().map(Into::into).unwrap_or_default());
+        for node in nodes {
+            let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
+            let space = peer::DiskSpace { worker, workers, wanted_bytes, room, ..announced };
+            self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
+        }
+    }
+
+    /// Handles another node's announcement of its free space.
+    pub(in crate::worker) fn handle_peer_space(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        space: &peer::DiskSpace,
+    ) {
+        let by = (space.worker, space.workers);
+        let memory = space.memory_bytes.unwrap_or(u64::MAX);
+        // The smaller figure of the two: if it is that of the memory, the disk has at least as much.
+        let disk = if memory <= space.bytes { u64::MAX } else { space.bytes };
+        let valid = self.disk.peers.handle(now, from, by, disk);
+        if !(valid && self.disk.memory.peers.handle(now, from, by, memory)) {
+            self.stats.frames_malformed += 1;
+        }
+        self.disk.memory.handle_limit(from, space.memory_limit_bytes);
+        self.disk.eviction.handle_announced(now, from, space);
+        self.disk.rooms.handle_announced(from, space);
+        self.disk.peers.handle_stop(from, space.stops);
+    }
+
+    /// Whether this node's disk counts as full: it has almost no space for growth, or less than a recently refused put needed.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.disk.is_full(self.now)
+    }
+
+    /// Whether this node's log takes no more entries.
+    pub(crate) fn has_full_log(&self) -> bool {
+        self.disk.is_exhausted()
+    }
+
+    /// Nodes whose disks count as full as far as this worker knows, including this one. See [`Worker::is_full`].
+    #[must_use]
+    pub fn full_nodes(&self) -> Vec<NodeNumber> {
+        let own = self.is_full().then_some(self.config.node);
+        self.disk.peers.full(self.now).chain(own).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_types::ReplicaId;
+
+    use super::*;
+    use crate::worker::admission::Memory;
+
+    const MIB: u64 = 1 << 20;
+    const OTHERS: [NodeNumber; 2] = [NodeNumber(1), NodeNumber(2)];
+    const LATER: Monotonic = Monotonic(60_000_000_000);
+
+    /// Whether a put of 100 MiB is refused, and whether the room for it is lacking.
+    fn judge(disk: &DiskAdmission) -> (bool, bool) {
+        let three =
+            Configuration::initial([0, 1, 2].map(|node| ReplicaId::new(1, NodeNumber(node))));
+        let (node, group, configuration) = (NodeNumber(0), GroupId(1), || Some(&three));
+        (
+            disk.full_for(node, group, configuration, 100 * MIB).is_some(),
+            disk.lacks_room(node, group, configuration, 100 * MIB),
+        )
+    }
+
+    #[test]
+    fn a_lost_majority_is_no_lack_of_room() {
+        let mut disk = DiskAdmission::default();
+        for now in [Monotonic::default(), LATER] {
+            disk.peers.handle_tick(now, &OTHERS.into());
+        }
+        assert_eq!(judge(&disk), (true, false));
+        assert!(disk.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
+        assert_eq!(judge(&disk), (true, true), "the quorum needs a full disk");
+        assert!(disk.peers.handle(LATER, OTHERS[1], (0, 1), 200 * MIB));
+        assert_eq!(judge(&disk), (false, false));
+        disk.growth_max = MIB;
+        assert_eq!(judge(&disk), (true, true));
+    }
+
+    #[test]
+    fn puts_since_the_last_announcement_are_no_lack_of_room() {
+        for is_memory in [false, true] {
+            let mut disk = DiskAdmission::default();
+            let peers = if is_memory { &mut disk.memory.peers } else { &mut disk.peers };
+            assert!(OTHERS.iter().all(|other| peers.handle(LATER, *other, (0, 1), 200 * MIB)));
+            disk.admit(150 * MIB);
+            assert_eq!(judge(&disk), (true, false));
+        }
+    }
+
+    #[test]
+    fn memory_is_room_only_where_it_holds_the_data() {
+        let with = |holds_data| {
+            let memory =
+                Memory { limit: 128 * MIB, used: 0, workers: 1, holds_data, is_shared: false };
+            let mut disk = DiskAdmission::default();
+            disk.memory.measure(memory.share());
+            disk
+        };
+        assert_eq!(judge(&with(true)), (true, true));
+        let mut on_disk = with(false);
+        assert_eq!(judge(&on_disk), (true, false));
+        assert!(on_disk.memory.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
+        assert_eq!(judge(&on_disk), (true, true), "another node has its data in memory");
+    }
+}

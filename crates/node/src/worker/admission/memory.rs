@@ -1,0 +1,283 @@
+//! Memory admission: decides whether a shard may grow, from the memory of this node and of the other replicas' nodes.
+//!
+//! A put needs memory on every node that has a replica of the shard, not only on a quorum as for disks. A replica that lags behind for lack
+//! of memory could not catch up by itself: the deletes that would free its memory come after the puts that it cannot take. Silent nodes are
+//! not asked. Nor are those of learners: a move that runs out of room is stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringfort_raft::{Body, Configuration, Message};
+use ringfort_replica::command::{Action, Command, CommandOperation, MessageAction, PayloadReader};
+use ringfort_request::Code;
+use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+
+use super::memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
+use super::peer_budgets::PeerDiskSpace;
+use crate::worker::Worker;
+
+/// The log of one group may need this fraction of the memory at a start.
+const LOG_SHARE: u64 = 16;
+
+/// Whose memory refuses a put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::worker) enum FullMemory {
+    /// This node's.
+    Own,
+    /// That of another node with a replica of the shard.
+    Other(NodeNumber),
+    /// None as far as is known. Puts since the last measurement may have used up what was free then, but if they replaced values, the next one
+    /// shows free memory again.
+    Unmeasured,
+}
+
+/// What a worker knows about memory.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct MemoryAdmission {
+    share: MemoryShare,
+    /// By how much this worker's shards might grow after the host's last measurement.
+    measured: u64,
+    /// What was refused since the host's last measurement.
+    report: MemoryReport,
+    pub(in crate::worker) peers: PeerDiskSpace,
+    /// How much other nodes may use, as far as they have announced it.
+    limits: BTreeMap<NodeNumber, u64>,
+}
+
+impl MemoryAdmission {
+    pub(in crate::worker) fn measure(&mut self, share: MemoryShare) {
+        (self.share, self.measured) = (share, share.growth_max);
+    }
+
+    /// By how much this worker's shards may grow.
+    pub(in crate::worker) fn own(&self) -> u64 {
+        self.share.growth_max
+    }
+
+    /// Whether all data is in memory.
+    pub(in crate::worker) fn holds_data(&self) -> bool {
+        self.share.memory.holds_data
+    }
+
+    /// What other nodes are told of it. Without the data, memory is soon free again: this node accepts entries a little later then, and its
+    /// leaders need not refuse puts.
+    pub(in crate::worker) fn announced(&self) -> u64 {
+        if self.share.memory.holds_data { self.share.growth_max } else { u64::MAX }
+    }
+
+    /// How much this node may use. 0: unknown.
+    pub(in crate::worker) fn limit(&self) -> u64 {
+        let limit = self.share.memory.limit;
+        if limit == u64::MAX { 0 } else { limit }
+    }
+
+    /// Notes how much another node may use. 0: unknown.
+    pub(in crate::worker) fn handle_limit(&mut self, node: NodeNumber, bytes: u64) {
+        self.limits.insert(node, bytes);
+    }
+
+    /// Advances the time. Only these nodes are in the cluster.
+    pub(in crate::worker) fn handle_tick(&mut self, now: Monotonic, nodes: &BTreeSet<NodeNumber>) {
+        self.limits.retain(|node, _| nodes.contains(node));
+        self.peers.handle_tick(now, nodes);
+    }
+
+    /// Whether a group's log is so long that a start could lack memory for it. The start needs all of it at once.
+    pub(in crate::worker) fn is_long(&self, log_bytes: u64) -> bool {
+        log_bytes > self.share.memory.limit / LOG_SHARE
+    }
+
+    /// Counts an admitted growth.
+    pub(in crate::worker) fn admit(&mut self, growth: u64) {
+        let share = &mut self.share;
+        share.memory.used = share.memory.used.saturating_add(growth);
+        for left in [&mut share.growth_max, &mut share.intake_max] {
+            *left = left.saturating_sub(growth);
+        }
+        self.peers.admit(growth);
+    }
+
+    /// Records a refused put.
+    pub(in crate::worker) fn refuse(&mut self, now: Monotonic, growth: u64, full: FullMemory) {
+        if full == FullMemory::Unmeasured {
+            return;
+        }
+        self.report.refused += 1;
+        self.report.is_full |= full == FullMemory::Own;
+        self.peers.refuse(now, growth);
+    }
+
+    /// Whose memory keeps a group from growing by `growth` bytes; `None` if it may grow.
+    pub(in crate::worker) fn full_for<'a>(
+        &self,
+        node: NodeNumber,
+        group: GroupId,
+        configuration: impl FnOnce() -> Option<&'a Configuration>,
+        growth: u64,
+    ) -> Option<FullMemory> {
+        if growth == 0 || group == GroupId::CATALOG {
+            return None;
+        }
+        if growth > self.measured.max(self.share.growth_max) {
+            return Some(FullMemory::Own);
+        }
+        let own = (growth > self.share.growth_max).then_some(FullMemory::Unmeasured);
+        self.full_peer_for(node, group, configuration, growth).or(own)
+    }
+
+    /// The same without this node's memory.
+    pub(in crate::worker) fn full_peer_for<'a>(
+        &self,
+        node: NodeNumber,
+        group: GroupId,
+        configuration: impl FnOnce() -> Option<&'a Configuration>,
+        growth: u64,
+    ) -> Option<FullMemory> {
+        if self.peers.all_have(growth) {
+            return None;
+        }
+        let configuration = configuration()?;
+        let voters = configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
+        let others = voters.map(ReplicaId::node);
+        let asked = others.filter(|other| *other != node && !self.peers.is_silent(*other));
+        let full = asked.filter(|other| growth > self.peers.of(*other, group));
+        let full = full.map(|other| match growth > self.peers.lately(other, group) {
+            true => FullMemory::Other(other),
+            false => FullMemory::Unmeasured,
+        });
+        full.reduce(|one, other| if one == FullMemory::Unmeasured { other } else { one })
+    }
+
+    /// The code of a refusal: whether memory is free again without a deletion.
+    pub(in crate::worker) fn code(&self, full: FullMemory) -> Code {
+        match full {
+            FullMemory::Unmeasured => Code::Overloaded,
+            FullMemory::Own if !self.share.memory.holds_data => Code::Overloaded,
+            _ => Code::StorageFull,
+        }
+    }
+
+    /// The explanation in a refusal, with the figures and the remedy. `name` is that of the node whose memory is full.
+    pub(in crate::worker) fn detail(&self, full: FullMemory, name: &str) -> String {
+        let Memory { limit, used, holds_data, .. } = self.share.memory;
+        let reserve = self.share.memory.reserve();
+        let [limit, used, reserve] = [limit, used, reserve].map(|bytes| bytes >> 20);
+        match full {
+            FullMemory::Unmeasured => {
+                "values arrive faster than the memory that they need is measured; repeat the request a little later".into()
+            }
+            FullMemory::Own => format!(
+                "the memory of node {name} is full: {used} of {limit} MiB are in use, and {reserve} MiB are kept free for deletes and \
+                 restarts; {}; reads and deletes continue",
+                memory_remedy(holds_data)
+            ),
+            FullMemory::Other(node) => {
+                let limit = self.limits.get(&node).filter(|limit| **limit > 0);
+                let limit = limit
+                    .map_or_else(String::new, |limit| format!(" (it may use {} MiB)", limit >> 20));
+                format!(
+                    "the memory of node {name} is full{limit}, and it has a copy of this shard; delete keys, or give that node more \
+                     memory; reads and deletes continue"
+                )
+            }
+        }
+    }
+
+    /// Takes a message of another leader, without the entries for which there is no memory. Returns whether anything is left of it.
+    fn accept(&mut self, message: &mut Message) -> bool {
+        match &mut message.body {
+            Body::Append { entries, .. } if !entries.is_empty() => {
+                let accepted = entries.iter().take_while(|entry| self.accept_entry(entry)).count();
+                entries.truncate(accepted);
+                accepted > 0
+            }
+            Body::Snapshot { data, .. } => take(&mut self.share.snapshot_max, data.len() as u64),
+            _ => true,
+        }
+    }
+
+    /// Deletes and expiry are always accepted: they free memory.
+    fn accept_entry(&mut self, entry: &Entry) -> bool {
+        let MemoryShare { growth_max, intake_max, .. } = &mut self.share;
+        let mut bytes = entry.payload.len() as u64;
+        if bytes > *intake_max {
+            bytes = put_bytes(entry);
+        }
+        let is_accepted = take(intake_max, bytes);
+        if is_accepted {
+            *growth_max = growth_max.saturating_sub(bytes);
+        }
+        is_accepted
+    }
+}
+
+/// Takes this many bytes from a budget. Returns whether they were left.
+fn take(left: &mut u64, bytes: u64) -> bool {
+    let rest = left.checked_sub(bytes);
+    *left = rest.unwrap_or(*left);
+    rest.is_some()
+}
+
+/// Bytes of keys and values that an entry writes. 0 if it cannot be read: the replica finds that out and closes.
+fn put_bytes(entry: &Entry) -> u64 {
+    let Ok(mut payload) = PayloadReader::new(entry.payload.clone(), FeatureLevel::NEWEST) else {
+        return 0;
+    };
+    let mut bytes = 0;
+    while let Ok(Some(command)) = payload.command() {
+        let Command::Operations(of) = command else { continue };
+        for CommandOperation { data_key, action, .. } in &of.operations {
+            let value = match action {
+                Action::Put { value, .. }
+                | Action::PutKeepingTtl(value)
+                | Action::Message(
+                    MessageAction::Publish(value) | MessageAction::Append { value, .. },
+                ) => value.len(),
+                Action::Increment { .. } => ringfort_request::Step::TEXT_BYTES_MAX,
+                Action::SetTtl(_) => 0,
+                Action::Restore(step) if step.stored_bytes().next().is_none() => continue,
+                Action::Restore(step) => step.stored_bytes().sum(),
+                Action::Mirror(step) if step.stored_bytes().next().is_none() => continue,
+                Action::Mirror(step) => step.stored_bytes().sum(),
+                Action::Get
+                | Action::Check
+                | Action::Delete
+                | Action::DeleteListed(_)
+                | Action::Message(MessageAction::Consume(_)) => continue,
+            };
+            bytes += (data_key.len() + value) as u64;
+        }
+    }
+    bytes
+}
+
+impl<W> Worker<W> {
+    /// Sets the memory that this worker may use until the next call. Returns what was refused since the last one.
+    pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
+        self.disk.change_memory(|memory| memory.measure(share));
+        let MemoryReport { refused, is_full } = std::mem::take(&mut self.disk.memory.report);
+        // Whether this node has almost no memory for growth, or less than a recently refused put needed.
+        let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);
+        MemoryReport { refused, is_full: is_full || is_out_of_memory }
+    }
+
+    /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
+    /// the message. The catalog is exempt.
+    pub(in crate::worker) fn fit_into_memory(
+        &mut self,
+        group: GroupId,
+        message: &mut Message,
+    ) -> bool {
+        if let Body::Snapshot { data, .. } = &message.body
+            && !self.has_room_for_snapshot(group, data.len() as u64)
+        {
+            return false;
+        }
+        group == GroupId::CATALOG || self.disk.memory.accept(message)
+    }
+
+    /// Other nodes that have announced that their memory is full, as far as this worker knows.
+    #[must_use]
+    pub fn nodes_without_memory(&self) -> Vec<NodeNumber> {
+        self.disk.memory.peers.full(self.now).collect()
+    }
+}

@@ -1,0 +1,80 @@
+//! The explanations of writes that are refused for lack of room. Each names the node that is full. It owns no state.
+
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{GroupId, NodeNumber, ReplicaId, join_names};
+
+use super::disk::Full;
+use super::memory::FullMemory;
+use crate::pending::Kind;
+use crate::worker::Worker;
+
+const REMEDY: &str = "free space there, or delete keys; deletes and reads go on";
+/// The remedy if no majority of the logs takes entries.
+const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are down; until then deletes fail too, and reads may";
+
+impl<W> Worker<W> {
+    /// Why a group may not grow by `growth` bytes, and what helps.
+    pub(in crate::worker) fn explain_full(
+        &self,
+        full: Full,
+        group: GroupId,
+        growth: u64,
+    ) -> String {
+        let own = self.node_name(self.config.node);
+        match full {
+            Full::OwnDisk => format!(
+                "the disk is full on node {own}: only its reserve is left, or the log gets no more room; {REMEDY}"
+            ),
+            Full::QuorumOfDisks => {
+                format!(
+                    "too few of the shard's nodes have disk space: {}",
+                    self.explain_disks(group, growth)
+                )
+            }
+            Full::Memory(full @ FullMemory::Other(node)) => {
+                self.disk.memory.detail(full, &self.node_name(node))
+            }
+            Full::Memory(full) => self.disk.memory.detail(full, &own),
+        }
+    }
+
+    /// The refusal of a command for which the log has no space until it gets another segment.
+    pub(in crate::worker) fn exhausted(&self, kind: Kind) -> Refusal {
+        let node = self.node_name(self.config.node);
+        let detail = format!(
+            "the log of node {node} is full, and the disk gives it no further segment; free space there"
+        );
+        match kind {
+            // Only reads that first have to write to the log are refused here.
+            Kind::Read => Refusal::new(Code::Unavailable, detail),
+            Kind::Write => Refusal::not_applied(Code::StorageFull, detail),
+        }
+    }
+
+    /// What is wrong with each voter that cannot take a growth, and what helps.
+    fn explain_disks(&self, group: GroupId, growth: u64) -> String {
+        let peers = &self.disk.peers;
+        let voters = self.configuration(group).into_iter().flat_map(|configuration| {
+            configuration.members().into_iter().filter(|id| configuration.is_voter(*id))
+        });
+        let voters: Vec<_> = voters.map(ReplicaId::node).collect();
+        let logs =
+            |node: &&NodeNumber| !peers.is_silent(**node) && !self.disk.rooms.has_full_log(**node);
+        let takes_deletes = voters.iter().filter(logs).count() * 2 > voters.len();
+        let remedy = if takes_deletes { REMEDY } else { REMEDY_WITHOUT_LOGS };
+        let nodes = voters.into_iter().filter(|node| peers.of(*node, group) < growth);
+        let explain = |node| match peers.is_silent(node) {
+            true => format!("node {} does not answer", self.node_name(node)),
+            false => format!("node {} is full", self.node_name(node)),
+        };
+        let reasons: Vec<_> = nodes.map(explain).collect();
+        let reasons: Vec<_> = reasons.iter().map(String::as_str).collect();
+        format!("{}; {remedy}", join_names(&reasons, "and"))
+    }
+
+    /// The id of a node, or its number while no map is known.
+    fn node_name(&self, node: NodeNumber) -> String {
+        let id = self.placement.map().and_then(|map| map.name_of(node));
+        id.map_or_else(|| node.to_string(), |id| id.to_string())
+    }
+}

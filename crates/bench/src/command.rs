@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ringfort_client::Security;
+use ringfort_types::random::Random;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 
@@ -14,7 +15,7 @@ use crate::clean::{self, Trail};
 use crate::drive::{Measured, Phase, Until, drive};
 use crate::drivers::{Endpoint, Servers, endpoint};
 use crate::report::Report;
-use crate::workload::{Operations, Random, Values};
+use crate::workload::{Operations, Values};
 
 /// Runs the load and returns the result.
 ///

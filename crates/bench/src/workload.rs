@@ -6,6 +6,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use ringfort_types::random::{Random, scramble};
+
 use crate::arguments::{Arguments, Distribution, Workload};
 
 /// The length of a key in bytes.
@@ -200,9 +202,9 @@ impl Operations {
                 (Kind::Put, number)
             }
             Source::Random { read_threshold, read, write, zipf } => {
-                let reads = *read_threshold > 0.0 && self.random.unit() < *read_threshold;
+                let reads = *read_threshold > 0.0 && fraction(&mut self.random) < *read_threshold;
                 let number = match zipf {
-                    None => self.random.below(self.keys),
+                    None => uniform(&mut self.random, self.keys),
                     Some(zipf) => scramble(zipf.sample(&mut self.random)) % self.keys,
                 };
                 (if reads { *read } else { *write }, number)
@@ -213,7 +215,9 @@ impl Operations {
             Kind::Put => (self.random.next() & 0xfff) as usize,
         };
         let to = match kind {
-            Kind::Transfer => key_of((number + 1 + self.random.below(self.keys - 1)) % self.keys),
+            Kind::Transfer => {
+                key_of((number + 1 + uniform(&mut self.random, self.keys - 1)) % self.keys)
+            }
             Kind::Scan if self.has_ends => key_of(number + RANGE_KEYS),
             _ => [0; KEY_BYTES],
         };
@@ -253,37 +257,15 @@ pub(crate) fn key_of(mut number: u64) -> [u8; KEY_BYTES] {
     key
 }
 
-/// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014).
-#[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        scramble(self.0)
-    }
-
-    /// A random number below `end`, by Lemire's multiplication method. Its bias is negligible.
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        let product = u128::from(self.next()) * u128::from(end);
-        u64::try_from(product >> 64).unwrap_or(0)
-    }
-
-    /// A random number from 0 (inclusive) to 1 (exclusive).
-    pub(crate) fn unit(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
+/// Returns a random number below `end`, by Lemire's multiplication method, which needs no division. Its bias is negligible.
+fn uniform(random: &mut Random, end: u64) -> u64 {
+    let product = u128::from(random.next()) * u128::from(end);
+    u64::try_from(product >> 64).unwrap_or(0)
 }
 
-fn scramble(number: u64) -> u64 {
-    let mut z = number;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+/// Returns a random number from 0 (inclusive) to 1 (exclusive).
+fn fraction(random: &mut Random) -> f64 {
+    (random.next() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 /// Generates Zipfian ranks by rejection-inversion (Hörmann, Derflinger: "Rejection-inversion to generate variates from monotone
@@ -315,7 +297,8 @@ impl Zipf {
     /// A random rank from 0. Smaller ranks are more frequent.
     fn sample(&self, random: &mut Random) -> u64 {
         loop {
-            let u = self.integral_last + random.unit() * (self.integral_first - self.integral_last);
+            let u =
+                self.integral_last + fraction(random) * (self.integral_first - self.integral_last);
             let x = self.integral_inverse(u);
             let rank = x.round().clamp(1.0, self.keys);
             let accepted =
@@ -434,7 +417,7 @@ mod tests {
         let mut random = Random::new(3);
         let mut seen = [0_u32; 10];
         for _ in 0..10_000 {
-            seen[usize::try_from(random.below(10)).unwrap()] += 1;
+            seen[usize::try_from(uniform(&mut random, 10)).unwrap()] += 1;
         }
         assert!(seen.iter().all(|count| (800..1200).contains(count)), "{seen:?}");
     }

@@ -122,7 +122,6 @@ mod message;
 mod position;
 mod progress;
 mod quorum;
-mod random;
 mod shrink;
 mod status;
 

@@ -2,27 +2,12 @@
 
 use std::time::Duration;
 
+use ringfort_types::random::Random;
+
 /// The maximum length of the first pause.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The maximum length of any pause.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(200);
-
-/// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014).
-#[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-}
 
 /// The number of pauses so far.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,7 +19,7 @@ impl Backoff {
         let longest = BACKOFF_MIN.saturating_mul(1 << self.0.min(8)).min(BACKOFF_MAX);
         self.0 = self.0.saturating_add(1);
         let half = longest / 2;
-        let jitter = random.next() % u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).max(1);
+        let jitter = random.below(u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).max(1));
         half + Duration::from_nanos(jitter)
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ringfort_types::Monotonic;
+use ringfort_types::random::Random;
 
-use crate::backoff::Random;
 use crate::budget::{BudgetConfig, RetryBudget};
 use crate::retry_state::{Failure, RetryState};
 

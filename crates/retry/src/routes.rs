@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use ringfort_placement::ShardPlacement;
+use ringfort_types::random::Random;
 use ringfort_types::{Epoch, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
-use crate::backoff::{BACKOFF_MAX, Backoff, Random};
+use crate::backoff::{BACKOFF_MAX, Backoff};
 use crate::circuit_breaker::CircuitBreakers;
 
 /// After this time without requests for a leaderless shard, it may have had a leader meanwhile.

@@ -14,6 +14,9 @@ pub mod idempotency;
 mod key;
 mod level;
 pub mod limits;
+#[doc(hidden)]
+#[allow(missing_docs)]
+pub mod random;
 mod refusal;
 pub mod request;
 mod response;

@@ -11,14 +11,8 @@ impl Random {
     /// The stream of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let mut split = seed;
-        let mut next = || {
-            split = split.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mixed = (split ^ (split >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            mixed ^ (mixed >> 31)
-        };
-        Self { state: [next(), next(), next(), next()] }
+        let mut seeder = ringfort_types::random::Random::new(seed);
+        Self { state: std::array::from_fn(|_| seeder.next()) }
     }
 
     /// A new stream that does not depend on later numbers of this one.

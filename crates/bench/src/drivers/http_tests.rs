@@ -1,7 +1,9 @@
 //! Tests with complete, partial and malformed responses.
 
+use ringfort_types::random::Random;
+
 use super::*;
-use crate::workload::{Random, key_of};
+use crate::workload::key_of;
 
 fn values() -> Values {
     Values::new(20, &mut Random::new(1))

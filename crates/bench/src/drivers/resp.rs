@@ -87,8 +87,10 @@ fn error_reply(line: &[u8]) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use ringfort_types::random::Random;
+
     use super::*;
-    use crate::workload::{Random, key_of};
+    use crate::workload::key_of;
 
     fn code(kind: Kind, input: &[u8]) -> String {
         let values = Values::new(20, &mut Random::new(1));

@@ -4,6 +4,7 @@
 //! with a seed would mix the seed into a published secret. Here the whole secret of 192 bytes is
 //! derived from a random 128-bit seed.
 
+use ringfort_types::random::Random;
 use xxhash_rust::xxh3::xxh3_64_with_secret;
 
 const SECRET_BYTES: usize = 192;
@@ -19,13 +20,12 @@ impl KeyHasher {
         let mut secret = [0; SECRET_BYTES];
         let seed = seed.to_le_bytes();
         let half = |at| u64::from_le_bytes(std::array::from_fn(|i| seed[at + i]));
-        let mut states = [half(0), half(8)];
+        let (mut first, mut second) = (Random::new(half(0)), Random::new(half(8)));
         for (number, word) in secret.chunks_exact_mut(8).enumerate() {
             // Both halves of the seed affect every word: the first generator's output changes the
             // state of the second.
-            let first = split_mix(&mut states[0]);
-            states[1] ^= first.rotate_left(u32::try_from(number).unwrap_or_default());
-            word.copy_from_slice(&split_mix(&mut states[1]).to_le_bytes());
+            second.perturb(first.next().rotate_left(u32::try_from(number).unwrap_or_default()));
+            word.copy_from_slice(&second.next().to_le_bytes());
         }
         Self { secret }
     }
@@ -35,15 +35,6 @@ impl KeyHasher {
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         xxh3_64_with_secret(key, &self.secret)
     }
-}
-
-/// One step of SplitMix64 (Steele, Lea and Flood, 2014).
-fn split_mix(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

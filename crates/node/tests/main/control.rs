@@ -14,6 +14,7 @@ use ringfort_cluster::control::{
 };
 use ringfort_placement::{Capacity, ReplicationFactor, ShardPlacement, Zone};
 use ringfort_raft::{Change, Configuration, Guards};
+use ringfort_types::random::Random;
 use ringfort_types::{
     BootId, ClusterId, Epoch, FeatureLevel, GroupId, Incarnation, Monotonic, NodeId, NodeNumber,
     ReplicaId, Term, Version,
@@ -22,21 +23,6 @@ use ringfort_types::{
 pub(super) const SHARDS: u32 = 12;
 /// The index of the catalog's group.
 const CATALOG: usize = 0;
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 pub(super) fn formation(nodes: u16) -> FormationRecord {
     let founder = |number: u16| NodeInfo {
@@ -149,7 +135,7 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let formation = formation(3 + random.below(4) as u16);
         let voters = formation.catalog_voters();
         let node = |number: usize| Node {
@@ -199,7 +185,7 @@ impl World {
         self.elect(CATALOG);
         for _ in 0..600 {
             self.step();
-            if self.random.chance(30) {
+            if self.random.percent(30) {
                 self.harm();
             }
         }
@@ -216,7 +202,7 @@ impl World {
             if self.dead == Some(node) {
                 continue;
             }
-            if self.random.chance(50) {
+            if self.random.percent(50) {
                 self.apply_some(node);
             }
             self.make_learners(node);
@@ -229,9 +215,9 @@ impl World {
             let next = self.random.below(self.messages.len() as u64) as usize;
             let (from, to, message) = self.messages.swap_remove(next);
             let own = matches!(message, Message::Proposed(..));
-            if self.random.chance(self.delay) {
+            if self.random.percent(self.delay) {
                 self.messages.push((from, to, message));
-            } else if own || !self.random.chance(self.loss) {
+            } else if own || !self.random.percent(self.loss) {
                 self.deliver(from, to, message);
             }
         }
@@ -317,7 +303,7 @@ impl World {
                 assert!(!is_member, "seed {}: {held} was removed too early", self.seed);
                 self.removed += u64::from(held > ReplicaId(0));
             }
-            if self.random.chance(30) {
+            if self.random.percent(30) {
                 group.held.insert(node, learner.id);
                 if at == GroupId::CATALOG {
                     self.nodes[usize::from(node.0)].applied = Some(0);
@@ -350,11 +336,11 @@ impl World {
     fn restart(&mut self, node: usize) {
         let this = &mut self.nodes[node];
         let bytes = this.control.catalog().encode();
-        let cached = self.random.chance(50).then(|| CatalogCopy::decode(&bytes).unwrap());
+        let cached = self.random.percent(50).then(|| CatalogCopy::decode(&bytes).unwrap());
         let number = NodeNumber(node as u16);
         this.control = ControlPlane::new(number, self.formation.clone(), cached).unwrap();
         this.boot.0 += 1 << 64;
-        if self.random.chance(30) {
+        if self.random.percent(30) {
             this.addresses = place(&format!("place-{}", self.random.below(100)));
             self.moves += 1;
         }
@@ -446,7 +432,7 @@ impl World {
     }
 
     fn propose(&mut self, from: usize, updates: &[RecordUpdate]) -> ProposalOutcome {
-        if from != self.catalog_leader() || self.random.chance(10) {
+        if from != self.catalog_leader() || self.random.percent(10) {
             return ProposalOutcome::Unknown;
         }
         let stands = |update: &RecordUpdate| {
@@ -465,7 +451,7 @@ impl World {
             changed.push(RawRecord { key, version, value: update.value.encode() });
         }
         self.history.push(changed);
-        if self.random.chance(10) { ProposalOutcome::Unknown } else { ProposalOutcome::Applied }
+        if self.random.percent(10) { ProposalOutcome::Unknown } else { ProposalOutcome::Applied }
     }
 
     fn deliver(&mut self, from: usize, to: usize, message: Message) {
@@ -492,7 +478,7 @@ impl World {
         if !leads || group.configuration != change.configuration {
             return;
         }
-        if matches!(change.changes[..], [Change::Promote(_), ..]) && self.random.chance(70) {
+        if matches!(change.changes[..], [Change::Promote(_), ..]) && self.random.percent(70) {
             return; // It has not caught up.
         }
         let Ok(joint) = group.configuration.begin(&change.changes, Guards::default()) else {

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use ringfort_placement::{
     DesiredNodes, MemberState, Members, NextStep, Replica, ShardPlacement, Step, next_step, plan,
 };
+use ringfort_types::random::Random;
 use ringfort_types::{ReplicaId, ShardId};
 
-use crate::support::{Random, World};
+use crate::support::World;
 
 /// Applies a step and checks the invariants of every step.
 fn take(world: &mut World, shard: ShardId, step: &Step) {
@@ -51,13 +52,13 @@ pub(crate) fn check_step(members: &Members, before: &ShardPlacement, after: &Sha
 pub(crate) fn run(world: &mut World, random: &mut Random, steps_max: usize) -> (usize, usize) {
     let (mut taken, mut copies) = (0, 0);
     loop {
-        let moves_max = 1 + random.below(8);
+        let moves_max = 1 + random.index(8);
         let steps = plan(&world.placement, &world.members, moves_max);
         if steps.is_empty() || taken >= steps_max {
             return (taken, copies);
         }
         for (shard, step, _) in steps {
-            if random.below(3) > 0 {
+            if random.index(3) > 0 {
                 take(world, shard, &step);
                 taken += 1;
                 copies += usize::from(matches!(step, Step::AddLearner { .. }));

@@ -7,10 +7,11 @@ use ringfort_placement::{
     DesiredNodes, MemberState, NextStep, Replica, ReplicationFactor, ShardPlacement, drain_problem,
     next_step, removal_report, target_catalog, target_placement,
 };
+use ringfort_types::random::Random;
 use ringfort_types::{GroupId, NodeId, ReplicaId};
 
 use crate::carry_out::check_step;
-use crate::support::{Random, World, factor, for_seeds, group, members};
+use crate::support::{World, factor, for_seeds, group, members};
 
 const NODES_MAX: usize = 9;
 
@@ -24,7 +25,7 @@ impl Journey {
     fn new(random: &mut Random) -> Self {
         let nodes = random.pick(&["n0/z0", "n0/z0", "n0/z0 n1/z1", "n0/z0 n1/z1 n2/z2"]);
         let copies = random.pick(&[1, 3, 3, 5]);
-        let shards = 1 + u32::try_from(random.below(12)).unwrap();
+        let shards = 1 + u32::try_from(random.index(12)).unwrap();
         let mut world = World::new(members(nodes), copies, shards);
         world.zones = random.pick(&[1, 3]);
         world.next_id = 1000;
@@ -115,7 +116,7 @@ impl Journey {
         let nodes = self.world.nodes();
         let chosen = random.pick(&nodes);
         let node = &chosen.id;
-        match (random.below(8), chosen.state) {
+        match (random.index(8), chosen.state) {
             (0 | 1, _) if nodes.len() < NODES_MAX => {
                 self.world.join(random);
                 "join"
@@ -165,7 +166,7 @@ impl Journey {
             left.insert(*id, limit(self.group(*id)));
         }
         while !open.is_empty() {
-            let chosen = random.below(open.len());
+            let chosen = random.index(open.len());
             let id = open[chosen];
             if self.step(id) {
                 let left = left.get_mut(&id).unwrap();
@@ -194,7 +195,7 @@ fn every_journey_is_safe_and_ends_in_the_target() {
             *happened.entry(journey.change(&mut random)).or_insert(0) += 1;
             journey.retarget();
             let groups = journey.groups();
-            for _ in 0..random.below(4 * groups.len()) {
+            for _ in 0..random.index(4 * groups.len()) {
                 journey.step(random.pick(&groups));
             }
         }
@@ -230,7 +231,7 @@ fn one_node_becomes_five_and_one_again() {
                 let node = journey.world.join(&mut random);
                 journey.retarget();
                 let groups = journey.groups();
-                for _ in 0..random.below(30) {
+                for _ in 0..random.index(30) {
                     journey.step(random.pick(&groups));
                 }
                 node
@@ -244,7 +245,7 @@ fn one_node_becomes_five_and_one_again() {
             journey.set_state(&node, Some(MemberState::Draining));
             journey.retarget();
             let groups = journey.groups();
-            for _ in 0..random.below(30) {
+            for _ in 0..random.index(30) {
                 journey.step(random.pick(&groups));
             }
         }

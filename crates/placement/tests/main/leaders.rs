@@ -4,9 +4,10 @@ use ringfort_placement::{
     DesiredNodes, Member, MemberState, Members, Placement, Replica, Role, ShardPlacement, Zone,
     leader_transfers,
 };
+use ringfort_types::random::Random;
 use ringfort_types::{NodeId, ReplicaId};
 
-use crate::support::{Random, World, for_seeds, id, members};
+use crate::support::{World, for_seeds, id, members};
 
 /// The number of shards that each member leads, in the order of members.
 fn leader_counts(leaders: &[Option<NodeId>], members: &Members) -> Vec<u64> {

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use ringfort_placement::{DesiredNodes, Member, MemberState, Members, ShardPlacement};
 use ringfort_types::NodeId;
+use ringfort_types::random::Random;
 
 use crate::carry_out::{check_settled, run};
-use crate::support::{Random, World, for_seeds, id, member, members};
+use crate::support::{World, for_seeds, id, member, members};
 
 /// The replicas that move: desired nodes that were removed, and those that were added.
 struct Moves {
@@ -128,8 +129,8 @@ fn a_join_to_3_to_50_nodes_moves_at_most_the_share_of_the_new_node() {
 /// One node goes, by draining or at once.
 fn leave(random: &mut Random, world: &mut World) -> Member {
     let mut nodes = world.nodes();
-    let gone = nodes.remove(random.below(nodes.len()));
-    if random.below(2) == 0 {
+    let gone = nodes.remove(random.index(nodes.len()));
+    if random.index(2) == 0 {
         nodes.push(Member { state: MemberState::Draining, ..gone.clone() });
     }
     world.set_members(nodes);
@@ -190,7 +191,7 @@ fn a_node_that_is_drained_and_taken_back_at_once_keeps_most_of_what_it_has() {
     for_seeds(60, |mut random| {
         let mut world = World::random(&mut random, 512);
         let (mut nodes, before) = (world.nodes(), world.desired());
-        let drained = random.below(nodes.len());
+        let drained = random.index(nodes.len());
         let name = nodes[drained].id.clone();
         let had = world.counts()[&name];
         nodes[drained].state = MemberState::Draining;
@@ -217,7 +218,7 @@ fn a_second_drain_takes_the_first_one_into_account() {
         let drained = held(&world);
         let newest = world.next_id;
         world.set_members(members("a- b c d e f g").as_slice().to_vec());
-        let steps = random.below(80);
+        let steps = random.index(80);
         let (_, first) = run(&mut world, &mut random, steps);
         let replicas = world.placement.shards().iter().flat_map(ShardPlacement::replicas);
         let on_b = replicas.filter(|replica| replica.node == id("b") && replica.id.0 > newest);

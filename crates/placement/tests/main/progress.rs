@@ -2,9 +2,10 @@
 
 use ringfort_placement::{MemberState, Replica, ShardPlacement};
 use ringfort_types::ShardId;
+use ringfort_types::random::Random;
 
 use crate::carry_out::{check_settled, run};
-use crate::support::{Random, World, for_seeds};
+use crate::support::{World, for_seeds};
 
 #[test]
 fn steps_lead_to_the_desired_nodes_in_any_order() {
@@ -47,8 +48,8 @@ fn can_lose(world: &World, lost: usize, number: Option<usize>) -> bool {
 /// Changes one thing in the cluster. Returns what it was.
 fn disturb(world: &mut World, random: &mut Random) -> &'static str {
     let mut nodes = world.nodes();
-    let chosen = random.below(nodes.len());
-    match random.below(8) {
+    let chosen = random.index(nodes.len());
+    match random.index(8) {
         0 | 1 => {
             world.join(random);
             return "join";
@@ -67,7 +68,7 @@ fn disturb(world: &mut World, random: &mut Random) -> &'static str {
             return "replication factor";
         }
         _ => {
-            let number = random.below(world.placement.shards().len());
+            let number = random.index(world.placement.shards().len());
             let voters: Vec<_> = world.placement.shards()[number].replicas().to_vec();
             let replica = random.pick(&voters);
             let holder = nodes.iter().position(|node| node.id == replica.node);
@@ -91,7 +92,7 @@ fn steps_end_from_any_state_that_changes_of_members_leave() {
         let mut world = World::random(&mut random, 48);
         for _ in 0..12 {
             *happened.entry(disturb(&mut world, &mut random)).or_insert(0) += 1;
-            let steps = random.below(40);
+            let steps = random.index(40);
             run(&mut world, &mut random, steps);
             let moving = |shard: &&ShardPlacement| shard.learners().next().is_some();
             half_done += world.placement.shards().iter().filter(moving).count();

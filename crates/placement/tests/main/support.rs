@@ -6,28 +6,8 @@ use ringfort_placement::{
     Capacity, DesiredNodes, Member, MemberState, Members, Placement, Replica, ReplicationFactor,
     Role, ShardPlacement, Share, Zone, fair_shares,
 };
+use ringfort_types::random::Random;
 use ringfort_types::{NodeId, ReplicaId};
-
-/// SplitMix64 (Steele, Lea and Flood, 2014).
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    pub(crate) fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.next() % bound as u64).unwrap()
-    }
-
-    pub(crate) fn pick<T: Clone>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len())].clone()
-    }
-}
 
 /// Prints how to run a seed again if the test fails.
 struct Seed(u64);
@@ -49,7 +29,7 @@ pub(crate) fn for_seeds(seeds: u64, mut test: impl FnMut(Random)) {
     };
     for seed in range {
         let _says = Seed(seed);
-        test(Random(seed));
+        test(Random::new(seed));
     }
 }
 
@@ -117,13 +97,13 @@ impl World {
 
     /// 1 to 50 nodes in 1 to 6 zones, with equal capacities or not, 1 to `shards_max` shards.
     pub(crate) fn random(random: &mut Random, shards_max: usize) -> Self {
-        let nodes = 1 + random.pick(&[4, 12, 50]).min(1 + random.below(50));
+        let nodes = 1 + random.pick(&[4, 12, 50]).min(1 + random.index(50));
         let zones = random.pick(&[1, 1, 2, 3, 4, 6]);
-        let weighted = random.below(3) == 0;
+        let weighted = random.index(3) == 0;
         let made: Vec<_> =
             (0..nodes.min(50)).map(|n| new_member(random, n, zones, weighted)).collect();
-        let bits = random.below(shards_max.ilog2() as usize + 1);
-        let shards = (1 << bits) + random.below(1 << bits);
+        let bits = random.index(shards_max.ilog2() as usize + 1);
+        let shards = (1 << bits) + random.index(1 << bits);
         let copies = random.pick(&[1, 2, 3, 3, 3, 5, 9]);
         let shards = u32::try_from(shards.min(shards_max)).unwrap();
         let world = Self::new(Members::new(made).unwrap(), copies, shards);
@@ -243,7 +223,7 @@ fn new_member(random: &mut Random, number: usize, zones: usize, weighted: bool) 
     let capacity = if weighted { random.pick(&[50, 100, 100, 150, 200, 400]) } else { 100 };
     Member {
         id: id(format!("n{number}")),
-        zone: Zone(format!("z{}", random.below(zones)).into()),
+        zone: Zone(format!("z{}", random.index(zones)).into()),
         capacity: Capacity::from_hundredths(capacity).unwrap(),
         state: MemberState::Active,
     }

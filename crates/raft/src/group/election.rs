@@ -12,6 +12,9 @@
 //! acknowledgement, and for a while after a start, because it may have granted one before. A
 //! leadership transfer overrides both, because the old leader has given up its lease.
 
+use std::time::Duration;
+
+use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, ReplicaId, Term};
 
 use super::{Follower, Group, State};
@@ -60,9 +63,9 @@ impl Group {
         let shortest = self.config.settings.election_timeout;
         let extra = match self.config.priority {
             Priority::Low => shortest,
-            Priority::Normal | Priority::Never => std::time::Duration::ZERO,
+            Priority::Normal | Priority::Never => Duration::ZERO,
         };
-        let spread = self.random.below(shortest);
+        let spread = time_below(&mut self.random, shortest);
         let due = self.now + shortest + extra + spread;
         // If votes are barred for longer, the elections of several replicas must still be spread.
         self.election_due = due.max(self.no_vote_until + spread / 2);
@@ -80,7 +83,7 @@ impl Group {
         // early.
         let eager = self.config.priority == Priority::Normal && !self.quiesced;
         if eager && self.election_due > latest {
-            self.election_due = latest - self.random.below(spread_max);
+            self.election_due = latest - time_below(&mut self.random, spread_max);
         }
     }
 
@@ -315,4 +318,10 @@ impl Group {
             self.no_vote_until = self.no_vote_until.max(until);
         }
     }
+}
+
+/// Returns a random time below `bound`, or zero if `bound` is zero.
+fn time_below(random: &mut Random, bound: Duration) -> Duration {
+    let nanos = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
+    Duration::from_nanos(if nanos == 0 { 0 } else { random.below(nanos) })
 }

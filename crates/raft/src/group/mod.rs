@@ -30,6 +30,7 @@ mod transfer;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringfort_types::random::Random;
 use ringfort_types::{Index, Monotonic, ReplicaId, Term};
 
 use crate::config::{Config, DataLoss, InitialState};
@@ -42,7 +43,6 @@ use crate::log::Log;
 use crate::log_writes::LogWrites;
 use crate::message::{Body, Message};
 use crate::position::Position;
-use crate::random::Random;
 use crate::status::{Counters, PeerStatus, Status};
 
 use election::Votes;

@@ -2,9 +2,10 @@
 
 use ringfort_request::{Code, Refusal};
 use ringfort_retry::{BudgetConfig, Failure, RetryDecision, RetryPolicy, RetrySafety, RetryState};
+use ringfort_types::random::Random;
 use ringfort_types::{Outcome, Version};
 
-use crate::support::{Random, at, for_seeds};
+use crate::support::{at, for_seeds};
 
 /// An attempt: its result for the caller, and whether a server executed the write.
 enum Attempt {

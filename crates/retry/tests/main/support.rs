@@ -3,28 +3,8 @@
 use std::time::Duration;
 
 use ringfort_placement::{DesiredNodes, Replica, Role, ShardPlacement};
+use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, NodeId, NodeNumber, ReplicaId};
-
-/// SplitMix64 (Steele, Lea and Flood, 2014).
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    pub(crate) fn pick<T: Clone>(&mut self, from: &[T]) -> T {
-        from[usize::try_from(self.below(from.len() as u64)).unwrap()].clone()
-    }
-}
 
 struct Seed(u64);
 
@@ -45,7 +25,7 @@ pub(crate) fn for_seeds(seeds: u64, mut test: impl FnMut(Random)) {
     };
     for seed in range {
         let _says = Seed(seed);
-        test(Random(seed));
+        test(Random::new(seed));
     }
 }
 

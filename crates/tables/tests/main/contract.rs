@@ -2,10 +2,11 @@
 
 use ringfort_engine::{Generation, Range, TablesId};
 use ringfort_types::GroupId;
+use ringfort_types::random::Random;
 
 use crate::support::{
-    Changes, ID, Model, Open, Random, add, apply, assert_rows, assert_tables, bytes_in, collect,
-    compact_all, create, state,
+    Changes, ID, Model, Open, add, apply, assert_rows, assert_tables, bytes_in, collect,
+    compact_all, create, random_changes, random_key, state,
 };
 
 fn directory() -> tempfile::TempDir {
@@ -14,20 +15,20 @@ fn directory() -> tempfile::TempDir {
 
 pub(crate) fn changes_are_read_back_after_restarts_and_compactions(open: &Open) {
     for seed in 0..3 {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let root = directory();
         let mut store = open(root.path()).unwrap();
         let mut model = Model::new();
         let mut tables = create(&*store, ID, 1, &model).unwrap();
         assert_tables(&*tables, 1, &model);
         for number in 2..60 {
-            let count = random.below(40);
-            let changes = random.changes(count);
+            let count = random.index(40);
+            let changes = random_changes(&mut random, count);
             let written = add(&*tables, number, &changes).unwrap();
             assert!(written > 0);
             apply(&mut model, &changes);
             assert_tables(&*tables, number, &model);
-            match random.below(6) {
+            match random.index(6) {
                 0 => {
                     drop(tables);
                     drop(store);
@@ -48,18 +49,18 @@ pub(crate) fn changes_are_read_back_after_restarts_and_compactions(open: &Open) 
 pub(crate) fn ranges_have_exact_bounds(open: &Open) {
     let root = directory();
     let store = open(root.path()).unwrap();
-    let mut random = Random(1);
+    let mut random = Random::new(1);
     let mut model = Model::new();
     let tables = create(&*store, ID, 1, &model).unwrap();
     for number in 2..8 {
-        let changes = random.changes(60);
+        let changes = random_changes(&mut random, 60);
         add(&*tables, number, &changes).unwrap();
         apply(&mut model, &changes);
     }
     for _ in 0..500 {
-        let (start, end) = (random.key(), random.key());
-        let start = if random.below(5) == 0 { Vec::new() } else { start };
-        let end = (random.below(5) > 0).then_some(end);
+        let (start, end) = (random_key(&mut random), random_key(&mut random));
+        let start = if random.index(5) == 0 { Vec::new() } else { start };
+        let end = (random.index(5) > 0).then_some(end);
         let range = Range::new(&start, end.as_deref());
         let expected = model
             .iter()
@@ -74,7 +75,7 @@ pub(crate) fn ranges_have_exact_bounds(open: &Open) {
 
 pub(crate) fn large_keys_and_values_are_stored(open: &Open) {
     let root = directory();
-    let mut random = Random(2);
+    let mut random = Random::new(2);
     let mut model = Model::from([
         (vec![0; 16 << 10], random.bytes(8 << 20)),
         (vec![255; 16 << 10], vec![7; 8 << 20]),
@@ -100,7 +101,7 @@ pub(crate) fn large_keys_and_values_are_stored(open: &Open) {
 pub(crate) fn rows_outlive_changes_and_removal(open: &Open) {
     let root = directory();
     let store = open(root.path()).unwrap();
-    let mut random = Random(3);
+    let mut random = Random::new(3);
     let old: Model = (0..5000_u32).map(|i| (i.to_be_bytes().into(), random.bytes(100))).collect();
     let tables = create(&*store, ID, 1, &old).unwrap();
     let unread = tables.rows(Range::default());
@@ -154,7 +155,7 @@ pub(crate) fn tables_are_created_once_and_removed(open: &Open) {
 pub(crate) fn deleted_rows_return_their_space(open: &Open) {
     let root = directory();
     let store = open(root.path()).unwrap();
-    let mut random = Random(4);
+    let mut random = Random::new(4);
     let rows: Model = (0..2000_u32).map(|i| (i.to_be_bytes().into(), random.bytes(1000))).collect();
     let tables = create(&*store, ID, 1, &rows).unwrap();
     assert!(bytes_in(root.path()) > 2_000_000);
@@ -174,7 +175,7 @@ pub(crate) fn deleted_rows_return_their_space(open: &Open) {
 pub(crate) fn stores_have_sizes_of_their_own(open: &Open) {
     let root = directory();
     let store = open(root.path()).unwrap();
-    let mut random = Random(5);
+    let mut random = Random::new(5);
     let rows: Model = (0..100_u8).map(|i| (vec![i], random.bytes(1000))).collect();
     let id = |group| TablesId { group: GroupId(group), created: Generation(1) };
     let all: Vec<_> = (0..4).map(|group| create(&*store, id(group), 1, &rows).unwrap()).collect();

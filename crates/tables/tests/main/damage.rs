@@ -4,9 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use ringfort_engine::{Range, TableError};
+use ringfort_types::random::Random;
 
 use crate::support::{
-    Changes, ID, Model, Open, Random, add, apply, collect, contains_data, create, files, state,
+    Changes, ID, Model, Open, add, apply, collect, contains_data, create, files, random_changes,
+    state,
 };
 
 /// Damage to the bytes of one file.
@@ -14,12 +16,12 @@ type Damage = Box<dyn Fn(&mut Vec<u8>)>;
 
 pub(crate) fn damage_is_never_returned_as_data(open: &Open) {
     let root = tempfile::tempdir().unwrap();
-    let mut random = Random(5);
+    let mut random = Random::new(5);
     let mut model = Model::new();
     let store = open(root.path()).unwrap();
     let tables = create(&*store, ID, 1, &model).unwrap();
     for number in 2..=3 {
-        let changes: Changes = random.changes(20);
+        let changes: Changes = random_changes(&mut random, 20);
         add(&*tables, number, &changes).unwrap();
         apply(&mut model, &changes);
     }
@@ -55,15 +57,15 @@ fn damages(random: &mut Random, length: usize) -> Vec<Damage> {
     let mut damages: Vec<Damage> = Vec::new();
     let step = (length / 400).max(1);
     for position in (0..length).step_by(step) {
-        let position = (position + random.below(step)).min(length - 1);
-        let flip = 1 << random.below(8);
+        let position = (position + random.index(step)).min(length - 1);
+        let flip = 1 << random.index(8);
         damages.push(Box::new(move |bytes| bytes[position] ^= flip));
     }
     for start in (0..length).step_by(512) {
         damages.push(Box::new(move |bytes| bytes[start..length.min(start + 512)].fill(0)));
     }
     for _ in 0..10.min(length) {
-        let end = random.below(length);
+        let end = random.index(length);
         damages.push(Box::new(move |bytes| bytes.truncate(end)));
     }
     damages

@@ -9,10 +9,11 @@ use ringfort_engine::{
     Change, EngineError, Generation, SharedTableStats, StorageEngine, TableEngine, TableError,
     TableOptions, TableStore, Tables, TablesId, TablesState, Value, WriteBatch, WriteOperation,
 };
+use ringfort_types::random::Random;
 use ringfort_types::{Applied, GroupId, Index};
 
 use crate::damage::copy_directory;
-use crate::support::{Model, Open, Random, files};
+use crate::support::{Model, Open, files};
 
 /// So small that stores are flushed because of it, and that many reads are not in the cache.
 const MEMORY_BYTES: usize = 64 << 10;
@@ -107,7 +108,7 @@ pub(crate) fn random_operations_agree_with_ordered_maps(open: &'static Open) {
 
 /// Each read of a damaged store returns what was written or an error.
 pub(crate) fn an_engine_never_returns_damaged_data(open: &'static Open) {
-    let mut random = Random(10);
+    let mut random = Random::new(10);
     let tables = Restarting::new(open);
     let model: Model = (0..200_u8).map(|key| (vec![key], random.bytes(500))).collect();
     write(Arc::clone(&tables).start(), &model);
@@ -115,13 +116,13 @@ pub(crate) fn an_engine_never_returns_damaged_data(open: &'static Open) {
     for _ in 0..100 {
         *tables.lock() = None;
         let files = files(tables.root.path());
-        let file = &files[random.below(files.len())];
+        let file = &files[random.index(files.len())];
         let intact = fs::read(file).unwrap();
         if intact.is_empty() {
             continue;
         }
         let mut damaged = intact.clone();
-        damaged[random.below(intact.len())] ^= 1 << random.below(8);
+        damaged[random.index(intact.len())] ^= 1 << random.index(8);
         let copy = Restarting::new(open);
         copy_directory(tables.root.path(), copy.root.path());
         let name = file.strip_prefix(tables.root.path()).unwrap();

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use ringfort_engine::TableError;
 use ringfort_testkit::{Tmpfs, wait_until};
+use ringfort_types::random::Random;
 
 use crate::support::{
-    Changes, ID, Model, Open, Random, add, apply, assert_tables, bytes_in, compact_all, create,
-    skip,
+    Changes, ID, Model, Open, add, apply, assert_tables, bytes_in, compact_all, create, skip,
 };
 
 const PAGE: usize = 4096;
@@ -22,7 +22,7 @@ pub(crate) fn a_full_disk_changes_nothing(open: &Open) {
         return skip("a full disk", "this machine may not mount file systems");
     };
     let (root, filler) = (disk.path().join("root"), disk.path().join("filler"));
-    let mut random = Random(6);
+    let mut random = Random::new(6);
     let mut model: Model = (0..100_u8).map(|i| (vec![i], random.bytes(500))).collect();
     let store = open(&root).unwrap();
 
@@ -71,7 +71,7 @@ pub(crate) fn a_compaction_without_space_fails(open: &Open) {
         return skip("a full disk", "this machine may not mount file systems");
     };
     let (root, filler) = (disk.path().join("root"), disk.path().join("filler"));
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     let mut model: Model = (0..200_u8).map(|i| (vec![i], random.bytes(5000))).collect();
     let store = open(&root).unwrap();
     let tables = create(&*store, ID, 1, &model).unwrap();

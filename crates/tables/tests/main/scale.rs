@@ -5,8 +5,9 @@ use std::path::Path;
 
 use ringfort_engine::{Generation, TablesId};
 use ringfort_types::GroupId;
+use ringfort_types::random::Random;
 
-use crate::support::{Changes, Model, Open, Random, add, assert_tables, create};
+use crate::support::{Changes, Model, Open, add, assert_tables, create};
 
 /// Number of stores, and that of the campaign.
 const STORES: [u32; 2] = [200, 4096];
@@ -35,7 +36,7 @@ pub(crate) fn many_stores_share_few_descriptors(open: &Open) {
     let root = tempfile::tempdir().unwrap();
     let path = fs::canonicalize(root.path()).unwrap();
     let store = open(&path).unwrap();
-    let mut random = Random(9);
+    let mut random = Random::new(9);
     let rows: Model = (0..20_u8).map(|i| (vec![i], random.bytes(100))).collect();
     let id = |group| TablesId { group: GroupId(group), created: Generation(1) };
     let before = resident_bytes();

@@ -9,6 +9,7 @@ use ringfort_engine::{
     Change, Generation, Range, Rows, TableError, TableStore, Tables, TablesId, TablesState,
 };
 use ringfort_tables::{LsmOptions, LsmTables};
+use ringfort_types::random::Random;
 use ringfort_types::{Applied, GroupId, Index, Term};
 
 /// Says that a test did not run. With `RINGFORT_TEST_REQUIRE_ALL` set, as in CI, that is a failure.
@@ -123,45 +124,20 @@ pub(crate) fn bytes_in(directory: &Path) -> u64 {
         .sum()
 }
 
-/// SplitMix64.
-pub(crate) struct Random(pub(crate) u64);
+/// Returns one of few keys, which contain the lowest and highest bytes.
+pub(crate) fn random_key(random: &mut Random) -> Vec<u8> {
+    let length = 1 + random.index(3);
+    (0..length).map(|_| random.pick(&[0, 1, 2, 97, 254, 255])).collect()
+}
 
-impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        usize::try_from(self.next() % end as u64).unwrap()
-    }
-
-    pub(crate) fn bytes(&mut self, length: usize) -> Vec<u8> {
-        let mut bytes = vec![0; length];
-        for chunk in bytes.chunks_mut(8) {
-            let random = self.next().to_le_bytes();
-            chunk.copy_from_slice(&random[..chunk.len()]);
-        }
-        bytes
-    }
-
-    /// Keys that collide often, and contain the lowest and highest bytes.
-    pub(crate) fn key(&mut self) -> Vec<u8> {
-        let length = 1 + self.below(3);
-        (0..length).map(|_| [0, 1, 2, 97, 254, 255][self.below(6)]).collect()
-    }
-
-    pub(crate) fn changes(&mut self, count: usize) -> Changes {
-        (0..count)
-            .map(|_| {
-                let length = self.below(300);
-                let value = (self.below(3) > 0).then(|| self.bytes(length));
-                (self.key(), value)
-            })
-            .collect()
-    }
+pub(crate) fn random_changes(random: &mut Random, count: usize) -> Changes {
+    (0..count)
+        .map(|_| {
+            let length = random.index(300);
+            let value = (random.index(3) > 0).then(|| random.bytes(length));
+            (random_key(random), value)
+        })
+        .collect()
 }
 
 /// RocksDB also writes messages and a copy of its options, which it never reads.

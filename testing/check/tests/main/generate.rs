@@ -2,33 +2,9 @@
 //! writes take effect long after their timeout, or never.
 
 use ringfort_check::{Condition, Event, Member, Operation, Outcome};
+use ringfort_types::random::Random;
 
 use crate::model::{Bug, Store};
-
-/// A random number generator (SplitMix64).
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % end
-    }
-
-    pub(crate) fn index(&mut self, len: usize) -> usize {
-        usize::try_from(self.below(len as u64)).unwrap()
-    }
-
-    pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.index(from.len())]
-    }
-
-    pub(crate) fn percent(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 /// The parameters of a history.
 #[derive(Clone, Copy)]
@@ -88,7 +64,7 @@ pub(crate) struct Generator {
 impl Generator {
     pub(crate) fn new(plan: Plan, seed: u64) -> Self {
         let store = Store::new(plan.late_us, plan.bug);
-        Self { plan, random: Random(seed), store, events: Vec::new(), next_number: 0 }
+        Self { plan, random: Random::new(seed), store, events: Vec::new(), next_number: 0 }
     }
 
     pub(crate) fn history(mut self) -> Vec<Event> {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringfort_check::{Operation, Outcome};
-
-use crate::generate::Random;
+use ringfort_types::random::Random;
 
 #[derive(Clone, Default)]
 struct Key {

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use ringfort_check::{
     Condition, Event, Operation, Options, Outcome, Rule, Verdict, check_with, write_history,
 };
+use ringfort_types::random::Random;
 
 use crate::brute::Brute;
-use crate::generate::{Generator, Plan, Random};
+use crate::generate::{Generator, Plan};
 use crate::model::{BUGS, Bug};
 
 const LATE_US: u64 = 600;
@@ -52,7 +53,7 @@ fn options() -> Options {
 fn honest_histories_pass() {
     let (first, seeds) = (number("RINGFORT_SEED", 0), number("RINGFORT_SEEDS", 8000));
     for seed in first..first + seeds {
-        let plan = plan(&mut Random(seed));
+        let plan = plan(&mut Random::new(seed));
         let history = Generator::new(plan, seed).history();
         let report = check_with(&history, &options());
         assert!(report.is_clean(), "RINGFORT_SEED={seed}: {report}\n{}", shown(&history));
@@ -66,7 +67,7 @@ fn bad_histories_get_the_verdict_of_all_orders() {
     let (mut linearizable, mut not, mut malformed) = (0, 0, 0);
     let mut rules = BTreeMap::new();
     for seed in first..first + seeds {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut plan = plan(&mut random);
         if seed % 4 == 0 {
             // Two keys that are joined only by batches, some with an unknown outcome.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringfort_check::{Condition, Event, Member, Operation, Outcome, Rule, Verdict, check};
+use ringfort_types::random::Random;
 
-use crate::generate::Random;
 use crate::small::number;
 
 const DELAY_US: u64 = 1000;
@@ -182,8 +182,13 @@ impl Store {
 }
 
 fn history(seed: u64, keys: u64, requests: u64, bug: Option<Bug>) -> Vec<Event> {
-    let mut store =
-        Store { bug, random: Random(seed), keys, past: BTreeMap::new(), reserved: BTreeMap::new() };
+    let mut store = Store {
+        bug,
+        random: Random::new(seed),
+        keys,
+        past: BTreeMap::new(),
+        reserved: BTreeMap::new(),
+    };
     (0..requests).flat_map(|number| store.request(number, 2 * DELAY_US + number * 200)).collect()
 }
 

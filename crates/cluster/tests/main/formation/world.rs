@@ -12,23 +12,8 @@ use ringfort_cluster::control::{
     BalancerSettings, ClusterSettings, FormationRecord, NodeInfo, NodeName, ReadsBy,
 };
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
+use ringfort_types::random::Random;
 use ringfort_types::{BootId, ClusterId, FeatureLevel, Incarnation, Monotonic, NodeId};
-
-/// The random number generator of the simulation.
-pub(super) struct Random(u64);
-
-impl Random {
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 /// The parameters of a run.
 pub(super) struct Plan {
@@ -68,9 +53,9 @@ impl Plan {
     }
 
     pub(super) fn random(seed: u64) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let nodes = 1 + random.below(6) as usize;
-        let same = random.chance(75);
+        let same = random.percent(75);
         let pick = |random: &mut Random| {
             let count = 1 + random.below(nodes as u64);
             let mut seeds: Vec<_> =
@@ -192,7 +177,7 @@ pub(super) fn address(node: usize) -> String {
 
 impl World {
     pub(super) fn new(plan: Plan) -> Self {
-        let mut random = Random(plan.seed ^ 0xabcd);
+        let mut random = Random::new(plan.seed ^ 0xabcd);
         let nodes = (0..plan.seeds.len()).map(|node| Node {
             name: NodeName {
                 id: NodeId::parse(&format!("n{node}")).unwrap(),
@@ -228,7 +213,7 @@ impl World {
     /// Runs the fault phase, and then a phase in which all nodes run and the network works.
     pub(super) fn run(&mut self) {
         for node in 0..self.nodes.len() {
-            if !self.random.chance(30) || self.plan.chaos_ms == 0 {
+            if !self.random.percent(30) || self.plan.chaos_ms == 0 {
                 self.start(node);
             }
         }
@@ -283,12 +268,12 @@ impl World {
         let node = self.random.below(self.nodes.len() as u64) as usize;
         if self.nodes[node].up.is_none() {
             self.start(node);
-        } else if self.random.chance(self.plan.crashes) {
+        } else if self.random.percent(self.plan.crashes) {
             self.crash(node);
-        } else if self.random.chance(self.plan.wipes) && self.may_wipe(node) {
+        } else if self.random.percent(self.plan.wipes) && self.may_wipe(node) {
             self.crash(node);
             self.wipe(node);
-        } else if self.random.chance(self.plan.inits) {
+        } else if self.random.percent(self.plan.inits) {
             self.with(node, |formation, now| drop(formation.handle_init(now)));
         }
     }
@@ -326,7 +311,7 @@ impl World {
             _ => None,
         });
         if let Some(Event::Durable { state, .. }) = key.and_then(|key| self.events.remove(&key))
-            && self.random.chance(50)
+            && self.random.percent(50)
         {
             self.made_durable(node, state);
         }
@@ -419,7 +404,7 @@ impl World {
         let to = (0..self.nodes.len()).find(|node| address(*node) == to);
         let timeout = 1000 + self.random.below(1000);
         self.after(timeout, Event::Response { to: from, run, id, response: None });
-        let Some(to) = to.filter(|_| !self.random.chance(self.plan.loss)) else { return };
+        let Some(to) = to.filter(|_| !self.random.percent(self.plan.loss)) else { return };
         let rest = 1 + self.random.below(self.plan.delay_ms);
         self.after(rest, Event::Request { from, run, id, to, request });
     }
@@ -436,7 +421,7 @@ impl World {
             self.counts.grants_refused += u64::from(granted);
         }
         let (to, run, id) = self.asked.remove(&to).expect("answered once");
-        if !self.random.chance(self.plan.loss) {
+        if !self.random.percent(self.plan.loss) {
             let rest = 1 + self.random.below(self.plan.delay_ms);
             self.after(rest, Event::Response { to, run, id, response: Some(response) });
         }

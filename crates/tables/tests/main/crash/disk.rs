@@ -9,8 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 use ringfort_testkit::strace::Call;
-
-use crate::support::Random;
+use ringfort_types::random::Random;
 
 const SECTOR: usize = 512;
 
@@ -181,7 +180,7 @@ impl Disk {
     /// What may be left of names and bytes.
     pub(super) fn images(&self, random: &mut Random) -> Vec<Image> {
         let mut images = Vec::new();
-        for kept in [0, random.below(self.pending.len() + 1), self.pending.len()] {
+        for kept in [0, random.index(self.pending.len() + 1), self.pending.len()] {
             let mut names = self.synced_names.clone();
             for change in &self.pending[..kept] {
                 apply(&mut names, change);
@@ -226,7 +225,7 @@ impl FileBytes {
                 let mut bytes = self.synced.clone();
                 bytes.resize(self.written.len(), 0);
                 for (old, new) in bytes.chunks_mut(SECTOR).zip(self.written.chunks(SECTOR)) {
-                    if random.below(2) == 0 {
+                    if random.index(2) == 0 {
                         old.copy_from_slice(new);
                     }
                 }

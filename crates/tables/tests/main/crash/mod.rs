@@ -10,9 +10,11 @@ use std::process::Command;
 
 use ringfort_engine::{Range, TablesState};
 use ringfort_testkit::strace;
+use ringfort_types::random::Random;
 
 use crate::support::{
-    Changes, ID, Model, Open, Random, add, apply, collect, compact_all, create, skip, state,
+    Changes, ID, Model, Open, add, apply, collect, compact_all, create, random_changes, random_key,
+    skip, state,
 };
 use disk::Disk;
 
@@ -35,13 +37,14 @@ enum Step {
 
 /// The steps, and the content after each one.
 fn steps() -> Vec<(Step, Content)> {
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     let mut steps = Vec::new();
     for first in [1, 10] {
-        let mut model: Model = (0..20).map(|_| (random.key(), random.bytes(200))).collect();
+        let mut model: Model =
+            (0..20).map(|_| (random_key(&mut random), random.bytes(200))).collect();
         steps.push((Step::Create(first, model.clone()), Some((state(first), model.clone()))));
         for number in first + 1..first + 6 {
-            let changes = random.changes(10);
+            let changes = random_changes(&mut random, 10);
             apply(&mut model, &changes);
             let content = Some((state(number), model.clone()));
             steps.push((Step::Add(number, changes), content.clone()));
@@ -83,7 +86,7 @@ pub(crate) fn a_power_loss_leaves_a_complete_state(open: &Open) {
 
     let contents: Vec<Content> = steps().into_iter().map(|(_, content)| content).collect();
     let mut disk = Disk::new(work.join("root"));
-    let mut random = Random(8);
+    let mut random = Random::new(8);
     let mut seen = HashSet::new();
     let mut done = 0;
     for call in strace::parse(&fs::read_to_string(trace).unwrap()).unwrap() {

@@ -8,7 +8,6 @@
 mod driver;
 mod language;
 mod programs;
-mod proxy;
 mod rust;
 mod scenarios;
 mod scene;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use ringfort_testkit::Cluster;
+use ringfort_testkit::proxy::Proxy;
 use serde_json::{Value, json};
 
 use crate::driver::Driver;
 use crate::language::Language;
-use crate::proxy::Proxy;
 
 /// The longest wait for a condition.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);

@@ -5,14 +5,15 @@
 //! - [`Server`]: a `ringfort server` with its own process group and data directory. [`binary`] builds the executable if
 //!   necessary.
 //! - [`Cluster`]: several servers that form a cluster.
-//! - [`StretchedCluster`], [`MirroredPair`]: clusters in several sites, with a [`DelayingProxy`] on each link.
+//! - [`StretchedCluster`], [`MirroredPair`]: clusters in several sites, with a [`Proxy`] on each link.
 //! - [`Router`]: a `ringfort router` in front of servers.
 //! - [`certificates`]: an authority that signs certificates of nodes and clients. [`tls`] connects with them.
 //! - [`shim`]: a preloaded library that discards unsynced data, so that `kill -9` has the effect of a power loss.
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
 //!   `ringfort-client`, so a bug there cannot hide one in the server.
 //! - [`load`]: concurrent clients that record a history for `ringfort-check`.
-//! - [`LossyProxy`]: delivers all requests and loses some answers. A [`counter`] shows whether retries count twice.
+//! - [`Proxy`]: delays bytes, loses answers, or gives single requests a fault.
+//! - [`counter`]: shows whether retries count twice.
 //! - [`NameServer`]: answers DNS queries on loopback, or fails to.
 //! - [`strace`]: reads traces and checks that no answer leaves before the sync that covers it.
 //! - [`manual`]: reads pages of the manual, and compares those that are generated.
@@ -27,14 +28,13 @@ mod btrfs;
 pub mod certificates;
 mod cluster;
 pub mod counter;
-mod delaying_proxy;
 pub mod http;
 pub mod load;
-mod lossy_proxy;
 pub mod manual;
 mod name_server;
 mod ports;
 mod process;
+pub mod proxy;
 mod router;
 mod seed;
 mod server;
@@ -48,11 +48,10 @@ mod wait;
 
 pub use btrfs::Btrfs;
 pub use cluster::{Cluster, Leaders, node_id};
-pub use delaying_proxy::DelayingProxy;
-pub use lossy_proxy::LossyProxy;
 pub use name_server::{Behavior, NameServer};
 pub use ports::{free_port_range, free_ports};
 pub use process::{Process, Signal};
+pub use proxy::Proxy;
 pub use ringfort_client as client;
 pub use ringfort_types::random::Random;
 pub use router::Router;

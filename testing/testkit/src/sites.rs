@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use crate::http::Request;
-use crate::{Cluster, DelayingProxy, Server, ServerOptions, node_id, wait_until};
+use crate::{Cluster, Proxy, Server, ServerOptions, node_id, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -27,7 +27,7 @@ fn send(node: &Server, method: &str, target: &str, body: &Value) -> Result<()> {
 pub struct StretchedCluster {
     /// The nodes.
     pub cluster: Cluster,
-    _links: Vec<DelayingProxy>,
+    _links: Vec<Proxy>,
 }
 
 impl StretchedCluster {
@@ -42,9 +42,9 @@ impl StretchedCluster {
         let mut cluster = Cluster::prepare(3, 3, |_, options| change(options))?;
         let ports = (0..3).map(|node| cluster.node(node).peer_port());
         let ports = ports.chain([0, 1].map(|node| cluster.node(node).port()));
-        let links = ports.map(|port| DelayingProxy::start(port, round_trip));
+        let links = ports.map(|port| Proxy::delaying(port, round_trip));
         let links = links.collect::<Result<Vec<_>, _>>()?;
-        let seeds = Vec::from_iter(links[..3].iter().map(DelayingProxy::address)).join(",");
+        let seeds = Vec::from_iter(links[..3].iter().map(Proxy::address)).join(",");
         for (node, zone) in ["a", "b", "c"].into_iter().enumerate() {
             cluster.node_mut(node).set_options(|options| {
                 let options = options.set("node.zone", zone).set("cluster.seeds", &seeds);
@@ -84,7 +84,7 @@ impl StretchedCluster {
 pub struct MirroredPair {
     /// The two sites.
     pub clusters: [Cluster; 2],
-    _links: Vec<DelayingProxy>,
+    _links: Vec<Proxy>,
 }
 
 impl MirroredPair {
@@ -100,12 +100,10 @@ impl MirroredPair {
         let start = || Cluster::start(nodes, nodes.min(3), |_, options| change(options));
         let clusters = [start()?, start()?];
         clusters.iter().try_for_each(Cluster::await_feature_level)?;
-        let links = clusters
-            .iter()
-            .flat_map(Cluster::ports)
-            .map(|port| DelayingProxy::start(port, round_trip));
+        let links =
+            clusters.iter().flat_map(Cluster::ports).map(|port| Proxy::delaying(port, round_trip));
         let links = links.collect::<Result<Vec<_>, _>>()?;
-        let urls = Vec::from_iter(links.iter().map(DelayingProxy::url));
+        let urls = Vec::from_iter(links.iter().map(Proxy::url));
         let pair = Self { clusters, _links: links };
         pair.command(1, &json!({"action": "start", "peer": urls[..nodes]}))?;
         pair.command(0, &json!({"action": "pair", "peer": urls[nodes..]}))?;

@@ -23,7 +23,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/auth/src/provider.rs", "limits how often clients can make the node ask the provider"),
     ("crates/auth/src/throttle.rs", "the pause after a failed login"),
     ("crates/api/tests/auth.rs", "virtual time"),
-    ("testing/testkit/src/delaying_proxy.rs", "the delay of a link"),
+    ("testing/testkit/src/proxy/bytes.rs", "the delay of a link"),
     (
         "crates/bench/src/drive.rs",
         "a run has a length in time, and a lane waits before it connects again",

@@ -166,11 +166,9 @@ fn a_shard_that_a_recovery_of_the_mirror_has_emptied_serves_nothing() {
 #[test]
 fn a_mirror_is_not_promoted_during_its_first_copy() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
-    let slow = ringfort_testkit::DelayingProxy::start(
-        east.ports()[0],
-        std::time::Duration::from_millis(500),
-    )
-    .unwrap();
+    let slow =
+        ringfort_testkit::Proxy::delaying(east.ports()[0], std::time::Duration::from_millis(500))
+            .unwrap();
     let mirror = Shell::new(home.path(), west.ports());
     let start = serde_json::json!({"action": "start", "peer": [slow.url()]});
     until("the start", || mirror.post("/v1/mirror", &start).status == 200);

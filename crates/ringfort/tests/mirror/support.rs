@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringfort_testkit::http::{Request, Response};
-use ringfort_testkit::{Cluster, DelayingProxy};
+use ringfort_testkit::{Cluster, Proxy};
 use serde_json::Value;
 
 use crate::backup::support::{Shell, until};
@@ -17,14 +17,14 @@ pub(super) fn url(port: u16) -> String {
 pub(super) struct Pair<'a> {
     pub(super) east: Shell<'a>,
     pub(super) west: Shell<'a>,
-    pub(super) to_east: DelayingProxy,
-    pub(super) to_west: DelayingProxy,
+    pub(super) to_east: Proxy,
+    pub(super) to_west: Proxy,
 }
 
 impl<'a> Pair<'a> {
     pub(super) fn start(home: &'a Path, east: &Cluster, west: &Cluster) -> Self {
-        let [to_east, to_west] = [east, west]
-            .map(|nodes| DelayingProxy::start(nodes.ports()[0], Duration::ZERO).unwrap());
+        let [to_east, to_west] =
+            [east, west].map(|nodes| Proxy::delaying(nodes.ports()[0], Duration::ZERO).unwrap());
         let [east, west] = [east, west].map(|nodes| Shell::new(home, nodes.ports()));
         let started = west.ok(&format!(
             "mirror start --from {} --advertise {}",

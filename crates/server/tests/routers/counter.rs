@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use ringfort_testkit::counter::{increment_with_http, increment_with_library};
-use ringfort_testkit::{Cluster, LossyProxy, Random, Router, seed_from_environment};
+use ringfort_testkit::{Cluster, Proxy, Random, Router, seed_from_environment};
 
 use crate::cluster::sessions;
 
@@ -26,7 +26,7 @@ fn a_counter_is_exact_although_answers_are_lost() -> Result<()> {
     let counters = super::number_from_environment("RINGFORT_COUNTERS", 1)?;
     let seed = seed_from_environment()?;
     println!("RINGFORT_SEED={seed}");
-    let proxy = |port, part| LossyProxy::start(port, LOST_PERCENT, Random::new(seed).fork(part));
+    let proxy = |port, part| Proxy::lossy(port, LOST_PERCENT, Random::new(seed).fork(part));
     let (mut cluster, mut behind) = (Cluster::prepare(3, 3, |_, options| options)?, Vec::new());
     for node in 0..3 {
         behind.push(proxy(cluster.node(node).port(), node as u64)?);
@@ -37,7 +37,7 @@ fn a_counter_is_exact_although_answers_are_lost() -> Result<()> {
     }
     cluster.start_all()?;
     sessions::open(&mut cluster.node(0).client())?;
-    let ports: Vec<_> = behind.iter().map(LossyProxy::port).collect();
+    let ports: Vec<_> = behind.iter().map(Proxy::port).collect();
     let router = Router::start(&ports, |options| options)?;
     let (port, front, begun) = (router.port(), proxy(router.port(), 3)?, Instant::now());
     let ways: [(&str, u16, Increment); 2] =
@@ -56,7 +56,7 @@ fn a_counter_is_exact_although_answers_are_lost() -> Result<()> {
         Ok(cluster.node(0).client().get(&format!("/v1/kv/{key}"))?.text().parse()?)
     };
     let values = clients.iter().map(|(key, ..)| value(key)).collect::<Result<Vec<_>>>()?;
-    let lost = [front.lost(), behind.iter().map(LossyProxy::lost).sum()];
+    let lost = [front.faults(), behind.iter().map(Proxy::faults).sum()];
     println!(
         "counters {values:?} after {:.1?}; answers lost before and behind the router: {lost:?}",
         begun.elapsed()

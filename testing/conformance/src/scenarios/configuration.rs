@@ -8,13 +8,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ringfort_testkit::certificates::Authority;
 use ringfort_testkit::http::{HttpClient, Request};
+use ringfort_testkit::proxy::Fault;
 use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{Server, ServerOptions, free_ports, wait_until};
 use serde_json::{Value, json};
 
 use super::watches::next;
 use crate::driver::Driver;
-use crate::proxy::Fault;
 use crate::scene::{Client, PATIENCE, Scene, increment, verdict};
 
 const PASSWORD: &str = " p@ss:w/rd,ä+";

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use ringfort_testkit::free_ports;
+use ringfort_testkit::proxy::{Fault, Proxy};
 use serde_json::{Value, json};
 
-use crate::proxy::{Fault, Proxy};
 use crate::scene::{Scene, column, increment};
 
 /// Each kind of write is applied once, and returns its first result.

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use crate::proxy::Fault;
+use ringfort_testkit::proxy::Fault;
+
 use crate::scene::{Scene, increment, verdict};
 
 pub(super) fn own_results(scene: &Scene<'_>) -> Result<()> {

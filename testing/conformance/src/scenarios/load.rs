@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::PoisonError;
 
 use anyhow::{Context, Result};
+use ringfort_testkit::proxy::{Fault, Proxy};
 use ringfort_testkit::{Random, seed_from_environment};
 use serde_json::{Value, json};
 
-use crate::proxy::{Fault, Proxy};
 use crate::scene::{Client, Scene, increment};
 
 const COUNTERS: u64 = 10;

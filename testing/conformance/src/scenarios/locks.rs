@@ -1,10 +1,10 @@
 //! Locks and elections.
 
 use anyhow::Result;
+use ringfort_testkit::proxy::Fault;
 use ringfort_testkit::wait_until;
 use serde_json::{Value, json};
 
-use crate::proxy::Fault;
 use crate::scene::{PATIENCE, Scene};
 
 pub(super) fn exclusion(scene: &Scene<'_>) -> Result<()> {

@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::proxy::Fault;
 use ringfort_testkit::wait_until;
 use serde_json::json;
 
 use super::watches::{interrupt, next};
-use crate::proxy::Fault;
 use crate::scene::{PATIENCE, Scene};
 
 pub(super) fn channels(scene: &Scene<'_>) -> Result<()> {

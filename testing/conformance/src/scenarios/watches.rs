@@ -1,10 +1,10 @@
 //! Watches and local copies.
 
 use anyhow::{Context, Result};
+use ringfort_testkit::proxy::{Fault, Proxy};
 use ringfort_testkit::wait_until;
 use serde_json::{Value, json};
 
-use crate::proxy::{Fault, Proxy};
 use crate::scene::{PATIENCE, Scene};
 
 /// The next event in words: its type, its key without the scene's prefix, and its value.

@@ -1,16 +1,17 @@
-//! A proxy for HTTP/1.1 that decides a fault for each request. It closes connections of HTTP/2, so that clients fall back.
+//! Relays HTTP/1.1, and decides a fault for each request. Connections of HTTP/2 are closed, so that clients fall back.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::net::TcpStream;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::{close, lock};
+
 /// What happens to a request.
-pub(crate) enum Fault {
+pub enum Fault {
     None,
     /// The server executes it. The connection is closed in place of the answer.
     LoseAnswer,
@@ -24,7 +25,7 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// A refusal as a server writes it.
-    pub(crate) fn refusal(status: u16, code: &str) -> Self {
+    pub fn refusal(status: u16, code: &str) -> Self {
         let mut body = json!({"status": status, "code": code, "detail": "by the proxy", "outcome": "not_applied"});
         if status == 410 {
             body["token"] = "state".into();
@@ -35,34 +36,34 @@ impl Fault {
     }
 
     /// A page of another program.
-    pub(crate) fn page(status: u16) -> Self {
+    pub fn page(status: u16) -> Self {
         Self::Reply(status, "content-type: text/html\r\n".into(), "<h1>Hello</h1>".into())
     }
 }
 
 /// A request or an answer.
-pub(crate) struct Message {
+pub struct Message {
     /// Empty for an answer.
-    pub(crate) target: String,
+    pub target: String,
     headers: Vec<(String, String)>,
     head: Vec<u8>,
     body: Vec<u8>,
 }
 
 impl Message {
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         self.header("ringfort-session").or(self.header("idempotency-key")).is_some()
     }
 
-    pub(crate) fn is_watch(&self) -> bool {
+    pub fn is_watch(&self) -> bool {
         self.head.starts_with(b"GET /v1/watch") || self.head.starts_with(b"GET /v1/channels")
     }
 
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
@@ -101,102 +102,43 @@ impl Message {
 
 type Policy = Box<dyn FnMut(&Message) -> Fault + Send>;
 
-pub(crate) struct Proxy {
-    port: u16,
-    shared: Arc<Shared>,
-}
-
-struct Shared {
-    target: u16,
+pub(super) struct Requests {
     policy: Mutex<Policy>,
     /// The clients' connections that carry a watch.
     watches: Mutex<Vec<TcpStream>>,
-    faults: AtomicU64,
-    is_stopped: AtomicBool,
 }
 
-impl Proxy {
-    /// Starts a proxy to a port on loopback, without faults.
-    pub(crate) fn start(target: u16) -> Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let policy: Mutex<Policy> = Mutex::new(Box::new(|_| Fault::None));
-        let (watches, faults, is_stopped) = Default::default();
-        let shared = Arc::new(Shared { target, policy, watches, faults, is_stopped });
-        let proxy = Self { port: listener.local_addr()?.port(), shared: Arc::clone(&shared) };
-        thread::spawn(move || {
-            for client in
-                listener.incoming().take_while(|_| !shared.is_stopped.load(Ordering::SeqCst))
-            {
-                let shared = Arc::clone(&shared);
-                // The client sees any failure as a closed connection.
-                thread::spawn(move || {
-                    let client = client?;
-                    let served = shared.serve(&client);
-                    client.shutdown(Shutdown::Both)?;
-                    served
-                });
-            }
-        });
-        Ok(proxy)
+impl Requests {
+    pub(super) fn new() -> Self {
+        Self { policy: Mutex::new(Box::new(|_| Fault::None)), watches: Mutex::default() }
     }
 
-    pub(crate) fn port(&self) -> u16 {
-        self.port
+    pub(super) fn set(&self, policy: Policy) {
+        *lock(&self.policy) = policy;
     }
 
-    /// Decides the faults of all further requests. The preflights of browsers always pass.
-    pub(crate) fn set(&self, policy: impl FnMut(&Message) -> Fault + Send + 'static) {
-        *self.shared.policy.lock().unwrap_or_else(PoisonError::into_inner) = Box::new(policy);
-    }
-
-    /// Gives the next writes these faults, one each.
-    pub(crate) fn disturb_writes(
-        &self,
-        faults: impl IntoIterator<Item = Fault, IntoIter: Send + 'static>,
-    ) {
-        let mut faults = faults.into_iter();
-        self.set(move |request| {
-            request.is_write().then(|| faults.next()).flatten().unwrap_or(Fault::None)
-        });
-    }
-
-    /// Closes the connections of all watches, in the middle of a line.
-    pub(crate) fn cut_watches(&self) {
-        for mut watch in
-            self.shared.watches.lock().unwrap_or_else(PoisonError::into_inner).drain(..)
-        {
-            // Both fail only if the connection has ended already.
+    pub(super) fn cut_watches(&self) {
+        for mut watch in lock(&self.watches).drain(..) {
+            // This fails only if the connection has ended already.
             drop(watch.write_all(b"e\r\n{\"type\":\"put\",\r\n"));
-            drop(watch.shutdown(Shutdown::Both));
+            close(&watch);
         }
     }
 
-    /// The number of requests that had a fault.
-    pub(crate) fn faults(&self) -> u64 {
-        self.shared.faults.load(Ordering::SeqCst)
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.shared.is_stopped.store(true, Ordering::SeqCst);
-        // Wakes the listening thread. If this fails, it has ended already.
-        drop(TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)));
-    }
-}
-
-impl Shared {
-    fn serve(&self, mut client: &TcpStream) -> Result<()> {
-        let server = TcpStream::connect((Ipv4Addr::LOCALHOST, self.target))?;
-        client.set_nodelay(true)?;
-        server.set_nodelay(true)?;
-        let (mut requests, mut answers) = (BufReader::new(client), BufReader::new(&server));
+    /// Relays one connection, and adds its faults to the count.
+    pub(super) fn relay(
+        &self,
+        mut client: &TcpStream,
+        server: &TcpStream,
+        faults: &AtomicU64,
+    ) -> Result<()> {
+        let (mut requests, mut answers) = (BufReader::new(client), BufReader::new(server));
         while let Some(request) = Message::read(&mut requests)? {
             let fault = match request.head.starts_with(b"OPTIONS") {
                 true => Fault::None,
-                false => self.policy.lock().unwrap_or_else(PoisonError::into_inner)(&request),
+                false => lock(&self.policy)(&request),
             };
-            self.faults.fetch_add((!matches!(fault, Fault::None)).into(), Ordering::SeqCst);
+            faults.fetch_add((!matches!(fault, Fault::None)).into(), Ordering::SeqCst);
             match fault {
                 Fault::LoseRequest => break,
                 Fault::Hang => drop(io::copy(&mut requests, &mut io::sink())?),
@@ -210,7 +152,7 @@ impl Shared {
                     client.write_all((head + &body).as_bytes())?;
                 }
                 Fault::None | Fault::LoseAnswer => {
-                    request.write(&server)?;
+                    request.write(server)?;
                     let answer = Message::read(&mut answers)?.context("the server has gone")?;
                     if matches!(fault, Fault::LoseAnswer) {
                         break;
@@ -231,9 +173,8 @@ impl Shared {
         mut to: &TcpStream,
         is_watch: bool,
     ) -> Result<()> {
-        let watches = || self.watches.lock().unwrap_or_else(PoisonError::into_inner);
         if is_watch {
-            watches().push(to.try_clone()?);
+            lock(&self.watches).push(to.try_clone()?);
         }
         loop {
             let mut line = String::new();
@@ -242,7 +183,7 @@ impl Shared {
             let mut chunk = line.into_bytes();
             from.take(length + 2).read_to_end(&mut chunk)?;
             // A cut falls between two chunks.
-            let _between = watches();
+            let _between = lock(&self.watches);
             to.write_all(&chunk)?;
             if length == 0 {
                 return Ok(());

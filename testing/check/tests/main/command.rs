@@ -43,8 +43,8 @@ fn nothing_checked_is_no_verdict() {
     ends(&["-"], "", 3, "the history is empty");
     ends(&["-"], "{}", 3, "line 1");
     ends(&["/nowhere/history.jsonl"], "", 3, "/nowhere/history.jsonl");
-    ends(&[], "", 3, "usage");
-    ends(&["--fast", "-"], HONEST, 3, "unknown option --fast");
-    ends(&["--steps", "many", "-"], HONEST, 3, "--steps many");
-    ends(&["-", "-"], HONEST, 3, "only one file");
+    ends(&[], "", 3, "Usage");
+    ends(&["--fast", "-"], HONEST, 3, "unexpected argument '--fast'");
+    ends(&["--steps", "many", "-"], HONEST, 3, "'many' for '--steps");
+    ends(&["-", "-"], HONEST, 3, "unexpected argument '-'");
 }

@@ -9,16 +9,16 @@
 //! cargo run --release -p ringfort-sim --bin cluster -- --sum a.json b.json
 //! ```
 
-use std::fmt::Debug;
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::ops::{Range, RangeInclusive};
 use std::process::ExitCode;
-use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use clap::builder::RangedU64ValueParser;
+use clap::{ArgGroup, Parser, value_parser};
 use ringfort_sim::cluster::{
     Count, Figures, Outcome, RunOptions, Totals, measure_gossip, measure_scale, mutants, run,
     try_mutant,
@@ -28,63 +28,78 @@ use ringfort_sim::cluster::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "\
-usage: cluster [options]
-  --seed N           run one seed
-  --trace            print its events
-  --history FILE     write the clients' history as JSON lines
-  --campaign         run many seeds
-  --seeds A..B       the seeds of a campaign (0..100)
-  --seconds N        simulated seconds with faults for each seed (60)
-  --jobs N           threads (1)
-  --on-disk          all nodes have an engine on disk (default: the seed chooses)
-  --outages          nodes flap, stay away and move, and are repaired (default: the seed chooses)
-  --counters         clients also increment, expire and rewrite counters
-  --sites            nodes are in three distant sites; sites and links fail, leader zones and timeouts change
-  --full             run 5000 seeds of 720 s; fails also if rare events are missing
-  --sum FILE...      add up the figures of several parts, and apply the rules of --full
-  --commit NAME      the name of the build, for --json
-  --json FILE        write the figures as a JSON object
-  --twice            run each seed twice and compare the traces
-  --mutant NAME      use this mutant (a part of its name)
-  --mutants          print how many seeds detect each mutant
-  --gossip NODES     print how many rounds gossip takes in a cluster of 20 to 128 nodes, for each of --seeds
-  --scale NODES      print what a join, a loss and a rebalancing cost in a cluster of 4 to 64 nodes
-  --shards N         the shards for --scale (4096)";
-
-#[derive(Debug, Default)]
+/// Simulates whole clusters
+#[derive(Debug, Parser)]
+#[command(name = "cluster")]
+#[command(group(ArgGroup::new("mode").required(true).multiple(true)))]
 struct Arguments {
+    /// Run one seed
+    #[arg(long, group = "mode")]
     seed: Option<u64>,
+    /// Print the events of the run
+    #[arg(long)]
     trace: bool,
+    /// Write the clients' history as JSON lines
+    #[arg(long, value_name = "FILE")]
     history: Option<String>,
+    /// Run many seeds
+    #[arg(long, group = "mode")]
     campaign: bool,
+    /// Run 5,000 seeds of 720 s, and also fail if rare events are missing
+    #[arg(long, group = "mode")]
     full: bool,
+    /// Add up the figures of several parts, and apply the rules of --full
+    #[arg(long, group = "mode", value_name = "FILE", num_args = 1..)]
     sum: Vec<String>,
+    /// The name of the build, for --json
+    #[arg(long, value_name = "NAME", default_value = "")]
     commit: String,
+    /// The seeds of a campaign [default: 0..100]
+    #[arg(long, value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
+    /// Simulated seconds with faults for each seed [default: 60]
+    #[arg(long)]
     seconds: Option<u64>,
+    /// The number of threads
+    #[arg(long, default_value_t = 1)]
     jobs: u64,
+    /// All nodes have an engine on disk; by default the seed chooses
+    #[arg(long)]
     on_disk: bool,
+    /// Nodes flap, stay away and move, and are repaired; by default the seed chooses
+    #[arg(long)]
     outages: bool,
+    /// Clients also increment, expire and rewrite counters
+    #[arg(long)]
     counters: bool,
+    /// Nodes are in three distant sites; sites and links fail, leader zones and timeouts change
+    #[arg(long)]
     sites: bool,
+    /// Print how many rounds gossip takes in a cluster of 20 to 128 nodes, for each of --seeds
+    #[arg(long, group = "mode", value_name = "NODES", value_parser = nodes(20..=128))]
     gossip: Option<usize>,
+    /// Print what a join, a loss and a rebalancing cost in a cluster of 4 to 64 nodes
+    #[arg(long, group = "mode", value_name = "NODES", value_parser = nodes(4..=64))]
     scale: Option<usize>,
-    shards: Option<u32>,
+    /// The number of shards for --scale
+    #[arg(long, default_value_t = 4096, value_parser = value_parser!(u32).range(8..=4096))]
+    shards: u32,
+    /// Write the figures as a JSON object
+    #[arg(long, value_name = "FILE")]
     json: Option<String>,
+    /// Run each seed twice and compare the traces
+    #[arg(long)]
     twice: bool,
+    /// Use the mutant whose name contains this text
+    #[arg(long, value_name = "NAME")]
     mutant: Option<String>,
+    /// Print how many seeds it takes to detect each mutant
+    #[arg(long, group = "mode")]
     mutants: bool,
 }
 
 fn main() -> ExitCode {
-    let arguments = match parse(std::env::args().skip(1)) {
-        Ok(arguments) => arguments,
-        Err(what) => {
-            eprintln!("{what}\n{USAGE}");
-            return ExitCode::from(2);
-        }
-    };
+    let arguments = Arguments::parse();
     match (arguments.gossip, arguments.scale) {
         (Some(nodes), _) => return gossip(nodes, &arguments),
         (_, Some(nodes)) => return scale(nodes, &arguments),
@@ -101,61 +116,17 @@ fn main() -> ExitCode {
         Arguments { mutants: true, .. } => table(&arguments),
         Arguments { seed: Some(seed), .. } => one(*seed, &arguments),
         Arguments { sum, .. } if !sum.is_empty() => add_up(&arguments),
-        Arguments { campaign: true, .. } | Arguments { full: true, .. } => campaign(&arguments),
-        _ => {
-            eprintln!("{USAGE}");
-            ExitCode::from(2)
-        }
+        _ => campaign(&arguments),
     }
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-    let mut arguments = Arguments { jobs: 1, ..Arguments::default() };
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("{word} needs a value"));
-        match word.as_str() {
-            "--seed" => arguments.seed = Some(number(&value()?)?),
-            "--trace" => arguments.trace = true,
-            "--history" => arguments.history = Some(value()?),
-            "--campaign" => arguments.campaign = true,
-            "--full" => arguments.full = true,
-            "--sum" => arguments.sum = words.by_ref().collect(),
-            "--commit" => arguments.commit = value()?,
-            "--seeds" => arguments.seeds = Some(range(&value()?)?),
-            "--seconds" => arguments.seconds = Some(number(&value()?)?),
-            "--jobs" => arguments.jobs = number(&value()?)?,
-            "--on-disk" => arguments.on_disk = true,
-            "--outages" => arguments.outages = true,
-            "--counters" => arguments.counters = true,
-            "--sites" => arguments.sites = true,
-            "--gossip" => arguments.gossip = Some(within(&value()?, 20..=128)?),
-            "--scale" => arguments.scale = Some(within(&value()?, 4..=64)?),
-            "--shards" => arguments.shards = Some(within(&value()?, 8..=4096)?),
-            "--json" => arguments.json = Some(value()?),
-            "--twice" => arguments.twice = true,
-            "--mutant" => arguments.mutant = Some(value()?),
-            "--mutants" => arguments.mutants = true,
-            _ => return Err(format!("unknown option {word}")),
-        }
-    }
-    Ok(arguments)
+fn nodes(range: RangeInclusive<u64>) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(range)
 }
 
-fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{text} is not a number"))
-}
-
-fn within<T: FromStr + PartialOrd + Debug>(
-    text: &str,
-    range: RangeInclusive<T>,
-) -> Result<T, String> {
-    let number = text.parse().ok().filter(|number| range.contains(number));
-    number.ok_or(format!("{text} is not a number in {range:?}"))
-}
-
-fn range(text: &str) -> Result<Range<u64>, String> {
-    let (from, to) = text.split_once("..").ok_or(format!("{text} is not a range A..B"))?;
-    Ok(number(from)?..number(to)?)
+fn range(text: &str) -> Result<Range<u64>, &'static str> {
+    let ends = text.split_once("..").and_then(|(from, to)| from.parse().ok().zip(to.parse().ok()));
+    ends.map(|(from, to)| from..to).ok_or("expected two numbers, such as 0..100")
 }
 
 impl Arguments {
@@ -325,7 +296,7 @@ fn scale(nodes: usize, arguments: &Arguments) -> ExitCode {
     println!(
         "phase        seconds  moves  frames/s  gossip/s  bytes/s  CPU µs/s  busiest  catalog bytes"
     );
-    measure_scale(arguments.seed.unwrap_or(0), nodes, arguments.shards.unwrap_or(4096), |phase| {
+    measure_scale(arguments.seed.unwrap_or(0), nodes, arguments.shards, |phase| {
         println!(
             "{:<12} {:>7} {:>6} {:>9} {:>9} {:>8} {:>9} {:>8} {:>14}",
             phase.name,

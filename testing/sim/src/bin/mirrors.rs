@@ -7,24 +7,35 @@
 
 use std::process::ExitCode;
 
+use clap::Parser;
 use ringfort_sim::cluster::mirrors::{Counts, Mutant, run};
 
 /// The system's allocator takes a fifth of a run.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: mirrors FIRST_SEED SEEDS SECONDS [--mutants]";
+/// Simulates a cluster with its mirror
+#[derive(Parser)]
+#[command(name = "mirrors")]
+struct Arguments {
+    /// The first seed
+    first_seed: u64,
+    /// The number of seeds
+    seeds: u64,
+    /// Simulated seconds with faults for each seed
+    seconds: u64,
+    /// Require that each broken mirror is caught by one of the seeds
+    #[arg(long)]
+    mutants: bool,
+}
 
 fn main() -> ExitCode {
-    let (flags, words): (Vec<_>, Vec<_>) =
-        std::env::args().skip(1).partition(|word| word == "--mutants");
-    let numbers: Result<Vec<u64>, _> = words.iter().map(|word| word.parse()).collect();
-    let Ok(&[first, count, seconds]) = numbers.as_deref() else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
+    let arguments = Arguments::parse();
+    let seeds = arguments.first_seed..arguments.first_seed.saturating_add(arguments.seeds);
+    let passed = match arguments.mutants {
+        true => mutants(&seeds, arguments.seconds),
+        false => campaign(seeds, arguments.seconds),
     };
-    let seeds = first..first.saturating_add(count);
-    let passed = if flags.is_empty() { campaign(seeds, seconds) } else { mutants(&seeds, seconds) };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

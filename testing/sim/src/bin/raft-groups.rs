@@ -10,43 +10,47 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use clap::Parser;
 use ringfort_sim::group::campaign::{Count, Outcome, RunOptions, Totals, mutants, run, try_mutant};
 
-const USAGE: &str = "\
-usage: raft-groups [options]
-  --seeds N        the number of seeds (1000)
-  --first-seed N   the first seed (0)
-  --steps N        steps of the first phase of each seed (5000)
-  --jobs N         threads (1)
-  --twice          run each seed twice and compare the traces
-  --json           print the totals as a JSON object
-  --seed N         run one seed
-  --trace          print its steps
-  --mutant NAME    use this mutant (a part of its name)
-  --mutants        print how many seeds detect each mutant";
-
-#[derive(Debug, Default)]
+/// Simulates Raft groups
+#[derive(Debug, Parser)]
+#[command(name = "raft-groups")]
 struct Arguments {
+    /// The number of seeds [default: 1000, and 2000 with --mutants]
+    #[arg(long)]
     seeds: Option<u64>,
+    /// The first seed
+    #[arg(long = "first-seed", default_value_t = 0)]
     first: u64,
-    steps: Option<u64>,
-    jobs: Option<u64>,
+    /// The steps of the first phase of each seed
+    #[arg(long, default_value_t = 5000)]
+    steps: u64,
+    /// The number of threads
+    #[arg(long, default_value_t = 1)]
+    jobs: u64,
+    /// Run one seed
+    #[arg(long)]
     seed: Option<u64>,
+    /// Use the mutant whose name contains this text
+    #[arg(long, value_name = "NAME")]
     mutant: Option<String>,
+    /// Run each seed twice and compare the traces
+    #[arg(long)]
     twice: bool,
+    /// Print the totals as a JSON object
+    #[arg(long)]
     json: bool,
+    /// Print the steps of the run
+    #[arg(long)]
     trace: bool,
+    /// Print how many seeds it takes to detect each mutant
+    #[arg(long)]
     mutants: bool,
 }
 
 fn main() -> ExitCode {
-    let arguments = match parse(std::env::args().skip(1)) {
-        Ok(arguments) => arguments,
-        Err(what) => {
-            eprintln!("{what}\n{USAGE}");
-            return ExitCode::from(2);
-        }
-    };
+    let arguments = Arguments::parse();
     // Panics are results, and are reported as such.
     std::panic::set_hook(Box::new(|panic| {
         if std::env::var_os("RUST_BACKTRACE").is_some() {
@@ -61,37 +65,13 @@ fn main() -> ExitCode {
     }
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-    let mut arguments = Arguments::default();
-    while let Some(word) = words.next() {
-        let mut number = || {
-            let value = words.next().ok_or(format!("{word} needs a number"))?;
-            value.parse::<u64>().map_err(|_| format!("{value} is not a number"))
-        };
-        match word.as_str() {
-            "--seeds" => arguments.seeds = Some(number()?),
-            "--first-seed" => arguments.first = number()?,
-            "--steps" => arguments.steps = Some(number()?),
-            "--jobs" => arguments.jobs = Some(number()?),
-            "--seed" => arguments.seed = Some(number()?),
-            "--mutant" => arguments.mutant = words.next(),
-            "--twice" => arguments.twice = true,
-            "--json" => arguments.json = true,
-            "--trace" => arguments.trace = true,
-            "--mutants" => arguments.mutants = true,
-            _ => return Err(format!("unknown option {word}")),
-        }
-    }
-    Ok(arguments)
-}
-
 impl Arguments {
     fn options(&self, seed: u64) -> RunOptions {
         let wanted = |(name, _): &(&str, _)| {
             self.mutant.as_ref().is_some_and(|part| name.contains(part.as_str()))
         };
         let mutant = mutants().into_iter().find(wanted).map(|(_, mutant)| mutant);
-        RunOptions { seed, steps: self.steps.unwrap_or(5000), mutant, trace: self.trace }
+        RunOptions { seed, steps: self.steps, mutant, trace: self.trace }
     }
 }
 
@@ -108,7 +88,7 @@ fn one(seed: u64, arguments: &Arguments) -> ExitCode {
 /// Prints the violation of a run. Returns whether there is one.
 fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let Some(violation) = &outcome.violation else { return false };
-    let steps = arguments.steps.unwrap_or(5000);
+    let steps = arguments.steps;
     let seed = outcome.seed;
     println!("seed {seed}, step {}: {violation}", outcome.steps);
     println!(
@@ -151,7 +131,7 @@ fn campaign(arguments: &Arguments) -> ExitCode {
         all.1 += cpu_nanos();
     };
     std::thread::scope(|scope| {
-        for _ in 0..arguments.jobs.unwrap_or(1) {
+        for _ in 0..arguments.jobs {
             scope.spawn(work);
         }
     });
@@ -192,7 +172,7 @@ fn report(
 }
 
 fn table(arguments: &Arguments) -> ExitCode {
-    let (seeds, steps) = (arguments.seeds.unwrap_or(2000), arguments.steps.unwrap_or(5000));
+    let (seeds, steps) = (arguments.seeds.unwrap_or(2000), arguments.steps);
     let mut missed = false;
     for (name, mutant) in mutants() {
         if arguments.mutant.as_ref().is_some_and(|part| !name.contains(part.as_str())) {

@@ -10,14 +10,24 @@ mod stretched;
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
+use clap::Parser;
 use ringfort_testkit::ServerOptions;
 
+/// Measures clusters in several sites. RINGFORT_TEST_BINARY selects the executable
+#[derive(Parser)]
+#[command(name = "sites")]
+enum Command {
+    /// Measure one cluster over three sites
+    Stretched,
+    /// Measure a cluster and its mirror
+    Mirror,
+}
+
 fn main() -> Result<()> {
-    match std::env::args().nth(1).as_deref() {
-        Some("stretched") => stretched::measure(),
-        Some("mirror") => mirror::measure(),
-        _ => bail!("usage: sites stretched|mirror"),
+    match Command::parse() {
+        Command::Stretched => stretched::measure(),
+        Command::Mirror => mirror::measure(),
     }
 }
 

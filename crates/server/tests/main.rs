@@ -14,8 +14,6 @@
 //! - `RINGFORT_TEST_BINARY`: an executable to take instead of building one.
 //! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
 //! - `RINGFORT_TEST_ROCKSDB`: the engine on disk is `rocksdb`, which `RINGFORT_TEST_BINARY` must have.
-//! - `RINGFORT_TEST_REQUIRE_ALL`: a test that cannot run here, for want of `strace` or of root, fails instead of being
-//!   skipped.
 
 #![allow(clippy::unwrap_used)] // a test may; its helpers are part of it
 
@@ -70,10 +68,4 @@ fn mixed_cluster() -> Result<Cluster> {
         Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
     cluster.await_feature_level()?;
     Ok(cluster)
-}
-
-/// Says loudly that a test did not run; with `RINGFORT_TEST_REQUIRE_ALL` set, as in CI, that is a failure.
-fn skip(what: &str, why: &str) {
-    eprintln!("\n*** SKIPPED: {what}: {why} ***\n");
-    assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "{what}: {why}");
 }

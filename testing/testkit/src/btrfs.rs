@@ -14,13 +14,6 @@ pub struct Btrfs {
 }
 
 impl Btrfs {
-    /// Whether this process may mount file systems and `mkfs.btrfs` is installed.
-    #[must_use]
-    pub fn permitted() -> bool {
-        let is_installed = Command::new("mkfs.btrfs").arg("--version").output().is_ok();
-        rustix::process::geteuid().is_root() && is_installed
-    }
-
     /// Creates and mounts a btrfs of this size (at least 128 MiB) in an existing directory.
     ///
     /// # Errors

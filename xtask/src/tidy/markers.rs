@@ -7,11 +7,10 @@ use super::source::blank_out;
 use super::{Finding, TextFile};
 
 /// Not in code.
-const IN_CODE: [(&str, &str); 4] = [
+const IN_CODE: [(&str, &str); 3] = [
     ("todo!", "is not written yet"),
     ("unimplemented!", "is not written yet"),
     ("dbg!", "is a leftover"),
-    ("#[ignore", "is a test that never runs"),
 ];
 /// Not in code, comments or strings.
 const IN_TEXT: [&str; 3] = ["FIXME", "XXX", "TODO"];
@@ -134,7 +133,28 @@ pub(super) fn check(file: &TextFile) -> Vec<Finding> {
             find("sleeps: wait for a condition, or state the reason in tidy's allow list".into());
         }
     }
+    findings.extend(check_ignored(file, &code));
     findings
+}
+
+/// An ignored test must be one that a command selects: CI runs those that need something, and `slow-tests` those named `slow_`.
+fn check_ignored(file: &TextFile, code: &str) -> Vec<Finding> {
+    const RULE: &str = "an ignored test is either `slow: why` with a name that starts with slow_, \
+                        or `needs what` without slow_ in its name";
+    let lines = Vec::from_iter(file.text.lines());
+    let is_selected = |number: usize| {
+        let name = lines.get(number + 1).unwrap_or(&"");
+        match lines[number].trim().strip_prefix("#[ignore = \"") {
+            Some(reason) if reason.starts_with("slow: ") => name.contains("fn slow_"),
+            Some(reason) if reason.starts_with("needs ") => !name.contains("slow_"),
+            _ => false,
+        }
+    };
+    code.lines()
+        .enumerate()
+        .filter(|(number, line)| has_word(line, "#[ignore") && !is_selected(*number))
+        .map(|(number, _)| Finding::new(&file.path, number + 1, RULE))
+        .collect()
 }
 
 /// The allow list names no file that is gone.
@@ -187,6 +207,8 @@ mod tests {
             "let b = dbg!(a);",
             "unimplemented!(\"later\")",
             "#[ignore = \"slow\"]",
+            "#[ignore = \"slow: a campaign\"]\nfn campaign() {}",
+            "#[ignore = \"needs root\"]\nfn a_slow_disk() {}",
             "// FIXME later",
             "//XXX: why",
             "let a = 1; // TODO",
@@ -203,6 +225,8 @@ mod tests {
             "not_todo!()",
             "let a = TODOS;",
             "let ignore = 1;",
+            "#[ignore = \"slow: a campaign\"]\nfn slow_campaign() {}",
+            "#[ignore = \"needs root\"]\nfn a_full_disk() {}",
         ] {
             assert_eq!(findings(text), Vec::<String>::new(), "{text}");
         }

@@ -9,7 +9,7 @@ use ringfort_testkit::{Process, free_ports};
 
 use super::support::{Bank, Shell, single, until};
 
-fn start(home: &Path, ports: &[u16]) -> Option<Process> {
+fn start(home: &Path, ports: &[u16]) -> Process {
     std::fs::create_dir_all(home.join("s3/bucket")).unwrap();
     let mut command = Command::new("minio");
     let [api, console] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
@@ -24,22 +24,20 @@ fn start(home: &Path, ports: &[u16]) -> Option<Process> {
             ("MINIO_BROWSER", "off"),
         ])
         .env("HOME", home);
-    let Ok(server) = Process::start(command, &home.join("minio.log")) else {
-        assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "MinIO is not installed");
-        return None;
-    };
+    let server = Process::start(command, &home.join("minio.log")).expect("minio is installed");
     until("MinIO", || {
         HttpClient::new(ports[0])
             .get("/minio/health/cluster")
             .is_ok_and(|answer| answer.status == 200)
     });
-    Some(server)
+    server
 }
 
 #[test]
+#[ignore = "needs minio"]
 fn after_a_failed_upload_the_newest_point_is_whole() {
     let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(2).unwrap());
-    let Some(mut server) = start(home.path(), &ports) else { return };
+    let mut server = start(home.path(), &ports);
     let environment = vec![
         ("AWS_ACCESS_KEY_ID", "tester".to_owned()),
         ("AWS_SECRET_ACCESS_KEY", "not a secret".into()),

@@ -88,6 +88,7 @@ fn an_empty_zone_is_ignored() {
 
 /// The script has process ids of its own, as in a container.
 #[test]
+#[ignore = "needs unshare, and the right to create namespaces"]
 fn the_local_health_check_finds_the_process_and_takes_any_certificate() {
     const SCRIPT: &str = r#"
 ready() { for _ in $(seq 600); do (cd / && "$0" health --local --caught-up) && return; sleep 0.1; done; false; }
@@ -105,17 +106,9 @@ kill $node
 wait $node
 until "$0" health --local | grep 'not ready: nodes'; do :; done
 "#;
-    let isolated = || {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-        command
-    };
-    if !isolated().arg("true").output().is_ok_and(|output| output.status.success()) {
-        assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "unshare fails");
-        return eprintln!("not run: this user cannot create namespaces");
-    }
     let home = tempfile::tempdir().unwrap();
-    let mut script = isolated();
+    let mut script = Command::new("unshare");
+    script.args(["--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]);
     script.args(["timeout", "120", "bash", "-ec", SCRIPT]).arg(executable());
     script.args(free_ports(3).unwrap().iter().map(u16::to_string)).current_dir(home.path());
     let ran =

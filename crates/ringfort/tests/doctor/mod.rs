@@ -10,7 +10,7 @@ use ringfort_testkit::http::{HttpClient, Request};
 use ringfort_testkit::{Cluster, Router, ServerOptions, ShimOptions, node_id, wait_until};
 use serde_json::{Value, json};
 
-use crate::monitoring::{Prometheus, is_installed};
+use crate::monitoring::Prometheus;
 use crate::support::{Ran, executable, run};
 
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -69,17 +69,14 @@ impl Patient {
     }
 
     fn await_alert(&mut self, alert: &str, labels: &str) {
-        if is_installed() {
-            let start = || Prometheus::start(&self.cluster.ports(), self.router.port());
-            let query = format!(r#"ALERTS{{alertname="Ringfort{alert}",{labels}}}"#);
-            self.prometheus
-                .get_or_insert_with(start)
-                .await_data(&query, || self.application.work());
-        }
+        let start = || Prometheus::start(&self.cluster.ports(), self.router.port());
+        let query = format!(r#"ALERTS{{alertname="Ringfort{alert}",{labels}}}"#);
+        self.prometheus.get_or_insert_with(start).await_data(&query, || self.application.work());
     }
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn a_healthy_cluster_has_no_finding_and_a_killed_node_is_named() {
     let mut patient = Patient::start(|_, options| options);
     patient.await_output("doctor", &["nothing is wrong; answers of: n0, n1, n2, router"]).exits(0);
@@ -106,7 +103,8 @@ fn a_healthy_cluster_has_no_finding_and_a_killed_node_is_named() {
 }
 
 #[test]
-fn a_slow_disk_is_named() {
+#[ignore = "needs Prometheus"]
+fn a_disk_that_syncs_late_is_named() {
     let slow = ShimOptions { sync_delay_us: 200_000, ..ShimOptions::default() };
     let mut patient = Patient::start(
         |node, options| if node == 1 { options.shim(slow.clone()) } else { options },
@@ -120,6 +118,7 @@ fn a_slow_disk_is_named() {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn a_full_disk_is_named() {
     let mut patient = Patient::start(|_, options| {
         options
@@ -144,6 +143,7 @@ fn a_full_disk_is_named() {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn an_expiring_certificate_and_a_setting_that_differs_are_named() {
     let (authority, now) = (Authority::new().unwrap(), time::OffsetDateTime::now_utc());
     let mut patient = Patient::start(|node, options| {
@@ -167,6 +167,7 @@ fn an_expiring_certificate_and_a_setting_that_differs_are_named() {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn a_hot_key_is_named() {
     let mut patient = Patient::start(|_, options| options);
     patient.application.step = |client, step| {

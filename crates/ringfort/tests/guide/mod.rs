@@ -55,6 +55,7 @@ fn three_nodes_by_hand_have_files_that_fit_together() {
 
 /// The commands that make the certificates make the files that the configuration names.
 #[test]
+#[ignore = "needs openssl"]
 fn tls_between_nodes_takes_what_the_guide_makes() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("a-tls.toml"), &files()["a-tls.toml"]).unwrap();
@@ -71,10 +72,6 @@ fn tls_between_nodes_takes_what_the_guide_makes() {
     let commands =
         guide.split("\n```sh\n").skip(1).map(|block| block.split_once("\n```").unwrap().0);
     let commands = Vec::from_iter(commands.filter(|block| block.contains("openssl"))).join("\n");
-    match Command::new("openssl").arg("version").output() {
-        Ok(version) if version.status.success() => {}
-        _ => return eprintln!("not run: there is no openssl"),
-    }
     let made = Command::new("bash").args(["-ec", &commands]).current_dir(directory.path()).output();
     let made = made.unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));

@@ -33,14 +33,13 @@ struct Proxied {
 }
 
 impl Proxied {
-    /// Starts both, with these additions to nginx's `listen` and `location`, where `NODE` is the port. `None`: there is no nginx.
-    fn start(listen: &str, location: &str) -> Result<Option<Self>> {
+    /// Starts both, with these additions to nginx's `listen` and `location`, where `NODE` is the port.
+    fn start(listen: &str, location: &str) -> Result<Self> {
         let is_installed = |program: &&str| Command::new(program).arg("-v").output().is_ok();
-        let Some(program) = ["nginx", "/usr/sbin/nginx"].into_iter().find(is_installed) else {
-            eprintln!("\n*** SKIPPED: there is no nginx ***\n");
-            assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "there is no nginx");
-            return Ok(None);
-        };
+        let program = ["nginx", "/usr/sbin/nginx"]
+            .into_iter()
+            .find(is_installed)
+            .ok_or("nginx is not installed")?;
         let (port, authority) = (free_ports(1)?[0], Authority::new()?);
         let options =
             ServerOptions::new().set("listen.advertise_client", &format!("127.0.0.1:{port}"));
@@ -73,7 +72,7 @@ impl Proxied {
         wait_until("nginx", TIMEOUT, || Ok(TcpStream::connect(("127.0.0.1", port)).ok()))
             .map_err(|error| format!("{error}: {}", nginx.log_tail()))?;
         let endpoint = Endpoint::new("127.0.0.1", port).with_tls(listen.contains("ssl"));
-        Ok(Some(Self { nginx, endpoint, certificate, _authority: authority, _node: node }))
+        Ok(Self { nginx, endpoint, certificate, _authority: authority, _node: node })
     }
 
     /// The logged requests that begin with this text.
@@ -115,9 +114,10 @@ async fn write_and_read(client: &Client, version: Version) -> Result<Version> {
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn the_client_finds_the_protocol_of_nginx_and_sends_each_write_once() -> Result {
     for (listen, protocol) in [("", "HTTP/1.1"), ("ssl", "HTTP/1.1"), ("ssl http2", "HTTP/2.0")] {
-        let Some(proxied) = Proxied::start(listen, "")? else { return Ok(()) };
+        let proxied = Proxied::start(listen, "")?;
         let tls = Tls::from_files(Some(&proxied.certificate.ca), None)?;
         let builder = Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT);
         let builder = builder.security(Security::default().with_tls(tls)).sessions(false);
@@ -131,6 +131,7 @@ async fn the_client_finds_the_protocol_of_nginx_and_sends_each_write_once() -> R
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
     for (listen, location, protocol, format) in [
         ("", "", "HTTP/1.1", PROTOBUF),
@@ -138,7 +139,7 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
         // The node then behaves like one of an earlier version.
         ("", "proxy_set_header Accept */*;", "HTTP/1.1", JSON),
     ] {
-        let Some(proxied) = Proxied::start(listen, location)? else { return Ok(()) };
+        let proxied = Proxied::start(listen, location)?;
         let router = Router::start(&[], |options| {
             let options = options
                 .set("router.nodes", &proxied.endpoint.to_string())
@@ -165,10 +166,11 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn concurrent_calls_take_a_pipe_only_if_nginx_passes_grpc() -> Result {
     let grpc = "location /ringfort.v1.KV/ { grpc_pass 127.0.0.1:NODE; }";
     for (listen, location) in [("", ""), ("ssl", ""), ("ssl http2", ""), ("ssl http2", grpc)] {
-        let Some(proxied) = Proxied::start(listen, location)? else { return Ok(()) };
+        let proxied = Proxied::start(listen, location)?;
         let tls = Tls::from_files(Some(&proxied.certificate.ca), None)?;
         let builder = Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT);
         let client = std::sync::Arc::new(
@@ -184,8 +186,9 @@ async fn concurrent_calls_take_a_pipe_only_if_nginx_passes_grpc() -> Result {
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn a_watch_passes_the_default_buffering_of_nginx() -> Result {
-    let Some(proxied) = Proxied::start("", "")? else { return Ok(()) };
+    let proxied = Proxied::start("", "")?;
     let client =
         Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT).build()?;
     let mut watch = client.watch(WatchOptions::prefix("")).await?;
@@ -199,6 +202,7 @@ async fn a_watch_passes_the_default_buffering_of_nginx() -> Result {
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn a_scan_passes_nginx_as_one_stream_or_else_page_by_page() -> Result {
     for (location, format, requests) in [
         ("", STREAM, 1),
@@ -206,7 +210,7 @@ async fn a_scan_passes_nginx_as_one_stream_or_else_page_by_page() -> Result {
         // The node then behaves like one of an earlier version.
         ("proxy_set_header Accept */*;", JSON, 3),
     ] {
-        let Some(proxied) = Proxied::start("", location)? else { return Ok(()) };
+        let proxied = Proxied::start("", location)?;
         let builder = Client::builder(std::slice::from_ref(&proxied.endpoint)).timeout(TIMEOUT);
         let gateway = builder.sessions(false).build_gateway()?;
         streams::write(gateway.client(), 0..2500, Some(10)).await?;

@@ -24,16 +24,6 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(path(name)).unwrap()
 }
 
-pub(crate) fn is_installed() -> bool {
-    let is_there = |program| Command::new(program).arg("--version").output().is_ok();
-    let is_installed = is_there("promtool") && is_there("prometheus");
-    if !is_installed {
-        assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "no Prometheus");
-        eprintln!("not run: Prometheus is not installed");
-    }
-    is_installed
-}
-
 /// A Prometheus that scrapes these ports each second, and has the rules.
 pub(crate) struct Prometheus {
     client: HttpClient,
@@ -86,18 +76,19 @@ fn each_alert_has_a_test_and_a_remedy() {
         assert!(tests.contains(&format!("- alertname: {alert}\n")), "{alert} never fires");
         assert!(rules.contains(&format!("alerts.md#{}\n", alert.to_lowercase())), "{alert}");
     }
-    if is_installed() {
-        let mut promtool = Command::new("promtool");
-        promtool.args(["test", "rules"]).arg(path(RULE_TESTS));
-        finish(promtool, b"").exits(0);
-    }
 }
 
 #[test]
+#[ignore = "needs promtool"]
+fn each_alert_fires_in_its_test() {
+    let mut promtool = Command::new("promtool");
+    promtool.args(["test", "rules"]).arg(path(RULE_TESTS));
+    finish(promtool, b"").exits(0);
+}
+
+#[test]
+#[ignore = "needs Prometheus"]
 fn a_real_prometheus_fills_the_dashboard_and_names_a_dead_node() {
-    if !is_installed() {
-        return;
-    }
     let mut cluster = Cluster::start(3, 3, |_, options| options.binary(executable())).unwrap();
     let router = Router::start(&cluster.ports(), |options| options.binary(executable())).unwrap();
     let mut prometheus = Prometheus::start(&cluster.ports(), router.port());

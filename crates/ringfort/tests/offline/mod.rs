@@ -253,16 +253,10 @@ fn check_config_names_line_and_key_or_explains() {
 
 /// What is valid may still be unwise on this machine: that is said, and is no error.
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn check_config_warns_of_a_disk_that_the_log_would_fill() {
     let dir = tempfile::tempdir().unwrap();
-    let small = match Tmpfs::mount(dir.path(), 64 << 20) {
-        Ok(small) => small,
-        Err(error) => {
-            eprintln!("\n*** SKIPPED: only root can mount a small tmpfs: {error:#} ***\n");
-            let required = std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_some();
-            return assert!(!required, "{error:#}");
-        }
-    };
+    let small = Tmpfs::mount(dir.path(), 64 << 20).unwrap();
     let path = small.path().join("ringfort.toml");
     std::fs::write(&path, "[node]\nid = \"a\"\n").unwrap();
     let file = path.to_str().unwrap();

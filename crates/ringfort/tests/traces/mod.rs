@@ -45,20 +45,16 @@ struct Receiver {
 }
 
 impl Receiver {
-    /// `None`: the packages are missing, and the test is skipped.
-    fn start(protocol: &str, files: &[&str]) -> Option<Self> {
+    fn start(protocol: &str, files: &[&str]) -> Self {
         Self::at(free_ports(1).unwrap()[0], protocol, files)
     }
 
-    fn at(port: u16, protocol: &str, files: &[&str]) -> Option<Self> {
+    fn at(port: u16, protocol: &str, files: &[&str]) -> Self {
         let found = python().args(["-c", "import grpc, opentelemetry.proto"]).output();
-        if !found.is_ok_and(|output| output.status.success()) {
-            let why =
-                "set RINGFORT_TEST_PYTHON to a Python with examples/python/requirements-dev.txt";
-            assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "{why}");
-            eprintln!("not run: {why}");
-            return None;
-        }
+        assert!(
+            found.is_ok_and(|output| output.status.success()),
+            "set RINGFORT_TEST_PYTHON to a Python with examples/python/requirements-dev.txt"
+        );
         let (home, mut command) =
             (tempfile::tempdir().unwrap(), script(&[protocol, &port.to_string()]));
         command.args(files);
@@ -67,7 +63,7 @@ impl Receiver {
             Ok(process.log_text().contains("listening").then_some(()))
         })
         .unwrap();
-        Some(Self { process, port, _home: home })
+        Self { process, port, _home: home }
     }
 
     /// Has a server send it only what its callers have sampled, and what fails.
@@ -129,8 +125,9 @@ fn metric(server: &Server, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "needs Python with the packages for OpenTelemetry"]
 fn a_put_through_a_router_and_three_nodes_is_one_trace_below_the_callers_span() {
-    let Some(receiver) = Receiver::start("grpc", &[]) else { return };
+    let receiver = Receiver::start("grpc", &[]);
     let cluster = Cluster::start(3, 3, |_, options| receiver.configure(options)).unwrap();
     let router = Router::start(&cluster.ports(), |options| receiver.configure(options)).unwrap();
     let mut next = 0;
@@ -190,8 +187,9 @@ fn a_put_through_a_router_and_three_nodes_is_one_trace_below_the_callers_span() 
 }
 
 #[test]
-fn slow_and_failed_requests_are_traced_without_a_sample() {
-    let Some(receiver) = Receiver::start("grpc", &[]) else { return };
+#[ignore = "needs Python with the packages for OpenTelemetry"]
+fn late_and_failed_requests_are_traced_without_a_sample() {
+    let receiver = Receiver::start("grpc", &[]);
     let mut target = Target::with(|options| {
         let options =
             receiver.configure(options).set("tracing.slow", "20ms").set("tracing.keys", "true");
@@ -222,8 +220,9 @@ fn slow_and_failed_requests_are_traced_without_a_sample() {
 }
 
 #[test]
+#[ignore = "needs Python with the packages for OpenTelemetry"]
 fn a_read_from_the_disk_is_a_span() {
-    let Some(receiver) = Receiver::start("grpc", &[]) else { return };
+    let receiver = Receiver::start("grpc", &[]);
     let target = Target::with(|options| {
         receiver.configure(options).set("storage.engine", "lsm").set("storage.cache_bytes", "16MiB")
     });
@@ -241,6 +240,7 @@ fn a_read_from_the_disk_is_a_span() {
 }
 
 #[test]
+#[ignore = "needs Python with the packages for OpenTelemetry"]
 fn the_standard_variables_reach_a_collector_with_mutual_tls_over_both_protocols() {
     let authority = Authority::new().unwrap();
     let (server, own) = (authority.sign_server().unwrap(), authority.sign_user("a").unwrap());
@@ -248,7 +248,7 @@ fn the_standard_variables_reach_a_collector_with_mutual_tls_over_both_protocols(
         [&server.cert, &server.key, &server.ca, &own.cert, &own.key]
             .map(|path| path.to_str().unwrap());
     for (served, protocol) in [("grpc", "grpc"), ("http", "http/protobuf")] {
-        let Some(receiver) = Receiver::start(served, &[cert, key, ca]) else { return };
+        let receiver = Receiver::start(served, &[cert, key, ca]);
         let endpoint = format!("https://127.0.0.1:{}", receiver.port);
         let variables = [
             ("OTEL_EXPORTER_OTLP_ENDPOINT", &*endpoint),
@@ -280,6 +280,7 @@ fn the_standard_variables_reach_a_collector_with_mutual_tls_over_both_protocols(
 }
 
 #[test]
+#[ignore = "needs Python with the packages for OpenTelemetry"]
 fn a_collector_that_hangs_costs_no_request_and_is_visible_until_it_is_back() {
     let port = free_ports(1).unwrap()[0];
     let hanging = TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -312,7 +313,7 @@ fn a_collector_that_hangs_costs_no_request_and_is_visible_until_it_is_back() {
             .contains(&format!("the collector at http://127.0.0.1:{port}"))
     );
     drop(hanging);
-    let Some(_receiver) = Receiver::at(port, "grpc", &[]) else { return };
+    let _receiver = Receiver::at(port, "grpc", &[]);
     let is_exported = || {
         client.get("/v1/kv/absent")?;
         Ok((metric(&target.server, "ringfort_traces_exported_total") > 0).then_some(()))

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::http::{HttpClient, Response};
 use ringfort_testkit::{Cluster, Tmpfs, node_id, wait_until};
 
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const DISK_BYTES: u64 = 48 << 20;
 const BALLAST: &str = "ballast";
@@ -79,21 +79,12 @@ fn run(cluster: &Cluster, disks: &[Tmpfs]) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_quorum_of_full_disks_refuses_puts_in_time_and_heals() -> Result<()> {
-    if !Tmpfs::permitted() {
-        skip("full disks of a quorum", "only root can mount a small tmpfs");
-        return Ok(());
-    }
     let homes = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
     let mut disks = Vec::new();
     for home in &homes {
-        match Tmpfs::mount(home.path(), DISK_BYTES) {
-            Ok(disk) => disks.push(disk),
-            Err(error) => {
-                skip("full disks of a quorum", &format!("{error:#}"));
-                return Ok(());
-            }
-        }
+        disks.push(Tmpfs::mount(home.path(), DISK_BYTES)?);
     }
     for disk in &disks {
         fs::write(disk.path().join(BALLAST), vec![1; BALLAST_BYTES])?;

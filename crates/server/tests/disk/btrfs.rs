@@ -12,7 +12,7 @@ use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{Btrfs, Server, ServerOptions, wait_until};
 
 use super::full::expect_full;
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const DISK_BYTES: u64 = 256 << 20;
 static VALUE: [u8; 20_000] = [b'.'; 20_000];
@@ -86,20 +86,10 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.btrfs and a kernel with btrfs"]
 fn a_full_btrfs_is_as_any_other_full_disk() -> Result<()> {
-    if !Btrfs::permitted() {
-        skip("a full btrfs", "only root can mount one, and mkfs.btrfs has to be there");
-        return Ok(());
-    }
     let home = tempfile::tempdir()?;
-    let disk = match Btrfs::mount(home.path(), DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(error) => {
-            // A kernel without it is no fault of the machine that tests.
-            eprintln!("\n*** SKIPPED: a full btrfs: {error:#} ***\n");
-            return Ok(());
-        }
-    };
+    let disk = Btrfs::mount(home.path(), DISK_BYTES)?;
     let data = disk.path().join("data");
     let options = with_small_segments(ServerOptions::new()).data_dir(&data);
     fs::create_dir(&data)?;

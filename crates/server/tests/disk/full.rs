@@ -10,7 +10,7 @@ use ringfort_testkit::http::{HttpClient, Response};
 use ringfort_testkit::{Server, ServerOptions, Tmpfs, wait_until};
 use ringfort_types::FullDisk;
 
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const DISK_BYTES: u64 = 48 << 20;
 const BALLAST_BYTES: usize = 16 << 20;
@@ -155,19 +155,10 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_full_disk_refuses_puts_serves_the_rest_and_heals() -> Result<()> {
-    if !Tmpfs::permitted() {
-        skip("the full disk", "only root can mount a small tmpfs");
-        return Ok(());
-    }
     let home = tempfile::tempdir()?;
-    let disk = match Tmpfs::mount(home.path(), DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip("the full disk", &format!("{error:#}"));
-            return Ok(());
-        }
-    };
+    let disk = Tmpfs::mount(home.path(), DISK_BYTES)?;
     fs::write(disk.path().join("ballast"), vec![1; BALLAST_BYTES])?;
     let data_dir = disk.path().join("data");
     fs::create_dir(&data_dir)?;
@@ -178,12 +169,10 @@ fn a_full_disk_refuses_puts_serves_the_rest_and_heals() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_start_without_a_free_byte_names_a_remedy_that_works() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let Some(Ok(disk)) = Tmpfs::permitted().then(|| Tmpfs::mount(home.path(), DISK_BYTES)) else {
-        skip("a start on a full disk", "a small tmpfs cannot be mounted");
-        return Ok(());
-    };
+    let disk = Tmpfs::mount(home.path(), DISK_BYTES)?;
     let data_dir = disk.path().join("data");
     fs::create_dir(&data_dir)?;
     let mut server = with_small_segments(ServerOptions::new()).data_dir(&data_dir).start()?;

@@ -12,7 +12,7 @@ use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{Server, ServerOptions, ShimOptions, Tmpfs, wait_until};
 
 use super::full::expect_full;
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const DISK_BYTES: u64 = 64 << 20;
 const FILES: u64 = 100;
@@ -102,19 +102,10 @@ fn take_all_files(disk: &Tmpfs) -> Result<Vec<PathBuf>> {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_disk_that_takes_no_more_files_refuses_puts_and_heals() -> Result<()> {
-    if !Tmpfs::permitted() {
-        skip("a disk without files", "only root can mount a small tmpfs");
-        return Ok(());
-    }
     let home = tempfile::tempdir()?;
-    let disk = match Tmpfs::mount_for_files(home.path(), DISK_BYTES, FILES) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip("a disk without files", &format!("{error:#}"));
-            return Ok(());
-        }
-    };
+    let disk = Tmpfs::mount_for_files(home.path(), DISK_BYTES, FILES)?;
     let data_dir = disk.path().join("data");
     fs::create_dir(&data_dir)?;
     let options = with_small_segments(ServerOptions::new()).data_dir(&data_dir);
@@ -141,11 +132,8 @@ fn a_quota_that_shows_at_the_sync_refuses_puts_and_heals() -> Result<()> {
 
 /// The signal that comes with such a write must not end the process either.
 #[test]
+#[ignore = "needs prlimit"]
 fn files_that_may_not_grow_are_a_full_disk_and_heal() -> Result<()> {
-    if Command::new("prlimit").arg("--version").output().is_err() {
-        skip("files that may not grow", "prlimit is not there");
-        return Ok(());
-    }
     // A bound that the process may lift again.
     let wrapper: [OsString; 2] = ["prlimit".into(), format!("--fsize={FILE_BYTES}:").into()];
     let mut server = with_small_segments(ServerOptions::new()).under(&wrapper).start()?;

@@ -11,7 +11,7 @@ use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{Server, ServerOptions, Tmpfs, wait_until};
 
 use super::full::{expect_full, take_the_rest};
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const SEGMENTS: u64 = 16;
 const DISK_BYTES: u64 = SEGMENTS << 20;
@@ -111,19 +111,10 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn most_of_a_small_disk_is_for_data() -> Result<()> {
-    if !Tmpfs::permitted() {
-        skip("a small disk", "only root can mount a small tmpfs");
-        return Ok(());
-    }
     let home = tempfile::tempdir()?;
-    let disk = match Tmpfs::mount(home.path(), DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip("a small disk", &format!("{error:#}"));
-            return Ok(());
-        }
-    };
+    let disk = Tmpfs::mount(home.path(), DISK_BYTES)?;
     fs::create_dir(disk.path().join("data"))?;
     let options = with_small_segments(ServerOptions::new()).data_dir(&disk.path().join("data"));
     let mut server = options.set("cluster.shards", "32").start()?;

@@ -10,7 +10,7 @@ use ringfort_testkit::{Random, Server, ServerOptions, Tmpfs, wait_until};
 
 use super::{DEADLINE, copies};
 use crate::disk::full::take_the_rest;
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const VALUE_BYTES: usize = 250_000;
 /// How the names of the catalog's snapshots begin.
@@ -149,17 +149,12 @@ fn expect_refused(server: &mut Server, engine: &str, words: &[&str]) -> Result<(
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_conversion_without_space_changes_nothing() -> Result<()> {
     const KEYS: std::ops::Range<u64> = 0..48;
     let all = KEYS.count();
     let home = tempfile::tempdir()?;
-    let disk = match Tmpfs::mount(home.path(), 128 << 20) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip("the conversion on a full disk", &format!("{error:#}"));
-            return Ok(());
-        }
-    };
+    let disk = Tmpfs::mount(home.path(), 128 << 20)?;
     let data_dir = disk.path().join("data");
     let options = with_small_segments(ServerOptions::new()).set("cluster.shards", "4");
     let mut server = options.data_dir(&data_dir).start()?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Random, Server, ServerOptions, wait_until};
 
 use super::DEADLINE;
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 /// A value that cannot be compressed.
 fn value(number: u64, bytes: usize) -> Vec<u8> {
@@ -22,14 +22,10 @@ fn options(shards: &str) -> ServerOptions {
     options.set("cluster.shards", shards)
 }
 
-/// Starts a server with these arguments of `prlimit`. `None`: the test is skipped.
-fn start_limited(shards: &str, limits: &[&str]) -> Result<Option<Server>> {
-    if Command::new("prlimit").arg("--version").output().is_err() {
-        skip("limits of the process", "prlimit is not there");
-        return Ok(None);
-    }
+/// Starts a server with these arguments of `prlimit`.
+fn start_limited(shards: &str, limits: &[&str]) -> Result<Server> {
     let wrapper: Vec<OsString> = ["prlimit"].iter().chain(limits).map(Into::into).collect();
-    Ok(Some(options(shards).under(&wrapper).start()?))
+    options(shards).under(&wrapper).start()
 }
 
 /// The sum of all metrics whose name begins like this.
@@ -40,8 +36,9 @@ fn metric(server: &Server, name: &str) -> Result<u64> {
 }
 
 #[test]
+#[ignore = "needs prlimit"]
 fn there_may_be_more_tables_than_descriptors() -> Result<()> {
-    let Some(server) = start_limited("256", &["--nofile=256"])? else { return Ok(()) };
+    let server = start_limited("256", &["--nofile=256"])?;
     let (mut client, mut stored) = (server.client(), 0);
     wait_until("more files than may be open", DEADLINE, || {
         for number in stored..stored + 100 {
@@ -60,10 +57,11 @@ fn there_may_be_more_tables_than_descriptors() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs prlimit"]
 fn failing_compactions_refuse_puts_show_in_the_status_and_heal() -> Result<()> {
     // Flushes fit into this size, and the files of compactions do not. The few descriptors allow few unmerged files.
     let limits = ["--nofile=256", "--fsize=4194304:"];
-    let Some(server) = start_limited("1", &limits)? else { return Ok(()) };
+    let server = start_limited("1", &limits)?;
     let (mut client, mut stored) = (server.client(), 0);
     let refusal = wait_until("a put to be refused", DEADLINE, || {
         let response = client.put(&format!("key-{stored}"), &value(stored, 100_000))?;

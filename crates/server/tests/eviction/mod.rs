@@ -11,7 +11,7 @@ use ringfort_testkit::{Cluster, Random, Server, ServerOptions, ShimOptions, Tmpf
 use serde_json::json;
 
 use crate::auth::support::send;
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
@@ -174,10 +174,7 @@ fn full_memory_evicts_the_earliest_deadlines_of_all_workers() -> Result<()> {
 
 fn on_a_small_disk(engine: &str) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let Some(Ok(disk)) = Tmpfs::permitted().then(|| Tmpfs::mount(home.path(), DISK_BYTES)) else {
-        skip("eviction on a small disk", "a small tmpfs cannot be mounted");
-        return Ok(());
-    };
+    let disk = Tmpfs::mount(home.path(), DISK_BYTES)?;
     let data_dir = disk.path().join("data");
     fs::create_dir(&data_dir)?;
     let options = evicting(with_small_segments(ServerOptions::new())).data_dir(&data_dir);
@@ -186,12 +183,14 @@ fn on_a_small_disk(engine: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_full_disk_evicts_with_the_engine_in_memory() -> Result<()> {
     on_a_small_disk("memory")
 }
 
 /// Not with `rocksdb`, with which this fails in most runs. The manual names that limit.
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
 fn a_full_disk_evicts_with_an_engine_on_disk() -> Result<()> {
     on_a_small_disk("lsm")
 }

@@ -41,8 +41,9 @@ fn the_example_names_every_method() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python with the packages for gRPC"]
 fn the_example_prints_what_the_manual_shows() -> Result<()> {
-    let Some(python) = Python::with_client()? else { return Ok(()) };
+    let python = Python::with_client()?;
     let cluster = Cluster::start(3, 3, |_, options| options.set("cluster.shards", "64"))?;
     cluster.await_agreement()?;
     (0..3).try_for_each(|node| await_sessions(cluster.node(node)))?;
@@ -56,8 +57,9 @@ fn the_example_prints_what_the_manual_shows() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python with the packages for gRPC"]
 fn calls_over_tls_are_authenticated_audited_and_counted() -> Result<()> {
-    let Some(python) = Python::with_client()? else { return Ok(()) };
+    let python = Python::with_client()?;
     let routed = Routed::start(|options| options)?;
     await_sessions(&routed.node)?;
     add_user(&routed.node, "app")?;
@@ -84,8 +86,9 @@ fn calls_over_tls_are_authenticated_audited_and_counted() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python with the packages for gRPC"]
 fn a_narrowed_role_ends_a_scan_on_a_node_and_on_a_router() -> Result<()> {
-    let Some(python) = Python::with_client()? else { return Ok(()) };
+    let python = Python::with_client()?;
     let routed = Routed::start(|options| options)?;
     let (node, ca) = (&routed.node, routed.served.ca.to_str().unwrap());
     let mut client = node.client();

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ringfort_testkit::{Process, binary};
 use tempfile::TempDir;
 
@@ -17,20 +17,16 @@ pub(super) struct Python {
 }
 
 impl Python {
-    /// Generates the client. `None`: the tools are missing, and the test is skipped.
-    pub(super) fn with_client() -> Result<Option<Self>> {
+    /// Generates the client.
+    pub(super) fn with_client() -> Result<Self> {
         let interpreter =
             std::env::var_os("RINGFORT_TEST_PYTHON").unwrap_or_else(|| "python3".into());
         let python = Self { interpreter, home: tempfile::tempdir()? };
-        if let Err(error) =
-            python.run(&["-c", "import grpc_tools, grpc_status, grpc_health, grpc_reflection"])
-        {
-            let why = format!(
-                "set RINGFORT_TEST_PYTHON to a Python with examples/python/requirements.txt: {error:#}"
-            );
-            crate::skip("the Python example", &why);
-            return Ok(None);
-        }
+        python
+            .run(&["-c", "import grpc_tools, grpc_status, grpc_health, grpc_reflection"])
+            .context(
+                "set RINGFORT_TEST_PYTHON to a Python with examples/python/requirements.txt",
+            )?;
         let home = python.home.path().display();
         python.run(&[
             "-m",
@@ -41,7 +37,7 @@ impl Python {
             "proto/ringfort/v1/kv.proto",
             "proto/ringfort/v1/cluster.proto",
         ])?;
-        Ok(Some(python))
+        Ok(python)
     }
 
     /// Runs the interpreter in the workspace. Returns its output.

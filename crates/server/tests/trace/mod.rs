@@ -3,22 +3,15 @@
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ringfort_testkit::strace::{ARGUMENTS, check_acknowledgement, check_directories, parse};
 use ringfort_testkit::{Server, ServerOptions};
 
-use crate::{skip, with_small_segments};
+use crate::with_small_segments;
 
 const CLIENTS: u32 = 4;
 const PUTS: u32 = 50;
-
-fn can_trace() -> bool {
-    let status =
-        Command::new("strace").args(["-o", "/dev/null", "true"]).stderr(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
-}
 
 /// Puts that many values from several connections at once, so that they share syncs; the values in return.
 fn put_all(server: &Server) -> Result<Vec<String>> {
@@ -54,12 +47,9 @@ fn tracing_to(trace: &Path) -> Vec<OsString> {
 /// A data directory that is not there yet, nor those above it: what a power loss takes of the path, it takes with everything
 /// below.
 #[test]
+#[ignore = "needs strace"]
 fn a_new_path_is_durable_before_the_first_answer() -> Result<()> {
     const VALUE: &str = "first-value-end";
-    if !can_trace() {
-        skip("the names of a new path", "strace is not there or may not trace");
-        return Ok(());
-    }
     let home = tempfile::tempdir()?;
     let trace = home.path().join("trace");
     let options = ServerOptions::new().data_dir(&home.path().join("a/b/c"));
@@ -76,11 +66,8 @@ fn a_new_path_is_durable_before_the_first_answer() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_answer_leaves_before_the_sync_that_covers_it() -> Result<()> {
-    if !can_trace() {
-        skip("the order of syncs and answers", "strace is not there or may not trace");
-        return Ok(());
-    }
     let home = tempfile::tempdir()?;
     let trace = home.path().join("trace");
     let options = with_small_segments(ServerOptions::new()).under(&tracing_to(&trace));

@@ -8,19 +8,14 @@ use ringfort_testkit::{Tmpfs, wait_until};
 use ringfort_types::random::Random;
 
 use crate::support::{
-    Changes, ID, Model, Open, add, apply, assert_tables, bytes_in, compact_all, create, skip,
+    Changes, ID, Model, Open, add, apply, assert_tables, bytes_in, compact_all, create,
 };
 
 const PAGE: usize = 4096;
 
 pub(crate) fn a_full_disk_changes_nothing(open: &Open) {
-    if !Tmpfs::permitted() {
-        return skip("a full disk", "mounting a file system needs root");
-    }
     let mount = tempfile::tempdir().unwrap();
-    let Ok(disk) = Tmpfs::mount(mount.path(), 64 << 20) else {
-        return skip("a full disk", "this machine may not mount file systems");
-    };
+    let disk = Tmpfs::mount(mount.path(), 64 << 20).unwrap();
     let (root, filler) = (disk.path().join("root"), disk.path().join("filler"));
     let mut random = Random::new(6);
     let mut model: Model = (0..100_u8).map(|i| (vec![i], random.bytes(500))).collect();
@@ -63,13 +58,8 @@ pub(crate) fn a_full_disk_changes_nothing(open: &Open) {
 }
 
 pub(crate) fn a_compaction_without_space_fails(open: &Open) {
-    if !Tmpfs::permitted() {
-        return skip("a full disk", "mounting a file system needs root");
-    }
     let mount = tempfile::tempdir().unwrap();
-    let Ok(disk) = Tmpfs::mount(mount.path(), 64 << 20) else {
-        return skip("a full disk", "this machine may not mount file systems");
-    };
+    let disk = Tmpfs::mount(mount.path(), 64 << 20).unwrap();
     let (root, filler) = (disk.path().join("root"), disk.path().join("filler"));
     let mut random = Random::new(7);
     let mut model: Model = (0..200_u8).map(|i| (vec![i], random.bytes(5000))).collect();

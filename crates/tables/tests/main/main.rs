@@ -14,10 +14,11 @@ mod support;
 
 /// Runs the tests for one implementation.
 macro_rules! contract_tests {
-    ($module:ident, $open:expr, [$($group:ident::$test:ident),* $(,)?]) => {
+    ($module:ident, $open:expr, [$($(#[$attribute:meta])* $group:ident::$test:ident),* $(,)?]) => {
         mod $module {
             $(
                 #[test]
+                $(#[$attribute])*
                 fn $test() {
                     crate::$group::$test(&$open);
                 }
@@ -42,13 +43,16 @@ for_each_store!([
     contract::rows_outlive_changes_and_removal,
     contract::tables_are_created_once_and_removed,
     contract::deleted_rows_return_their_space,
+    #[ignore = "needs strace"]
     crash::a_power_loss_leaves_a_complete_state,
     damage::damage_is_never_returned_as_data,
     engine::an_engine_never_returns_damaged_data,
     engine::random_operations_agree_with_ordered_maps,
     engine::the_engine_passes_the_suite,
     scale::many_stores_share_few_descriptors,
+    #[ignore = "needs root, to mount a tmpfs"]
     full_disk::a_full_disk_changes_nothing,
+    #[ignore = "needs root, to mount a tmpfs"]
     full_disk::a_compaction_without_space_fails,
     contract::stores_have_sizes_of_their_own,
 ]);

@@ -12,12 +12,6 @@ use ringfort_tables::{LsmOptions, LsmTables};
 use ringfort_types::random::Random;
 use ringfort_types::{Applied, GroupId, Index, Term};
 
-/// Says that a test did not run. With `RINGFORT_TEST_REQUIRE_ALL` set, as in CI, that is a failure.
-pub(crate) fn skip(what: &str, why: &str) {
-    eprintln!("SKIPPED: {what}: {why}");
-    assert!(std::env::var_os("RINGFORT_TEST_REQUIRE_ALL").is_none(), "{what}: {why}");
-}
-
 /// Opens an implementation in a directory.
 pub(crate) type Open = dyn Fn(&Path) -> Result<Arc<dyn TableStore>, TableError> + Sync;
 

@@ -14,7 +14,7 @@ use ringfort_types::random::Random;
 
 use crate::support::{
     Changes, ID, Model, Open, add, apply, collect, compact_all, create, random_changes, random_key,
-    skip, state,
+    state,
 };
 use disk::Disk;
 
@@ -64,10 +64,6 @@ pub(crate) fn a_power_loss_leaves_a_complete_state(open: &Open) {
     if let Some(work) = std::env::var_os(WORK) {
         return change_tables(open, Path::new(&work));
     }
-    let traced = Command::new("strace").args(["-o", "/dev/null", "true"]).output();
-    if !traced.is_ok_and(|output| output.status.success()) {
-        return skip("a power loss", "strace is not there or may not trace");
-    }
     let home = tempfile::tempdir().unwrap();
     let path = fs::canonicalize(home.path()).unwrap();
     let work = path.join("work");
@@ -78,7 +74,7 @@ pub(crate) fn a_power_loss_leaves_a_complete_state(open: &Open) {
         .args(["-f", "-y", "-xx", "-ttt", "-s", "10000000", "-e", CALLS, "-o"])
         .arg(&trace)
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", &test, "--nocapture"])
+        .args(["--exact", &test, "--include-ignored", "--nocapture"])
         .env(WORK, &work)
         .output();
     let output = output.unwrap();

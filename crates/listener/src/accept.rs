@@ -168,4 +168,32 @@ mod tests {
         let waiting: Result<Vec<_>, _> = (0..many).map(|_| connect()).collect();
         assert_eq!(waiting.unwrap().len(), many);
     }
+
+    /// No connection ends by itself here, so the last one is served only if it takes the place of another.
+    #[tokio::test]
+    async fn a_connection_beyond_the_limit_never_waits_for_silent_ones() {
+        let socket = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let connect = |_| std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        let clients = Vec::from_iter((0..10).map(connect));
+        let slots = ConnectionSlots { served: 1, refused: 2, ..ConnectionSlots::default() };
+        let (sender, mut started) = mpsc::unbounded_channel();
+        let serve_one = |_, slot| {
+            sender.send(slot).unwrap();
+            std::future::pending()
+        };
+        let accepting =
+            accept(socket, mpsc::channel(1).1, slots, || 0, std::future::pending(), serve_one);
+        let all_started = async {
+            assert_eq!(started.recv().await, Some(Slot::Served));
+            for _ in 1..clients.len() {
+                assert_eq!(started.recv().await, Some(Slot::Refused));
+            }
+        };
+        let tasks = tokio::task::LocalSet::new();
+        tokio::select! {
+            () = tasks.run_until(accepting) => panic!("the listener has ended"),
+            waited = tokio::time::timeout(Duration::from_secs(60), all_started) => waited.unwrap(),
+        }
+    }
 }

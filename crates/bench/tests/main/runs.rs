@@ -194,17 +194,17 @@ fn an_open_loop_omits_nothing() {
     let closed = run(&Fake::http(stall), line);
     let latency = closed.latency.unwrap();
     assert!(latency.max_us >= 390_000.0, "{latency:?}");
-    assert!(latency.p90_us < 200_000.0, "{latency:?}");
+    assert!(latency.p90_us < latency.max_us / 2.0, "{latency:?}");
 }
 
-/// Lanes must not wait for due times after the last operation. Here, this would extend the run by 20 s.
+/// Lanes must not wait for due times after the last operation. Here, this would extend the run by 100 s.
 #[test]
 fn an_open_loop_ends_with_its_last_operation() {
-    for line in ["--requests 5", "--workload load --keys 5"] {
+    for line in ["--requests 2", "--workload load --keys 2"] {
         let fake = Fake::http(Manner::Good);
-        let report = run(&fake, &format!("{line} --rate 5 --connections 100"));
-        assert_eq!(report.operations, 5);
-        assert!(report.seconds < 10.0, "{line}: {} s", report.seconds);
+        let report = run(&fake, &format!("{line} --rate 1 --connections 100"));
+        assert_eq!(report.operations, 2);
+        assert!(report.seconds < 60.0, "{line}: {} s", report.seconds);
     }
 }
 

@@ -146,13 +146,13 @@ async fn an_endpoint_that_hangs_leaves_the_others_their_time() {
 #[tokio::test]
 async fn a_call_ends_at_its_bound_and_the_server_before() {
     let fake = Fake::start(vec![Act::Hang]).await;
+    // Only timers advance the clock, and none does while this task yields.
+    tokio::time::pause();
     let (begin, client) = (tokio::time::Instant::now(), fake.client());
     let put = tokio::spawn(async move { client.put(&key(), Bytes::new(), &identified()).await });
     while fake.seen().is_empty() {
         tokio::task::yield_now().await;
     }
-    // From now on, only timers advance the clock.
-    tokio::time::pause();
     let error = put.await.unwrap().unwrap_err();
     assert!(matches!(error.failure, Failure::TimedOut { sent: true, .. }), "{error}");
     assert_eq!(error.outcome(), Some(Outcome::Unknown));

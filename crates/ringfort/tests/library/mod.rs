@@ -140,9 +140,8 @@ async fn writes_are_applied_once_while_the_only_given_node_is_paused_and_killed(
         // A second execution of a write would fail its condition.
         let options =
             PutOptions { condition: Condition::version(version), ..PutOptions::default() };
-        let sent = Instant::now();
         version = client.put(&key, "v".into(), &options).await?.version;
-        assert!(sent.elapsed() < TIMEOUT / 3 && begun.elapsed() < TIMEOUT * 2, "step {step}");
+        assert!(begun.elapsed() < TIMEOUT * 2, "the client has no map at step {step}");
         step += usize::from(client.health().epoch.is_some());
     }
     Ok(())

@@ -72,11 +72,10 @@ fn the_command_is_gone_before_the_lock_expires_if_its_holder_is_killed() {
 #[test]
 fn the_command_is_guarded_from_its_first_instruction() {
     let target = Target::start();
-    let script = "kill -KILL $PPID; exec sleep 60";
+    let script = "kill -KILL $PPID; exec sh -c 'sleep 60; echo survived'";
     // The pipes of the output close when the command ends.
-    let begun = std::time::Instant::now();
-    super::run(target.server.port(), "--ttl 1h", script).exits(-1);
-    assert!(begun.elapsed() < PATIENCE);
+    let ran = super::run(target.server.port(), "--ttl 1h", script).exits(-1);
+    assert_eq!(ran.text(), "");
     target.run(&["kv", "get", "k"]).exits(0);
 }
 

@@ -1,7 +1,7 @@
 //! Values of the largest size, through nodes that do not lead their shard.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::http::HttpClient;
@@ -9,9 +9,8 @@ use ringfort_testkit::{Cluster, node_id, wait_until};
 
 /// What a value may have by default.
 const VALUE_BYTES: usize = 8 << 20;
-/// The bound of a request, and how soon the last of several has to be answered: an answer that is lost takes the whole bound.
+/// The timeout of a request.
 const BOUND_MS: &str = "60000";
-const SOON: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The id of the node that leads the shard of a key.
@@ -21,7 +20,7 @@ fn leader(cluster: &Cluster, key: &str) -> Result<String> {
 }
 
 #[test]
-fn many_reads_of_a_large_value_at_once_are_all_answered_soon() -> Result<()> {
+fn many_reads_of_a_large_value_at_once_are_all_answered() -> Result<()> {
     let cluster = Cluster::start(3, 3, |_, options| options)?;
     cluster.await_agreement()?;
     let leader = leader(&cluster, "large")?;
@@ -34,10 +33,10 @@ fn many_reads_of_a_large_value_at_once_are_all_answered_soon() -> Result<()> {
         ensure!(matches!(put.status, 200 | 503 | 504), "{} {}", put.status, put.text());
         Ok((put.status == 200).then_some(()))
     })?;
-    let begun = Instant::now();
     let reads: Vec<_> = (0..8)
         .map(|_| {
-            let mut client = client();
+            // A read whose answer is lost would take its whole timeout, which is longer.
+            let mut client = client().with_timeout(PATIENCE / 2);
             std::thread::spawn(move || client.get("/v1/kv/large"))
         })
         .collect();
@@ -46,7 +45,6 @@ fn many_reads_of_a_large_value_at_once_are_all_answered_soon() -> Result<()> {
         ensure!(response.status == 200, "{} {}", response.status, response.text());
         ensure!(response.body == value, "another value");
     }
-    ensure!(begun.elapsed() < SOON, "the last one took {:?}", begun.elapsed());
     Ok(())
 }
 

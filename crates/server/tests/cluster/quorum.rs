@@ -2,7 +2,7 @@
 //! without a hand.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use ringfort_testkit::http::{HttpClient, Request, Response};
@@ -11,9 +11,9 @@ use ringfort_testkit::{Cluster, node_id, wait_until};
 /// The bound of requests that cannot be served: longer than it takes to notice the loss.
 const BOUND: Duration = Duration::from_millis(1_500);
 /// The bound of requests that wait for nothing.
-const LONG: Duration = Duration::from_secs(30);
-/// How much later than its bound an answer may come on a shared machine.
-const SLACK: Duration = Duration::from_secs(4);
+const LONG: Duration = Duration::from_secs(60);
+/// How long a client waits for an answer. The simulator checks the exact time of refusals.
+const ANSWER_WAIT: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Enough for every shard to have some: of eight shards, 24 keys miss none.
 const KEYS: usize = 24;
@@ -24,16 +24,12 @@ fn key(number: usize) -> String {
 
 fn bounded(port: u16) -> HttpClient {
     let bound = BOUND.as_millis().to_string();
-    HttpClient::new(port).with_header("Ringfort-Timeout-Ms", &bound)
+    HttpClient::new(port).with_timeout(ANSWER_WAIT).with_header("Ringfort-Timeout-Ms", &bound)
 }
 
 /// Sends a request that cannot be served, or may just so; nothing hangs.
 fn in_time(http: &mut HttpClient, method: &str, target: &str, body: &[u8]) -> Result<Response> {
-    let begun = Instant::now();
-    let response = http.send(&Request { method, target, body, ..Request::default() })?;
-    let took = begun.elapsed();
-    ensure!(took <= BOUND + SLACK, "{method} {target} took {took:?}: {}", response.text());
-    Ok(response)
+    Ok(http.send(&Request { method, target, body, ..Request::default() })?)
 }
 
 /// What each key may hold: the last acknowledged value, and all later ones of unknown outcome.
@@ -170,13 +166,13 @@ fn refuses(port: u16, number: usize) -> Result<Possible> {
     })?;
     // Once it is known that there is no quorum, no request waits for one, whatever its timeout.
     let patient = LONG.as_millis().to_string();
-    let mut patient = HttpClient::new(port).with_header("Ringfort-Timeout-Ms", &patient);
+    let mut patient = HttpClient::new(port)
+        .with_timeout(ANSWER_WAIT)
+        .with_header("Ringfort-Timeout-Ms", &patient);
     let mut age_ms = 1;
     for _ in 0..2 {
-        let begun = Instant::now();
         let answer = possible.put(&mut patient, &key, &format!("lost-{number}"))?;
         ensure!(answer == refused, "PUT {key}: {answer:?}");
-        ensure!(begun.elapsed() < LONG / 2, "PUT {key} waited for {:?}", begun.elapsed());
         let response = in_time(&mut http, "GET", &format!("/v1/kv/{key}"), b"")?;
         let text = response.text();
         ensure!(response.status == 503, "GET {key}: {} {text}", response.status);

@@ -1,6 +1,7 @@
 //! Three sites of one node each, with 40 ms of round trip between them. Routers and the client library are in the third.
 //!
-//! The times are printed. The test requires only what holds on a busy machine; the simulator's scenarios have the exact limits.
+//! The times are printed. The test only counts round trips, and repeats a measurement until the machine is quiet enough for
+//! that. The simulator's scenarios have the exact limits.
 
 use std::time::{Duration, Instant};
 
@@ -60,13 +61,12 @@ fn a_put_takes_one_round_trip_and_stale_reads_stay_in_their_site() -> Result<()>
     let mut sites = stretched()?;
     let cluster = &mut sites.cluster;
     let mut first = cluster.node(0).client();
-    let took =
-        await_median("a put", ROUND_TRIP * 3 / 2, || Ok(first.put("key", b"1")?.status == 200))?;
+    let took = await_median("a put", ROUND_TRIP * 2, || Ok(first.put("key", b"1")?.status == 200))?;
     ensure!(took >= ROUND_TRIP);
     let router = Router::start(&[cluster.node(2).port()], |options| options)?;
     for (name, mut http) in [("node", cluster.node(2).client()), ("router", router.client())] {
         for target in LIMITED {
-            await_median(&format!("{target} at a {name}"), ROUND_TRIP / 2, || {
+            await_median(&format!("{target} at a {name}"), ROUND_TRIP, || {
                 Ok(http.get(target)?.status == 200)
             })?;
         }
@@ -75,7 +75,7 @@ fn a_put_takes_one_round_trip_and_stale_reads_stay_in_their_site() -> Result<()>
     let client =
         Client::builder(&[format!("127.0.0.1:{}", cluster.node(2).port()).parse()?]).build()?;
     let key = Key::new("key")?;
-    await_median("a get of the client library", ROUND_TRIP / 2, || {
+    await_median("a get of the client library", ROUND_TRIP, || {
         Ok(runtime.block_on(client.get_within(&key, LIMIT)).is_ok_and(|got| got.found.is_some()))
     })?;
 

@@ -91,7 +91,7 @@ fn a_crash_loop_stops_no_time_to_live() -> Result<()> {
     let written = Instant::now();
     let response = server.client().call("PUT", "/v1/kv/session?ttl=4s")?;
     ensure!(response.status == 200, "{}", response.text());
-    let mut restarts = 0;
+    let (acknowledged, mut restarts) = (written.elapsed(), 0);
     while written.elapsed() < TTL {
         let response = server.client().get("/v1/kv/session")?;
         let passed = written.elapsed();
@@ -100,8 +100,12 @@ fn a_crash_loop_stops_no_time_to_live() -> Result<()> {
         server.restart()?;
         restarts += 1;
     }
-    wait_until("the key to be gone", Duration::from_secs(2), || {
-        Ok((server.client().get("/v1/kv/session")?.status == 404).then_some(()))
+    wait_until("the key to be gone", TTL * 15, || {
+        // Only a read that began late counts, so a busy machine cannot fail the test.
+        let is_overdue = written.elapsed() > acknowledged + TTL + Duration::from_secs(2);
+        let status = server.client().get("/v1/kv/session")?.status;
+        ensure!(status != 200 || !is_overdue, "the key has outlived its time");
+        Ok((status == 404).then_some(()))
     })
     .with_context(|| format!("after {restarts} restarts"))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ringfort_testkit::http::HttpClient;
@@ -12,8 +12,6 @@ use ringfort_testkit::{Server, ServerOptions, Signal, free_ports, wait_until};
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Without a leader for this long, and up to twice that, a group elects another one.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
-/// What a stop may cost a key: far from an election, and room for a machine that does much else.
-const GAP_MAX: Duration = Duration::from_secs(2);
 const SHARDS: usize = 8;
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -46,10 +44,18 @@ fn leaders(node: &Server) -> Result<[usize; 3]> {
     Ok(NAMES.map(led_by))
 }
 
-/// A client that puts a key again and again, and notes when it is acknowledged.
+/// The number of times that replicas on a node have missed their leader. A transfer of leadership needs no pre-vote.
+fn pre_votes(node: &Server) -> Result<u64> {
+    let metrics = node.client().get("/metrics")?.text();
+    let count =
+        metrics.lines().find_map(|line| line.strip_prefix("ringfort_raft_pre_votes_total "));
+    Ok(count.context("no count of pre-votes")?.parse()?)
+}
+
+/// A client that puts a key again and again.
 struct Writer {
     over: Arc<AtomicBool>,
-    thread: JoinHandle<Result<Vec<Instant>>>,
+    thread: JoinHandle<Result<()>>,
 }
 
 impl Writer {
@@ -58,25 +64,18 @@ impl Writer {
         let until = Arc::clone(&over);
         let thread = std::thread::spawn(move || {
             let mut client = HttpClient::new(port);
-            let mut acknowledged = vec![Instant::now()];
             while !until.load(Ordering::Relaxed) {
-                // What is refused or in doubt is put again: the time goes on.
-                if client.put(&key, b"value")?.status == 200 {
-                    acknowledged.push(Instant::now());
-                }
+                // The puts only keep the logs moving, so their outcome does not matter.
+                client.put(&key, b"value")?;
             }
-            acknowledged.push(Instant::now());
-            Ok(acknowledged)
+            Ok(())
         });
         Self { over, thread }
     }
 
-    /// Returns the longest time without an acknowledged put after `since`.
-    fn stop(self, since: Instant) -> Result<Duration> {
+    fn stop(self) -> Result<()> {
         self.over.store(true, Ordering::Relaxed);
-        let times = self.thread.join().map_err(|_| anyhow!("a writer panicked"))??;
-        let gap = |pair: &[Instant]| pair[1].saturating_duration_since(pair[0].max(since));
-        Ok(times.windows(2).map(gap).max().unwrap_or_default())
+        self.thread.join().map_err(|_| anyhow!("a writer panicked"))?
     }
 }
 
@@ -101,20 +100,16 @@ fn a_node_that_stops_hands_its_leadership_over() -> Result<()> {
         }
         Ok(Some(()))
     })?;
-    let began = Instant::now();
+    let before = [pre_votes(&nodes[others[0]])?, pre_votes(&nodes[others[1]])?];
     let status = nodes[most].terminate()?;
-    let stopped = began.elapsed();
     ensure!(status.success(), "{status}\n{}", nodes[most].log_text());
     wait_until("the others to lead everything", PATIENCE, || {
         let led = leaders(&nodes[others[0]])?;
         Ok((led[most] == 0 && led.iter().sum::<usize>() == SHARDS).then_some(()))
     })?;
-    let gaps: Result<Vec<_>> = writers.into_iter().map(|writer| writer.stop(began)).collect();
-    let longest = gaps?.into_iter().max().unwrap();
-    eprintln!(
-        "{count} shards handed over; stopped in {stopped:?}; longest gap of a key {longest:?}"
-    );
-    ensure!(longest < GAP_MAX, "a key waited {longest:?}\n{}", nodes[most].log_text());
+    writers.into_iter().try_for_each(Writer::stop)?;
+    let after = [pre_votes(&nodes[others[0]])?, pre_votes(&nodes[others[1]])?];
+    ensure!(after == before, "a group had to elect a leader\n{}", nodes[most].log_text());
     Ok(())
 }
 

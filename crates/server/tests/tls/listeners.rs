@@ -1,7 +1,7 @@
 //! What the listeners speak, and their limits.
 
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ringfort_testkit::certificates::Authority;
@@ -100,8 +100,10 @@ fn stalled_handshakes_delay_neither_other_clients_nor_a_stop() -> Result<()> {
         ensure!(open[oldest].read(&mut [0])? == 0);
     }
     await_log(&server, "too many handshakes are unfinished")?;
-    let stop = Instant::now();
-    ensure!(server.terminate()?.success() && stop.elapsed() < BEFORE_THE_TIMEOUT);
+    let timeouts = |log: String| log.matches("the handshake took too long").count();
+    let before = timeouts(server.log_text());
+    ensure!(server.terminate()?.success());
+    ensure!(timeouts(server.log_text()) == before, "the stop has waited for a handshake");
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Retries, and what an error says about its write.
 
 use std::iter::{once, repeat_with};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Result;
 use ringfort_testkit::free_ports;
@@ -63,10 +63,15 @@ pub(super) fn outcomes(scene: &Scene<'_>) -> Result<()> {
     proxy.disturb_writes([Fault::page(502), Fault::refusal(507, "storage_full")]);
     assert_eq!(client.fails(increment(&key))?, "storage_full unknown");
     for fault in [(|| Fault::LoseAnswer) as fn() -> Fault, || Fault::Hang] {
-        proxy.disturb_writes(repeat_with(fault));
-        let began = Instant::now();
+        // A write with more time than its client's 2 s would pass, and the call would succeed.
+        proxy.set(move |request| {
+            let timeout_ms = request.header("ringfort-timeout-ms").and_then(|it| it.parse().ok());
+            match timeout_ms {
+                Some(..=2000_u64) if request.is_write() => fault(),
+                _ => Fault::None,
+            }
+        });
         assert_eq!(client.error(increment(&key))?["outcome"], "unknown");
-        assert!(began.elapsed() < Duration::from_secs(10), "the deadline is 2 s");
     }
     assert_eq!(scene.client()?.value(&key)?, "2");
     Ok(())

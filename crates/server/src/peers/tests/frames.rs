@@ -1,7 +1,5 @@
 //! Frames between nodes that know each other.
 
-use std::time::{Duration, Instant};
-
 use ringfort_types::NodeNumber;
 
 use super::support::*;
@@ -120,11 +118,8 @@ fn a_node_that_comes_back_and_dials_is_dialled_at_once() {
         one.host.until_event(Event::Down(TWO, Channel::Consensus, Loss::NotSent)).await;
         until(|| one.stats(Channel::Consensus).dials_failed >= 7).await;
         two.listen();
-        let since = Instant::now();
         two.links.send(NodeNumber(1), Channel::Consensus, frame(1, 10)).unwrap();
-        one.host.until_event(Event::Up(TWO, Channel::Consensus)).await;
-        // The wait was between one and two seconds.
-        assert!(since.elapsed() < Duration::from_millis(950), "{:?}", since.elapsed());
+        one.host.until_event_without_timers(Event::Up(TWO, Channel::Consensus)).await;
     });
 }
 
@@ -142,10 +137,7 @@ fn a_node_that_comes_back_while_it_is_dialled_is_dialled_again_at_once() {
         one.host.until(|host| host.numbers(Channel::Consensus) == [1]).await;
         drop((dial, silent));
         two.listen();
-        let since = Instant::now();
-        one.host.until_event(Event::Up(TWO, Channel::Consensus)).await;
-        // The wait was between one and two seconds.
-        assert!(since.elapsed() < Duration::from_millis(950), "{:?}", since.elapsed());
+        one.host.until_event_without_timers(Event::Up(TWO, Channel::Consensus)).await;
     });
 }
 

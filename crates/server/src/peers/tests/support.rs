@@ -85,6 +85,19 @@ impl TestHost {
         self.until(|host| host.events.borrow().contains(&event)).await;
     }
 
+    /// Waits for an event while the clock stands still, so that no timer can bring it about.
+    pub(super) async fn until_event_without_timers(&self, event: Event) {
+        let end = std::time::Instant::now() + PATIENCE;
+        // A paused clock advances only when no task can run, and `until` always can.
+        tokio::time::pause();
+        until(|| {
+            assert!(std::time::Instant::now() < end, "{event:?} waits for a timer");
+            self.events.borrow().contains(&event)
+        })
+        .await;
+        tokio::time::resume();
+    }
+
     pub(super) fn numbers(&self, channel: Channel) -> Vec<u64> {
         let frames = self.frames.borrow();
         frames.iter().filter(|(_, on, _)| *on == channel).map(|(_, _, number)| *number).collect()

@@ -8,6 +8,7 @@ mod cycles;
 mod documents;
 mod fields;
 mod growth;
+mod harnesses;
 mod imports;
 mod leaks;
 mod length;
@@ -84,6 +85,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
         if file.path.ends_with("Cargo.toml") {
             findings.extend(arrows::check(&file.path, &file.text));
             findings.extend(packages::check(file));
+            findings.extend(harnesses::check(file, files));
         }
         if file.path.ends_with(".md") {
             findings.extend(documents::check_links(file, files, paths));

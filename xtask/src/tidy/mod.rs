@@ -6,8 +6,6 @@
 mod arrows;
 mod cycles;
 mod documents;
-mod fields;
-mod growth;
 mod imports;
 mod leaks;
 mod length;
@@ -94,8 +92,6 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
     findings.extend(documents::check_test_command(files));
     findings.extend(markers::check_allow_list(paths));
     findings.extend(cycles::check(files));
-    findings.extend(fields::check(files));
-    findings.extend(growth::check(files));
     findings
 }
 

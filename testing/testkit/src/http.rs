@@ -178,6 +178,25 @@ impl HttpClient {
         self.call("GET", target)
     }
 
+    /// Whether a GET is answered with 200.
+    pub fn is_ok(&mut self, target: &str) -> bool {
+        self.get(target).is_ok_and(|response| response.status == 200)
+    }
+
+    /// Sends a request whose body is JSON.
+    ///
+    /// # Errors
+    /// There was no answer.
+    pub fn send_json(
+        &mut self,
+        method: &str,
+        target: &str,
+        body: &str,
+    ) -> Result<Response, HttpError> {
+        let headers = &[("Content-Type", "application/json")];
+        self.send(&Request { method, target, headers, body: body.as_bytes() })
+    }
+
     /// Puts a key.
     ///
     /// # Errors

@@ -60,4 +60,4 @@ pub use server::{Server, ServerOptions};
 pub use shim::{Shim, ShimFaults, ShimOptions, ShimStats};
 pub use sites::{MirroredPair, StretchedCluster};
 pub use tmpfs::Tmpfs;
-pub use wait::wait_until;
+pub use wait::{retry, wait_until, wait_until_every};

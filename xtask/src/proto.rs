@@ -3,9 +3,8 @@
 //! The generated code is committed, so that builds need no schema compiler. A test checks that it matches the schemas.
 
 use std::path::Path;
-use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use prost_build::{Config, Module};
 use protox::prost_reflect::prost::Message;
 use protox::prost_reflect::prost_types::FileDescriptorProto;
@@ -21,12 +20,7 @@ const HEADER: &str = "// Written by `cargo xtask proto`: change the schema, not 
 type Files = Vec<(String, Vec<u8>)>;
 
 /// Writes the generated code. With `--check`, only compares it with the existing files.
-pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
-    let check = match arguments {
-        [] => false,
-        [only] if only == "--check" => true,
-        _ => bail!("proto accepts only --check, got {arguments:?}"),
-    };
+pub(crate) fn run(root: &Path, check: bool) -> anyhow::Result<()> {
     let mut same = true;
     for (name, code) in generate(root)? {
         let path = root.join(&name);
@@ -37,7 +31,8 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode>
             same = false;
         }
     }
-    Ok(if same { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    ensure!(same, "the generated code is outdated");
+    Ok(())
 }
 
 fn generate(root: &Path) -> anyhow::Result<Files> {
@@ -144,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_committed_code_is_what_the_schemas_give() {
-        let root = crate::workspace_root();
+        let root = xtask::workspace::root();
         let files = generate(&root).unwrap();
         let names: Vec<&str> =
             files.iter().filter_map(|(path, _)| path.rsplit('/').next()).collect();

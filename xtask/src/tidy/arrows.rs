@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 32] = [
+const ARROWS: [(&str, &[&str]); 33] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -39,17 +39,24 @@ const ARROWS: [(&str, &[&str]); 32] = [
     ("testkit", &["client", "check"]),
     ("conformance", &["client", "testkit"]),
     ("faults", &["check", "testkit"]),
+    ("lab", &["testkit"]),
 ];
 
 /// May depend on every crate.
 const ANY: &[&str] = &["*"];
 /// The crates in `testing/`.
-const NEVER_SHIPPED: [&str; 6] = ["check", "sim", "fuzz", "testkit", "conformance", "faults"];
+const NEVER_SHIPPED: [&str; 7] =
+    ["check", "sim", "fuzz", "testkit", "conformance", "faults", "lab"];
 /// Nothing but tests may depend on these; any crate's tests may.
 const FOR_TESTS: [&str; 3] = ["sim", "testkit", "check"];
 /// These may stand among the ordinary dependencies of these, too: helpers of tests built on helpers of tests.
-const HELPERS: [(&str, &str); 4] =
-    [("testkit", "check"), ("faults", "check"), ("faults", "testkit"), ("conformance", "testkit")];
+const HELPERS: [(&str, &str); 5] = [
+    ("testkit", "check"),
+    ("faults", "check"),
+    ("faults", "testkit"),
+    ("conformance", "testkit"),
+    ("lab", "testkit"),
+];
 
 /// Checks one manifest: its arrows, and that it takes the workspace's lints.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {

@@ -102,13 +102,11 @@ const SLEEPS: &[(&str, &str)] = &[
         "testing/testkit/src/wait.rs",
         "the one place where tests look at a condition again and again",
     ),
-    ("xtask/src/lab/cluster/catch_up.rs", "a warm-up is a time"),
-    ("xtask/src/lab/cluster/idle.rs", "what idle nodes use is measured over a time"),
-    ("xtask/src/lab/failover/lanes.rs", "an open loop begins its writes at fixed times"),
-    ("xtask/src/lab/process.rs", "as testkit's wait"),
-    ("xtask/src/lab/still.rs", "a thread that wakes up late was held up"),
-    ("xtask/src/lab/upgrade/clients.rs", "the pause before a retry"),
-    ("xtask/src/lab/router/overload.rs", "samples memory during a load of a given length"),
+    ("testing/lab/src/catch_up.rs", "a warm-up is a time"),
+    ("testing/lab/src/idle.rs", "what idle nodes use is measured over a time"),
+    ("testing/lab/src/failover/lanes.rs", "an open loop begins its writes at fixed times"),
+    ("testing/lab/src/still.rs", "a thread that wakes up late was held up"),
+    ("testing/lab/src/overload.rs", "samples memory during a load of a given length"),
 ];
 
 pub(super) fn check(file: &TextFile) -> Vec<Finding> {

@@ -16,9 +16,9 @@ mod tokens;
 
 use std::fmt;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 
 /// Something that is not as it should be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,23 +53,16 @@ struct TextFile {
 }
 
 /// Runs every check; fails if any has a finding.
-pub(crate) fn run(root: &Path, arguments: &[String]) -> anyhow::Result<ExitCode> {
-    if let Some(argument) = arguments.first() {
-        bail!("tidy takes no argument, got {argument:?}");
-    }
+pub(crate) fn run(root: &Path) -> anyhow::Result<()> {
     let paths = list_files(root)?;
     let files = read_texts(root, &paths)?;
     let findings = check(&files, &paths);
     for finding in &findings {
         eprintln!("{finding}");
     }
-    if findings.is_empty() {
-        println!("tidy: {} files, nothing to say", files.len());
-        Ok(ExitCode::SUCCESS)
-    } else {
-        eprintln!("tidy: {} findings in {} files", findings.len(), files.len());
-        Ok(ExitCode::FAILURE)
-    }
+    ensure!(findings.is_empty(), "tidy has {} findings in {} files", findings.len(), files.len());
+    println!("tidy: {} files, nothing to say", files.len());
+    Ok(())
 }
 
 fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
@@ -147,7 +140,7 @@ mod tests {
     /// The arrows are checked by the tests too, not only by `cargo xtask tidy`.
     #[test]
     fn manifests_of_this_workspace_keep_to_the_table() {
-        let root = crate::workspace_root();
+        let root = xtask::workspace::root();
         let paths = list_files(&root).unwrap();
         let manifests: Vec<String> =
             paths.into_iter().filter(|path| path.ends_with("Cargo.toml")).collect();
@@ -166,7 +159,7 @@ mod tests {
         let output = Command::new("git")
             .args("-c safe.directory=* ls-files --cached --ignored".split(' '))
             .args("--exclude-from=.dockerignore crates testing xtask deploy .cargo".split(' '))
-            .current_dir(crate::workspace_root())
+            .current_dir(xtask::workspace::root())
             .output()
             .unwrap();
         assert!(output.status.success(), "{output:?}");

@@ -1,0 +1,138 @@
+//! `cargo xtask release`: builds everything that a release publishes into `target/artifacts`. It publishes nothing.
+//!
+//! Each architecture has one static executable, which goes into its archive, its package and its images.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use xtask::chart;
+use xtask::shell::Shell;
+use xtask::workspace::{target_directory, version};
+
+use super::{package, step};
+use crate::directory::LabDirectory;
+use crate::dist::Build;
+use crate::programs::is_installed;
+
+/// As Rust and the C compilers name them, and as Debian and Docker do.
+const ARCHITECTURES: [(&str, &str); 2] = [("x86_64", "amd64"), ("aarch64", "arm64")];
+
+const ARCHIVE: &str = r#"
+name=ringfort-$VERSION-linux-$ARCHITECTURE
+mkdir "$SCRATCH/$name"
+cp "$EXECUTABLE" LICENSE CHANGELOG.md crates/ringfort/*.example.toml deploy/systemd/*.service "$SCRATCH/$name/"
+ln -s ringfort "$SCRATCH/$name/ringfort-router"
+tar -C "$SCRATCH" --owner 0 --group 0 -czf "$OUTPUT/$name.tar.gz" $name
+"#;
+/// Builds the last stages of the Dockerfile around `$EXECUTABLE`. No step runs in them, so they need no emulator.
+const IMAGES: &str = r#"
+context=$(mktemp -d -p "$SCRATCH")
+sh deploy/image/assemble.sh "$EXECUTABLE" "$context/image"
+{ printf 'FROM scratch AS build\nCOPY image /image\n'; sed -n '/^FROM scratch AS base/,$p' Dockerfile; } > "$context/Dockerfile"
+images=()
+for target in $TARGETS; do
+  image=$REPOSITORY-$target
+  image=${image%-server}:$VERSION$VARIANT
+  # The earlier builder cannot name another architecture.
+  DOCKER_BUILDKIT=1 docker build --platform linux/$ARCHITECTURE --build-arg RINGFORT_REVISION="$(git rev-parse --short HEAD)" \
+    --target $target --tag $image-$ARCHITECTURE "$context"
+  [ "$(docker image inspect --format '{{.Architecture}}' $image-$ARCHITECTURE)" = $ARCHITECTURE ]
+  # The name that the chart uses, for a machine that loads this file.
+  docker tag $image-$ARCHITECTURE $image
+  images+=($image-$ARCHITECTURE $image)
+done
+docker save "${images[@]}" | gzip > "$OUTPUT/ringfort-$VERSION$VARIANT-images-$ARCHITECTURE.tar.gz"
+"#;
+const SDKS: &str = r#"for task in sdk/*/task; do "$task" package "$OUTPUT"; done"#;
+const CHART: &str = r#"
+cp -a deploy/chart "$CHART"
+sed -i "s|^  repository: .*|  repository: $REPOSITORY|" "$CHART/values.yaml"
+helm package "$CHART" --destination "$OUTPUT"
+"#;
+
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    /// The name of the images
+    #[arg(long, value_name = "NAME", default_value = "ringfort")]
+    repository: String,
+    /// Fail unless this tag matches the version
+    #[arg(long, value_name = "vVERSION")]
+    tag: Option<String>,
+    /// Also build the image with the engine rocksdb
+    #[arg(long)]
+    rocksdb: bool,
+    /// Build without profile-guided optimization
+    #[arg(long)]
+    no_profile: bool,
+}
+
+pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+    let (repository, tag, version) = (&options.repository, options.tag.as_deref(), version(root)?);
+    ensure!(tag.is_none_or(|tag| tag == format!("v{version}")), "the tag must be v{version}");
+    let is_plain =
+        |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':');
+    ensure!(repository.bytes().all(is_plain), "--repository is an image's name in lower case");
+    let output = target_directory(root).join("artifacts");
+    let shell = Shell::new(root)
+        .with("VERSION", &version)
+        .with("REPOSITORY", repository)
+        .with("OUTPUT", &output);
+    shell.require("docker helm dpkg-deb git python3 npm")?;
+    shell.run(r#"docker version; rm -rf "$OUTPUT"; mkdir -p "$OUTPUT""#)?;
+
+    step("SDKs");
+    shell.run(SDKS)?;
+    let executables = executables(root, &shell, !options.no_profile)?;
+    let scratch = LabDirectory::new(root)?;
+    let shell = shell
+        .with("SCRATCH", scratch.fresh("files")?)
+        .with("COMPLETIONS", scratch.fresh("completions")?);
+    // This machine's comes last, so that the images without an architecture in their name run here.
+    let (native, own_architecture) =
+        executables.last().context("this architecture is not released")?;
+    package::write_completions(&shell, native)?;
+    for (executable, architecture) in &executables {
+        step(&format!("archive, package and images for {architecture}"));
+        let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", architecture);
+        shell.run(ARCHIVE)?;
+        package::build(&shell, &output.join(format!("ringfort_{version}_{architecture}.deb")))?;
+        shell.with("TARGETS", "server router").with("VARIANT", "").run(IMAGES)?;
+    }
+    if options.rocksdb {
+        let executable = Build::released(root, std::env::consts::ARCH, "rocksdb").plain()?;
+        let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", own_architecture);
+        shell.with("TARGETS", "server").with("VARIANT", "-rocksdb").run(IMAGES)?;
+    }
+    step("chart, manifests and checksums");
+    let shell = shell.with("CHART", scratch.file("chart"));
+    shell.run(CHART)?;
+    let manifests = output.join(format!("ringfort-{version}-kubernetes.yaml"));
+    std::fs::write(manifests, chart::manifests(&shell)?)?;
+    println!("{}", shell.run(r#"cd "$OUTPUT"; pwd; sha256sum ringfort* | tee SHA256SUMS"#)?);
+    Ok(())
+}
+
+/// Builds for this machine, and for each other architecture that has a toolchain. This machine's is the last.
+fn executables(
+    root: &Path,
+    shell: &Shell,
+    has_profile: bool,
+) -> anyhow::Result<Vec<(PathBuf, &'static str)>> {
+    let own = ARCHITECTURES.into_iter().find(|(name, _)| *name == std::env::consts::ARCH);
+    let own = own.context("only x86_64 and aarch64 are released")?;
+    let build = Build::released(root, own.0, "");
+    let mut built = vec![(if has_profile { build.with_profile()? } else { build.plain()? }, own.1)];
+    for (name, architecture) in ARCHITECTURES.into_iter().filter(|other| *other != own) {
+        let target = format!("{name}-unknown-linux-gnu");
+        let library = shell.run(&format!("rustc --print target-libdir --target {target}"))?;
+        if Path::new(&library).is_dir() && is_installed(&format!("{name}-linux-gnu-gcc")) {
+            built.insert(0, (Build::released(root, name, "").plain()?, architecture));
+        } else {
+            println!(
+                "not built for {architecture}: it needs `rustup target add {target}` and {name}-linux-gnu-gcc"
+            );
+        }
+    }
+    Ok(built)
+}

@@ -1,0 +1,133 @@
+//! `cargo xtask instructions`: counts what one node executes for an operation, under Valgrind. Unlike times, the counts hardly depend on
+//! the machine's other load.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+
+use crate::chart::thousands;
+use crate::launcher::Launcher;
+use crate::load::{Load, Target, Until};
+use crate::options::Executable;
+use crate::programs::{TETHER, require};
+
+const KEYS: u64 = 10_000;
+/// Protocol, workload, callers and operations.
+const CASES: [(&str, &str, u64, u64); 5] = [
+    ("client", "put", 1000, 40_000),
+    ("client", "get", 1000, 80_000),
+    ("http", "put", 64, 20_000),
+    ("http", "get", 64, 40_000),
+    ("http", "range", 64, 5000),
+];
+
+/// What all threads have executed outside the kernel.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    instructions: u64,
+    system_calls: u64,
+    allocations: u64,
+    copies: u64,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    executable: Executable,
+}
+
+pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+    require("valgrind")?;
+    let launcher = Launcher::new(root, options.executable.resolve(root)?)?;
+    let (executable, profile) = (&launcher.executable, launcher.directory.file("callgrind.out"));
+    let output = format!("--callgrind-out-file={}", profile.display());
+    let valgrind =
+        ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no", &output];
+    let wrapper: Vec<_> = TETHER.into_iter().chain(valgrind).map(OsString::from).collect();
+    let server = launcher.node().under(&wrapper).start()?;
+    let (target, pid) = (Target::of([&server])?, server.id()?.to_string());
+    let control = |order: &str| {
+        let output = Command::new("callgrind_control").args([order, pid.as_str()]).output()?;
+        ensure!(output.status.success(), "callgrind_control {order} ended with {}", output.status);
+        Ok(())
+    };
+    Load::of_all(KEYS).run(executable, &target)?;
+    println!(
+        "| for each operation | instructions | allocations | copies | system calls and clock reads |\n| --- | --- | --- | --- | --- |"
+    );
+    for (number, (protocol, workload, connections, operations)) in (1..).zip(CASES) {
+        let load = Load {
+            workload,
+            connections,
+            until: Until::Operations(operations),
+            ..Load::of_all(KEYS)
+        };
+        control("--zero")?;
+        load.run_as(
+            load.command(executable, &target).args(["--protocol", protocol, "--timeout", "60s"]),
+            &target,
+        )?;
+        control("--dump")?;
+        let counts =
+            Counts::read(&std::fs::read_to_string(format!("{}.{number}", profile.display()))?)?;
+        let [instructions, allocations, copies, calls] =
+            [counts.instructions, counts.allocations, counts.copies, counts.system_calls]
+                .map(|count| count as f64 / operations as f64);
+        let instructions = thousands((instructions / 100.0).round() * 100.0);
+        println!(
+            "| `{workload}`, `{protocol}` | {instructions} | {allocations:.1} | {copies:.0} | {calls:.2} |"
+        );
+    }
+    Ok(())
+}
+
+impl Counts {
+    /// Reads a profile of Callgrind whose names are not compressed.
+    fn read(profile: &str) -> anyhow::Result<Self> {
+        let (mut counts, mut caller, mut callee) = (Self::default(), "", "");
+        let is_allocator = |name: &str| name.trim_start_matches('_').starts_with("mi_");
+        for line in profile.lines() {
+            let Some((name, rest)) = line.split_once(['=', ':']) else { continue };
+            let mut numbers = rest.split_whitespace().map_while(|word| word.parse::<u64>().ok());
+            let mut number =
+                || numbers.next().with_context(|| format!("a number is missing: {line}"));
+            match name {
+                "fn" => caller = rest,
+                "cfn" => callee = rest,
+                "calls"
+                    if is_allocator(callee)
+                        && !is_allocator(caller)
+                        && callee.contains("alloc") =>
+                {
+                    counts.allocations += number()?;
+                }
+                "calls" if callee.contains("memcpy") || callee.contains("memmove") => {
+                    counts.copies += number()?;
+                }
+                "totals" => (counts.instructions, counts.system_calls) = (number()?, number()?),
+                _ => {}
+            }
+        }
+        ensure!(counts.instructions > 0, "the profile has no totals");
+        Ok(counts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_within_the_allocator_are_no_allocations() {
+        let profile = "events: Ir sysCount sysTime\nfn=a::b\ncfn=mi_malloc\ncalls=3 0\n0 90\ncfn=mi_free\ncalls=3 0\n0 60\n\
+                       cfn=__memcpy_avx\ncalls=5 0\n0 70\nfn=mi_malloc\ncfn=_mi_malloc_generic\ncalls=1 0\n0 40\ntotals: 900 4 1\n";
+        assert_eq!(
+            Counts::read(profile).unwrap(),
+            Counts { instructions: 900, system_calls: 4, allocations: 3, copies: 5 }
+        );
+        assert!(Counts::read("").is_err());
+    }
+}

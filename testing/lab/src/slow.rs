@@ -1,0 +1,124 @@
+//! `cargo xtask slow-tests`: runs what CI cannot afford. A part that fails does not keep the others from running.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Instant, SystemTime};
+
+use anyhow::{Context, ensure};
+use clap::{Args, ValueEnum};
+use xtask::workspace::{self, target_directory};
+
+use crate::deploy::{compose, kubernetes, package};
+use crate::options::up_to;
+use crate::programs::execute;
+use crate::{faults, upgrade};
+
+const SEEDS_MAX: u64 = 100_000;
+
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    /// The parts to run [default: all]
+    #[arg(long, value_delimiter = ',')]
+    parts: Vec<Part>,
+    /// The number of seeds of the part `campaign`
+    #[arg(long, default_value_t = 300, value_parser = up_to(SEEDS_MAX))]
+    seeds: u64,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Part {
+    /// The cargo tests that are marked as slow
+    Tests,
+    /// New seeds of the simulator
+    Campaign,
+    /// The fault campaign, after an upgrade from the last release
+    Faults,
+    /// upgrade-test, from each release
+    Upgrade,
+    /// sdk/check all
+    Sdks,
+    /// deploy-test
+    Containers,
+    /// chart-test
+    Chart,
+    /// package-test
+    Package,
+    /// The tests of the engine RocksDB
+    Rocksdb,
+}
+
+pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+    let parts = if options.parts.is_empty() { Part::value_variants() } else { &options.parts };
+    let (mut summary, mut failed) = (String::new(), 0);
+    for part in parts {
+        let (name, began) =
+            (part.to_possible_value().context("a part has no name")?, Instant::now());
+        let verdict = match run_part(root, *part, options.seeds) {
+            Ok(()) => "passed".to_owned(),
+            Err(error) => {
+                failed += 1;
+                format!("FAILED: {error:#}")
+            }
+        };
+        summary +=
+            &format!("{:<10} {:>6} s  {verdict}\n", name.get_name(), began.elapsed().as_secs());
+    }
+    print!("\n{summary}");
+    ensure!(failed == 0, "{failed} of {} parts have failed", parts.len());
+    Ok(())
+}
+
+fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
+    match part {
+        Part::Tests => {
+            execute(&mut cargo(root, "test --workspace --no-fail-fast -- --ignored slow_"))
+        }
+        Part::Campaign => campaign(root, seeds),
+        Part::Faults => faults::run(root, &faults::Options::upgrading_from(upgrade::LAST_RELEASE)),
+        Part::Upgrade => upgrade::run(root, &upgrade::Options::default()),
+        Part::Sdks => execute(Command::new(root.join("sdk/check")).arg("all")),
+        Part::Containers => compose::run(root, &compose::Options::default()),
+        Part::Chart => kubernetes::run(root, &kubernetes::Options::default()),
+        Part::Package => package::run(root, &package::Options::default()),
+        Part::Rocksdb => rocksdb(root),
+    }
+}
+
+fn cargo(root: &Path, arguments: &str) -> Command {
+    let mut cargo = workspace::cargo(root);
+    cargo.args(arguments.split(' '));
+    cargo
+}
+
+/// Simulates clusters with seeds that no earlier run has used.
+fn campaign(root: &Path, seeds: u64) -> anyhow::Result<()> {
+    let first = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs() * SEEDS_MAX;
+    let jobs = std::thread::available_parallelism()?;
+    let (middle, end) = (first + seeds.div_ceil(2), first + seeds);
+    for (from, to, flag) in [(first, middle, " --counters"), (middle, end, "")] {
+        if from < to {
+            let campaign =
+                format!("--campaign --seconds 120 --seeds {from}..{to} --jobs {jobs}{flag}");
+            execute(&mut cargo(
+                root,
+                &format!("run --release -p ringfort-sim --bin cluster -- {campaign}"),
+            ))?;
+        }
+    }
+    Ok(())
+}
+
+/// Tests the tables of RocksDB, and servers with that engine.
+fn rocksdb(root: &Path) -> anyhow::Result<()> {
+    // Its own directory: other commands expect the executable without the engine.
+    let target = target_directory(root).join("rocksdb");
+    for arguments in ["test -p ringfort-tables", "build -p ringfort"] {
+        let mut cargo = cargo(root, arguments);
+        execute(cargo.args(["--release", "--features", "rocksdb", "--target-dir"]).arg(&target))?;
+    }
+    execute(
+        cargo(root, "test -p ringfort-server --test main")
+            .env("RINGFORT_TEST_ROCKSDB", "1")
+            .env("RINGFORT_TEST_BINARY", target.join("release/ringfort")),
+    )
+}

@@ -1,0 +1,221 @@
+//! The clients that run throughout an upgrade: [`puts`], and from feature level 5 on also the [`bank`] and [`Watcher`]s.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, ensure};
+use ringfort_testkit::wait_until;
+
+use super::nodes::{Change, Nodes};
+use super::watcher::Watcher;
+use super::{Rows, bank, millis, puts};
+use crate::launcher::NODES;
+
+const PUTTERS: usize = 8;
+const TELLERS: usize = 3;
+/// Between two steps of the upgrade, every client has to complete this many operations within the timeout.
+const PROGRESS: usize = 5;
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bounds the life of a client in case the test hangs.
+const TEST_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Putter,
+    /// Makes transfers.
+    Teller,
+    /// Checks snapshots of all accounts.
+    Auditor,
+    Watcher,
+}
+
+#[derive(Debug)]
+pub(super) struct Traffic {
+    nodes: Nodes,
+    /// Each client with the number of operations that it has completed.
+    clients: Vec<(Role, AtomicUsize)>,
+    /// Set at the end of the test, and when a client fails.
+    is_over: AtomicBool,
+    acknowledged: Mutex<Acknowledged>,
+}
+
+#[derive(Debug, Default)]
+struct Acknowledged {
+    changes: Vec<Change>,
+    last_put: Option<Instant>,
+    /// The longest time between two acknowledged puts, of any clients.
+    longest_gap: Duration,
+    /// The longest time from the beginning of a put to its acknowledgement, with its retries.
+    slowest_put: Duration,
+}
+
+/// What the clients were told.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    changes: Vec<Change>,
+    watchers: Vec<Watcher>,
+    has_transfers: bool,
+}
+
+impl Traffic {
+    pub(super) fn new(ports: Vec<u16>, has_transactions: bool) -> Self {
+        let mut roles = vec![Role::Putter; PUTTERS];
+        if has_transactions {
+            roles.extend([Role::Teller; TELLERS]);
+            roles.push(Role::Auditor);
+            roles.extend([Role::Watcher; NODES]);
+        }
+        Self {
+            nodes: Nodes::new(ports),
+            clients: roles.into_iter().map(|role| (role, AtomicUsize::new(0))).collect(),
+            is_over: AtomicBool::new(false),
+            acknowledged: Mutex::default(),
+        }
+    }
+
+    /// Runs the clients while `work` runs.
+    ///
+    /// # Errors
+    /// `work` failed, or a client did.
+    pub(super) fn run_during<T>(
+        &self,
+        work: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<(T, Outcome)> {
+        // All watches begin before the first write.
+        let begin = |(client, (role, _)): (usize, &(Role, AtomicUsize))| {
+            (*role == Role::Watcher).then(|| Watcher::begin(&self.nodes, client)).transpose()
+        };
+        let mut watchers =
+            self.clients.iter().enumerate().map(begin).collect::<anyhow::Result<Vec<_>>>()?;
+        let done = thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (client, watcher) in watchers.iter_mut().enumerate() {
+                threads.push(scope.spawn(move || self.run_client(client, watcher.as_mut())));
+            }
+            let done = work();
+            self.is_over.store(true, Ordering::Relaxed);
+            if let Err(error) = &done {
+                // The error of a client, which is returned instead, may be the cause or the consequence.
+                eprintln!("the upgrade has stopped: {error:#}");
+            }
+            for thread in threads {
+                thread.join().map_err(|_| anyhow!("a client panicked"))??;
+            }
+            done
+        })?;
+        let changes = std::mem::take(&mut self.acknowledged().changes);
+        let watchers = watchers.into_iter().flatten().collect();
+        Ok((done, Outcome { changes, watchers, has_transfers: self.completed(Role::Teller) > 0 }))
+    }
+
+    /// Waits until every client has completed further operations.
+    pub(super) fn await_progress(&self) -> anyhow::Result<()> {
+        let before: Vec<_> =
+            self.clients.iter().map(|(_, count)| count.load(Ordering::Relaxed)).collect();
+        for ((role, count), before) in self.clients.iter().zip(before) {
+            wait_until(&format!("the progress of a {role:?}"), PROGRESS_TIMEOUT, || {
+                ensure!(!self.is_over(), "a client has failed");
+                Ok((count.load(Ordering::Relaxed) >= before + PROGRESS).then_some(()))
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn rows(&self, outcome: &Outcome) -> Rows {
+        let acknowledged = self.acknowledged();
+        let of_watchers =
+            |count: fn(&Watcher) -> usize| -> usize { outcome.watchers.iter().map(count).sum() };
+        let counts = [
+            ("acknowledged puts, none lost", self.completed(Role::Putter)),
+            ("acknowledged transfers, each applied once", self.completed(Role::Teller)),
+            ("snapshots of the accounts that added up", self.completed(Role::Auditor)),
+            ("changes that the watchers saw, none missing", of_watchers(|it| it.changes)),
+            ("watches resumed with a token", of_watchers(|it| it.resumptions)),
+            ("retries", self.nodes.retries.load(Ordering::Relaxed)),
+        ];
+        let mut rows = Rows::from(counts.map(|(title, count)| (title, count.to_string())));
+        rows.push(("longest time without an acknowledged put", millis(acknowledged.longest_gap)));
+        rows.push(("slowest put, with its retries", millis(acknowledged.slowest_put)));
+        rows
+    }
+
+    fn run_client(&self, client: usize, mut watcher: Option<&mut Watcher>) -> anyhow::Result<()> {
+        let (role, count) = &self.clients[client];
+        let ran = wait_until("the end of the test", TEST_TIMEOUT, || {
+            match &mut watcher {
+                Some(watcher) => watcher.follow(&self.nodes, |watcher| {
+                    count.store(watcher.changes, Ordering::Relaxed);
+                    !self.is_over()
+                })?,
+                None => {
+                    self.request(*role, client, count.load(Ordering::Relaxed))?;
+                    count.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            Ok(self.is_over().then_some(()))
+        });
+        self.is_over.store(true, Ordering::Relaxed);
+        ran.with_context(|| format!("a {role:?} has failed"))
+    }
+
+    fn request(&self, role: Role, client: usize, number: usize) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        match role {
+            Role::Putter => {
+                let change = puts::put(&self.nodes, client, number)?;
+                self.acknowledged().add_put(change, begun);
+            }
+            Role::Teller => {
+                let changes = bank::transfer(&self.nodes, client, number)?;
+                self.acknowledged().changes.extend(changes);
+            }
+            Role::Auditor => drop(bank::snapshot(&self.nodes)?),
+            Role::Watcher => unreachable!("a watcher sends no requests"),
+        }
+        Ok(())
+    }
+
+    fn completed(&self, role: Role) -> usize {
+        let clients = self.clients.iter().filter(|(other, _)| *other == role);
+        clients.map(|(_, count)| count.load(Ordering::Relaxed)).sum()
+    }
+
+    fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn acknowledged(&self) -> MutexGuard<'_, Acknowledged> {
+        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Acknowledged {
+    fn add_put(&mut self, change: Change, begun: Instant) {
+        let now = Instant::now();
+        let gap = now - self.last_put.replace(now).unwrap_or(begun);
+        self.longest_gap = self.longest_gap.max(gap);
+        self.slowest_put = self.slowest_put.max(now - begun);
+        self.changes.push(change);
+    }
+}
+
+impl Outcome {
+    /// Checks that each of the nodes returns everything that was acknowledged, and that every watcher has seen it.
+    pub(super) fn check(&mut self, ports: &[u16]) -> anyhow::Result<()> {
+        for (node, port) in ports.iter().enumerate() {
+            self.check_node(&Nodes::new(vec![*port])).with_context(|| format!("at node {node}"))?;
+        }
+        let nodes = Nodes::new(ports.to_vec());
+        self.watchers.iter_mut().try_for_each(|watcher| watcher.check(&nodes, &self.changes))
+    }
+
+    fn check_node(&self, node: &Nodes) -> anyhow::Result<()> {
+        puts::check_values(node, &self.changes)?;
+        if self.has_transfers {
+            bank::audit(&bank::snapshot(node)?, &self.changes)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! What `cargo xtask` shares with the lab in `testing/lab`.
+
+pub mod chart;
+pub mod shell;
+pub mod workspace;
+
+use std::process::ExitCode;
+
+/// The commands that the lab implements, with a summary of each.
+pub const LAB_COMMANDS: [(&str, &str); 20] = [
+    ("dist", "Build the optimized executable"),
+    ("release", "Build everything that a release publishes"),
+    ("slow-tests", "Run the tests that take too long for CI"),
+    ("fuzz", "Fuzz the parsers"),
+    ("faults", "Test real nodes under random faults"),
+    ("deploy-test", "Test the images and Compose"),
+    ("chart-test", "Test the Helm chart in a cluster"),
+    ("package-test", "Test the Debian package"),
+    ("upgrade-test", "Test the upgrade from earlier releases"),
+    ("peers", "Install the programs that the benchmarks need"),
+    ("compare", "Compare Ringfort with etcd and with Valkey or Redis"),
+    ("compare-builds", "Compare two executables or two configurations"),
+    ("engines", "Compare the storage engines"),
+    ("failover", "Measure a failover"),
+    ("restart", "Measure a restart"),
+    ("catch-up", "Measure how a node catches up"),
+    ("idle", "Measure idle nodes"),
+    ("overload", "Measure a router under overload"),
+    ("perf", "Measure the CPU time of a put"),
+    ("instructions", "Count the instructions of each operation"),
+];
+
+/// Prints the error of a command, if it has failed.
+pub fn exit_code(result: anyhow::Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {error:#}");
+    ExitCode::FAILURE
+}

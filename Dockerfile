@@ -17,20 +17,20 @@ RUN find . -regextype posix-extended -type f \
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 # With a target of its own, the flags do not reach programs that run during the build.
-ENV RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_STRIP=true
+ENV RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_DIST_STRIP=true
 # Empty, or `rocksdb`.
 ARG FEATURES=
 RUN if [ -n "$FEATURES" ] && ! dpkg --status g++ libclang-dev >/dev/null 2>&1; then \
       apt-get update && apt-get install --yes --no-install-recommends g++ libclang-dev; \
     fi
 COPY --from=source /src .
-RUN cargo build --release --locked --target "$(rustc --print host-tuple)" --package ringfort --bin ringfort --features "$FEATURES"
+RUN cargo build --profile dist --locked --target "$(rustc --print host-tuple)" --package ringfort --bin ringfort --features "$FEATURES"
 COPY . .
 ARG RINGFORT_REVISION=unknown
 RUN find . -name '*.rs' -exec touch {} + \
  && target="$(rustc --print host-tuple)" \
- && cargo build --release --locked --target "$target" --package ringfort --bin ringfort --features "$FEATURES" \
- && sh deploy/image/assemble.sh "target/$target/release/ringfort" /image
+ && cargo build --profile dist --locked --target "$target" --package ringfort --bin ringfort --features "$FEATURES" \
+ && sh deploy/image/assemble.sh "target/$target/dist/ringfort" /image
 
 # `cargo xtask release` uses the stages from here on, with a stage `build` of its own.
 FROM scratch AS base

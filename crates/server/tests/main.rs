@@ -1,7 +1,7 @@
 //! The server as a real process: killed at random moments, on a disk that fails or is full, traced, stopped, as the
 //! guide says, and several of them as one cluster.
 //!
-//! The executable is built on demand (see `ringfort_testkit::binary`). Variables:
+//! The executable is built on demand (see `ringfort_testkit::binary`). The variables for sizes apply to the slow tests:
 //!
 //! - `RINGFORT_CRASH_CYCLES`: kills of the crash test; default 20.
 //! - `RINGFORT_CRASH_SECONDS`: length of the same with three nodes; default 20.
@@ -10,7 +10,7 @@
 //! - `RINGFORT_TRANSFER_SECONDS`: length of the faults during transfers; default: each fault once. `RINGFORT_ACCOUNTS`: default 100.
 //!   `RINGFORT_TRANSFER_ENGINE`: that of all nodes; default: they differ.
 //! - `RINGFORT_JOBS`: of consumers that are killed; default 1,000.
-//! - `RINGFORT_SEED`: of all choices; default another each time, printed.
+//! - `RINGFORT_SEED`: of all choices; by default, the slow tests draw and print a new one.
 //! - `RINGFORT_TEST_BINARY`: an executable to take instead of building one.
 //! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
 //! - `RINGFORT_TEST_ROCKSDB`: the engine on disk is `rocksdb`, which `RINGFORT_TEST_BINARY` must have.

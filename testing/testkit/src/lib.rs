@@ -55,7 +55,7 @@ pub use proxy::Proxy;
 pub use ringfort_client as client;
 pub use ringfort_types::random::Random;
 pub use router::Router;
-pub use seed::seed_from_environment;
+pub use seed::{fixed_seed, seed_from_environment};
 pub use server::{Server, ServerOptions};
 pub use shim::{Shim, ShimFaults, ShimOptions, ShimStats};
 pub use sites::{MirroredPair, StretchedCluster};

@@ -5,7 +5,7 @@
 //!
 //! With the engine on disk, a kill also takes everything that was not synced.
 //!
-//! `RINGFORT_CRASH_SECONDS` says how long faults go on: 20 by default, 600 for the campaign.
+//! `RINGFORT_CRASH_SECONDS` says how long faults go on in the slow tests; the default is 20. The default test makes four faults.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ringfort_check::{Report, Verdict, check, write_history};
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
 use ringfort_testkit::{
-    Cluster, Leaders, Random, ShimOptions, binary, seed_from_environment, wait_until,
+    Cluster, Leaders, Random, ShimOptions, binary, fixed_seed, seed_from_environment, wait_until,
 };
 
 const NODES: usize = 3;
@@ -49,16 +49,22 @@ fn seconds_from_environment() -> Result<u64> {
 
 #[test]
 fn three_nodes_lose_no_acknowledged_write_and_read_nothing_stale() -> Result<()> {
-    run("memory")
+    run("memory", fixed_seed()?, 0)
 }
 
 #[test]
-fn three_nodes_with_tables_lose_no_acknowledged_write() -> Result<()> {
-    run(crate::disk_engine())
+#[ignore = "slow: a campaign with a new seed"]
+fn slow_three_nodes_lose_no_acknowledged_write_and_read_nothing_stale() -> Result<()> {
+    run("memory", seed_from_environment()?, seconds_from_environment()?)
 }
 
-fn run(engine: &'static str) -> Result<()> {
-    let (seed, seconds) = (seed_from_environment()?, seconds_from_environment()?);
+#[test]
+#[ignore = "slow: a campaign with an engine on disk"]
+fn slow_three_nodes_with_tables_lose_no_acknowledged_write() -> Result<()> {
+    run(crate::disk_engine(), seed_from_environment()?, seconds_from_environment()?)
+}
+
+fn run(engine: &'static str, seed: u64, seconds: u64) -> Result<()> {
     println!("RINGFORT_SEED={seed} RINGFORT_CRASH_SECONDS={seconds} makes the same choices again");
     let mut random = Random::new(seed);
     let reads = if random.percent(50) { "read_index" } else { "lease" };

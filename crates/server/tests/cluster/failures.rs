@@ -45,7 +45,7 @@ fn led_by(cluster: &Cluster, at: usize, node: usize) -> Result<u64> {
 
 #[test]
 fn a_dead_node_is_rebuilt_elsewhere_and_gets_its_share_when_it_returns() -> Result<()> {
-    let seed = ringfort_testkit::seed_from_environment()?;
+    let seed = ringfort_testkit::fixed_seed()?;
     let mut cluster = Cluster::start(4, 3, |_, options| options)?;
     ensure!(cluster.document(0, "/v1/cluster/settings")?["repair_after_ms"] == 600_000);
     ensure!(set_repair_after(&cluster, 10)?.0 == 400);

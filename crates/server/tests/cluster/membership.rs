@@ -158,7 +158,7 @@ fn is_early_read(event: &Event, history: &[Event]) -> bool {
 
 #[test]
 fn a_cluster_grows_and_shrinks_under_load() -> Result<()> {
-    let seed = ringfort_testkit::seed_from_environment()?;
+    let seed = ringfort_testkit::fixed_seed()?;
     let set = |_, options: ServerOptions| crate::with_small_segments(options);
     let mut cluster = Cluster::prepare_growing(5, 3, set)?;
     cluster.spawn(0)?;

@@ -8,7 +8,7 @@ mod cycles;
 
 use anyhow::{Result, ensure};
 use ringfort_check::Rule;
-use ringfort_testkit::seed_from_environment;
+use ringfort_testkit::{fixed_seed, seed_from_environment};
 
 use cycles::{Crashes, Plan};
 
@@ -19,22 +19,23 @@ fn cycles_from_environment() -> Result<u64> {
 
 #[test]
 fn no_acknowledged_write_is_lost_to_kill_9() -> Result<()> {
-    lose_nothing("memory")
+    lose_nothing("memory", fixed_seed()?, 6)
 }
 
 #[test]
-fn no_acknowledged_write_in_tables_is_lost_to_kill_9() -> Result<()> {
-    lose_nothing(crate::disk_engine())
+#[ignore = "slow: a campaign with a new seed"]
+fn slow_no_acknowledged_write_is_lost_to_kill_9() -> Result<()> {
+    lose_nothing("memory", seed_from_environment()?, cycles_from_environment()?)
 }
 
-fn lose_nothing(engine: &'static str) -> Result<()> {
-    let plan = Plan {
-        cycles: cycles_from_environment()?,
-        seed: seed_from_environment()?,
-        skips_syncs: false,
-        engine,
-    };
-    let Plan { cycles, seed, .. } = plan;
+#[test]
+#[ignore = "slow: a campaign with an engine on disk"]
+fn slow_no_acknowledged_write_in_tables_is_lost_to_kill_9() -> Result<()> {
+    lose_nothing(crate::disk_engine(), seed_from_environment()?, cycles_from_environment()?)
+}
+
+fn lose_nothing(engine: &'static str, seed: u64, cycles: u64) -> Result<()> {
+    let plan = Plan { cycles, seed, skips_syncs: false, engine };
     println!("RINGFORT_SEED={seed} RINGFORT_CRASH_CYCLES={cycles} makes the same choices again");
     let mut crashes = Crashes::new(plan)?;
     for cycle in 0..cycles {
@@ -57,12 +58,8 @@ fn lose_nothing(engine: &'static str) -> Result<()> {
 #[test]
 fn a_server_that_skips_syncs_is_found_out() -> Result<()> {
     const CYCLES_MAX: u64 = 10;
-    let plan = Plan {
-        cycles: CYCLES_MAX,
-        seed: seed_from_environment()?,
-        skips_syncs: true,
-        engine: "memory",
-    };
+    let plan =
+        Plan { cycles: CYCLES_MAX, seed: fixed_seed()?, skips_syncs: true, engine: "memory" };
     println!("RINGFORT_SEED={}", plan.seed);
     let mut crashes = Crashes::new(plan)?;
     crashes.found_cluster()?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ringfort_check::check;
 use ringfort_testkit::load::{LoadOptions, Recorder};
-use ringfort_testkit::{ServerOptions, ShimOptions, seed_from_environment};
+use ringfort_testkit::{ServerOptions, ShimOptions, fixed_seed};
 
 use crate::with_small_segments;
 
@@ -62,7 +62,7 @@ fn fail(shim: &ShimOptions, load_seed: u64) -> Result<bool> {
 
 #[test]
 fn a_failed_sync_ends_the_process_without_another_acknowledgement() -> Result<()> {
-    let seed = seed_from_environment()?;
+    let seed = fixed_seed()?;
     println!("RINGFORT_SEED={seed}");
     let mut under_load = 0;
     for fail_sync in [3, 20, 150] {
@@ -77,7 +77,7 @@ fn a_failed_sync_ends_the_process_without_another_acknowledgement() -> Result<()
 
 #[test]
 fn a_failed_write_ends_the_process_without_another_acknowledgement() -> Result<()> {
-    let seed = seed_from_environment()?;
+    let seed = fixed_seed()?;
     println!("RINGFORT_SEED={seed}");
     // Other threads write what a node can do without for a while, such as the next segment.
     let shim = ShimOptions { fail_write: 100, fail_thread: "log", ..ShimOptions::default() };

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ringfort_check::check;
 use ringfort_testkit::load::{LoadOptions, Recorder};
-use ringfort_testkit::{Server, ServerOptions, ShimOptions, seed_from_environment, wait_until};
+use ringfort_testkit::{Server, ServerOptions, ShimOptions, fixed_seed, wait_until};
 
 use crate::with_small_segments;
 
@@ -39,7 +39,7 @@ fn kill_while_it_converts(server: &mut Server, engine: &str, wanted: usize) -> R
 
 #[test]
 fn nothing_is_lost_when_the_engine_changes_and_the_server_is_killed() -> Result<()> {
-    let load_options = LoadOptions { seed: seed_from_environment()?, ..LoadOptions::default() };
+    let load_options = LoadOptions { seed: fixed_seed()?, ..LoadOptions::default() };
     let mut recorder = Recorder::default();
     let options = with_small_segments(ServerOptions::new()).shim(ShimOptions::default());
     let mut server = options.set("cluster.shards", "8").start()?;

@@ -6,9 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ringfort_check::check;
 use ringfort_testkit::load::{LoadOptions, Recorder};
-use ringfort_testkit::{
-    ServerOptions, ShimOptions, Signal, binary, seed_from_environment, wait_until,
-};
+use ringfort_testkit::{ServerOptions, ShimOptions, Signal, binary, fixed_seed, wait_until};
 
 use crate::with_small_segments;
 
@@ -26,7 +24,7 @@ fn sigterm_under_load_of_several_workers_loses_nothing_and_exits_0() -> Result<(
 }
 
 fn sigterm_under_load(workers: &str) -> Result<()> {
-    let load_options = LoadOptions { seed: seed_from_environment()?, ..LoadOptions::default() };
+    let load_options = LoadOptions { seed: fixed_seed()?, ..LoadOptions::default() };
     let mut recorder = Recorder::default();
     // Under the shim, so that an exit with something left to sync would be a loss.
     let options = with_small_segments(ServerOptions::new()).shim(ShimOptions::default());

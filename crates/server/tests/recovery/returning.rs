@@ -37,7 +37,7 @@ fn matches(cluster: &Cluster, key: &str, version: u64) -> Result<bool> {
 
 #[test]
 fn the_history_is_that_of_one_store_when_the_lost_majority_returns() -> Result<()> {
-    let seed = ringfort_testkit::seed_from_environment()?;
+    let seed = ringfort_testkit::fixed_seed()?;
     let mut cluster = Cluster::start(3, 3, |node, options| {
         let engine = if (seed + node as u64).is_multiple_of(2) { disk_engine() } else { "memory" };
         with_small_segments(options).set("storage.engine", engine).set("cluster.shards", "4")

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use ringfort_testkit::counter::{increment_with_http, increment_with_library};
-use ringfort_testkit::{Cluster, Proxy, Random, Router, seed_from_environment};
+use ringfort_testkit::{Cluster, Proxy, Random, Router, fixed_seed, seed_from_environment};
 
 use crate::cluster::sessions;
 
@@ -22,9 +22,18 @@ type Increment = fn(u16, &str, u64) -> Result<()>;
 
 #[test]
 fn a_counter_is_exact_although_answers_are_lost() -> Result<()> {
+    count(fixed_seed()?, 100, 1)
+}
+
+#[test]
+#[ignore = "slow: a campaign with a new seed"]
+fn slow_a_counter_is_exact_although_answers_are_lost() -> Result<()> {
     let increments = super::number_from_environment("RINGFORT_INCREMENTS", 300)?;
     let counters = super::number_from_environment("RINGFORT_COUNTERS", 1)?;
-    let seed = seed_from_environment()?;
+    count(seed_from_environment()?, increments, counters)
+}
+
+fn count(seed: u64, increments: u64, counters: u64) -> Result<()> {
     println!("RINGFORT_SEED={seed}");
     let proxy = |port, part| Proxy::lossy(port, LOST_PERCENT, Random::new(seed).fork(part));
     let (mut cluster, mut behind) = (Cluster::prepare(3, 3, |_, options| options)?, Vec::new());

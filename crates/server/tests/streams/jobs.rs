@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use ringfort_check::{Ack, Delivery, check_deliveries};
-use ringfort_testkit::{Random, seed_from_environment, wait_until};
+use ringfort_testkit::{Random, fixed_seed, seed_from_environment, wait_until};
 use serde_json::json;
 
 use crate::auth::support::send;
@@ -72,11 +72,18 @@ impl Group {
 
 #[test]
 fn each_job_is_done_and_is_repeated_only_after_its_lease() -> Result<()> {
-    let (mut cluster, jobs, seed) = (
-        mixed_cluster()?,
-        number_from_environment("RINGFORT_JOBS", 1000)?,
-        seed_from_environment()?,
-    );
+    run(fixed_seed()?, 200)
+}
+
+#[test]
+#[ignore = "slow: a campaign with a new seed"]
+fn slow_each_job_is_done_and_is_repeated_only_after_its_lease() -> Result<()> {
+    run(seed_from_environment()?, number_from_environment("RINGFORT_JOBS", 1000)?)
+}
+
+fn run(seed: u64, jobs: u64) -> Result<()> {
+    println!("RINGFORT_SEED={seed}");
+    let mut cluster = mixed_cluster()?;
     for ids in Vec::from_iter(1..=jobs).chunks(1000) {
         let ops: Vec<_> = ids
             .iter()

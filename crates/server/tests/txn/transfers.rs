@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ringfort_testkit::client::{Client, Error, Increment, Op, Txn};
-use ringfort_testkit::{Cluster, Random, seed_from_environment, wait_until};
+use ringfort_testkit::{Cluster, Random, fixed_seed, seed_from_environment, wait_until};
 use ringfort_types::{Code, Key, Outcome};
 
 use super::{block_on, key, library, library_with};
@@ -145,8 +145,16 @@ impl Banks {
 
 #[test]
 fn transfers_keep_their_sum_and_happen_once() -> Result<()> {
-    let (seed, seconds) =
-        (seed_from_environment()?, number_from_environment("RINGFORT_TRANSFER_SECONDS", 0)?);
+    run(fixed_seed()?, 0)
+}
+
+#[test]
+#[ignore = "slow: a campaign with a new seed"]
+fn slow_transfers_keep_their_sum_and_happen_once() -> Result<()> {
+    run(seed_from_environment()?, number_from_environment("RINGFORT_TRANSFER_SECONDS", 0)?)
+}
+
+fn run(seed: u64, seconds: u64) -> Result<()> {
     println!("RINGFORT_SEED={seed}");
     let all = std::env::var("RINGFORT_TRANSFER_ENGINE").ok();
     let mut cluster = Cluster::start(3, 3, |node, options| {

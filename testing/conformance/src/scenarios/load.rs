@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 
 use anyhow::{Context, Result};
 use ringfort_testkit::proxy::{Fault, Proxy};
-use ringfort_testkit::{Random, seed_from_environment};
+use ringfort_testkit::{Random, fixed_seed, seed_from_environment};
 use serde_json::{Value, json};
 
 use crate::scene::{Client, Scene, increment};
@@ -17,7 +17,7 @@ const BALANCE: u64 = 1_000_000;
 const CONCURRENT: usize = 64;
 
 pub(super) fn exact_under_faults(scene: &Scene<'_>) -> Result<()> {
-    let seed = seed_from_environment()?;
+    let seed = if scene.is_full { seed_from_environment()? } else { fixed_seed()? };
     run(scene, Random::new(seed)).with_context(|| format!("seed {seed}"))
 }
 

@@ -164,7 +164,8 @@ fn a_node_is_noticed_when_it_is_lost_just_after_the_level_has_risen() {
 }
 
 #[test]
-fn fresh_seeds() {
+#[ignore = "slow: new seeds in every run"]
+fn slow_fresh_seeds() {
     let first = first_seed();
     println!("RINGFORT_SEED={first}");
     let mut totals = Totals::default();
@@ -194,8 +195,18 @@ const QUICK: &[&str] = &[
 ];
 
 #[test]
-fn mutants_are_detected() {
-    for &name in QUICK {
+fn a_skipped_sync_and_a_missing_quorum_are_detected() {
+    detect(&["a sync is skipped", "acknowledged before a quorum has it"]);
+}
+
+#[test]
+#[ignore = "slow: a campaign for each mutant"]
+fn slow_mutants_are_detected() {
+    detect(QUICK);
+}
+
+fn detect(names: &[&str]) {
+    for &name in names {
         let known: Option<Mutant> =
             mutants().into_iter().find(|(known, _)| *known == name).map(|(_, mutant)| mutant);
         let trial = try_mutant(known.unwrap(), 0, MUTANT_SEEDS_MAX, MUTANT_SECONDS);

@@ -78,7 +78,7 @@ fn after_a_failed_upload_the_newest_point_is_whole() {
     assert!(backup.log_text().contains("cannot be written"), "{}", backup.log_text());
     drop(bank);
 
-    let _server = start(home.path(), &ports).unwrap();
+    let _server = start(home.path(), &ports);
     to.ok("backup restore s3://bucket/b/c");
     assert!(to.audit("bank/") >= least);
     assert!(to.values("large/") == from.values("large/"));

@@ -122,7 +122,9 @@ async fn an_address_that_hangs_is_passed_over_after_the_delay() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let addresses = [full.local_addr().unwrap(), listener.local_addr().unwrap()];
     let begun = Instant::now();
-    let connected = connect(&addresses[..]).await.unwrap();
+    // The system gives up on the first address only after two minutes.
+    let connecting = tokio::time::timeout(Duration::from_secs(60), connect(&addresses[..]));
+    let connected = connecting.await.unwrap().unwrap();
     assert_eq!(connected.peer_addr().unwrap(), addresses[1]);
     assert!(begun.elapsed() >= ATTEMPT_DELAY);
 }

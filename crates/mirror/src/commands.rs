@@ -1,10 +1,10 @@
 //! The commands of operators. Each checks both clusters, and changes only the own record.
 
-use ringfort_request::{Cause, Code, Description, Refusal};
+use ringfort_request::{Cause, Code, Description, Refusal, sentences};
 use serde::{Deserialize, Serialize};
 
 use crate::calls::{self, Host, Met, describe, meet};
-use crate::follow::SET_BACK;
+
 use crate::record::{Halt, Record, State};
 use crate::runner::{NOT_EMPTY, all_are_empty};
 use crate::shards::Shards;
@@ -181,7 +181,8 @@ impl Given<'_> {
     /// Whether this mirror may have writes that its source has lost.
     fn has_lost_writes(&self, met: &Met) -> Result<bool, Refusal> {
         Ok(self.record.knows(&met.peer.origin.cluster_id)
-            && (self.record.peer()?.origin != met.peer.origin || self.record.problem == SET_BACK))
+            && (self.record.peer()?.origin != met.peer.origin
+                || sentences::names(&self.record.problem, &Cause::SourceRolledBack)))
     }
 
     fn start(&self, met: &Met) -> Decision {

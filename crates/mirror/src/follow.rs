@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ringfort_request::{
-    BackupPage, BackupRead, Change, Code, LOAD_CHANGES_MAX, MirrorAction, MirrorPage, Refusal,
-    ShardCut,
+    BackupPage, BackupRead, Cause, Change, Code, LOAD_CHANGES_MAX, MirrorAction, MirrorPage,
+    Refusal, ShardCut,
 };
 use ringfort_types::limits::TTL_MS_MAX;
 
@@ -15,10 +15,6 @@ use crate::shards::Shards;
 pub(crate) const PAGE_BYTES: u64 = 512 << 10;
 /// After a read that has taken so long, pages go one at a time. On a slow link they could otherwise all run out of time.
 const SLOW_READ_MS: u64 = 30_000;
-
-/// Its positions will be used again for other changes, so the mirror can never go on.
-pub(crate) const SET_BACK: &str =
-    "the source has gone back to an earlier state, as from a copy of its disk";
 
 /// Reads the changes behind a position, and then the items behind a cursor. The source goes on recording.
 pub(crate) async fn read_page<'s, H: Host>(
@@ -83,7 +79,8 @@ pub(crate) async fn stage<H: Host>(
 ) -> Result<(), Refusal> {
     let last = shards.state(shard).await?.position.ok_or_else(|| gone(shard))?;
     if last.position > cut.position {
-        return Err(Refusal::new(Code::HistoryGone, SET_BACK));
+        // The source will use its positions again for other changes, so the mirror can never go on.
+        return Err(Refusal::of(Cause::SourceRolledBack));
     }
     let is_same =
         cut.late_through == last.position && cut.figures.revision == last.figures.revision;

@@ -28,6 +28,8 @@ pub enum Cause {
     Overtaken,
     /// The cluster that a backup or a mirror was reading has been replaced by another cluster.
     SourceReplaced,
+    /// The source of a mirror has lost writes that the mirror has, as after a start from a copy of its disk.
+    SourceRolledBack,
     /// Another cluster answers at the address of a primary's mirror.
     MirrorReplaced,
     /// The other cluster of a mirror does not accept this cluster's credentials.
@@ -36,7 +38,7 @@ pub enum Cause {
 
 impl Cause {
     /// Every cause, without an address.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::NoLeader,
         Self::Restoring,
         Self::NotPrimary { address: None },
@@ -46,6 +48,7 @@ impl Cause {
         Self::OutOfBounds,
         Self::Overtaken,
         Self::SourceReplaced,
+        Self::SourceRolledBack,
         Self::MirrorReplaced,
         Self::PeerDenied,
     ];
@@ -97,6 +100,7 @@ impl Cause {
             Self::OutOfBounds => ("out_of_bounds", Code::PreconditionFailed),
             Self::Overtaken => ("overtaken", Code::Unavailable),
             Self::SourceReplaced => ("source_replaced", Code::HistoryGone),
+            Self::SourceRolledBack => ("source_rolled_back", Code::HistoryGone),
             Self::MirrorReplaced => ("mirror_replaced", Code::Conflict),
             Self::PeerDenied => ("peer_denied", Code::Conflict),
         }

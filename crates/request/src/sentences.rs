@@ -47,6 +47,9 @@ pub fn of(cause: &Cause) -> Cow<'static, str> {
         Cause::OutOfBounds => "the result would be below min or above max",
         Cause::Overtaken => "another change of the mirror came first",
         Cause::SourceReplaced => "the cluster was replaced by another one",
+        Cause::SourceRolledBack => {
+            "the source has gone back to an earlier state, as from a copy of its disk"
+        }
         Cause::MirrorReplaced => {
             "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again"
         }
@@ -80,7 +83,10 @@ pub fn names(text: &str, cause: &Cause) -> bool {
             begins(&[sentence, WATCH_NEEDS_UPGRADE, ACCOUNTS_NEED_UPGRADE])
                 || text.contains(SERVER_NEEDS_UPGRADE)
         }
-        Cause::Restoring | Cause::Overtaken | Cause::NotPrimary { .. } => begins(&[sentence]),
+        Cause::Restoring
+        | Cause::Overtaken
+        | Cause::SourceRolledBack
+        | Cause::NotPrimary { .. } => begins(&[sentence]),
         Cause::NotANumber
         | Cause::Overflow
         | Cause::OutOfBounds
@@ -137,6 +143,7 @@ mod tests {
             "the result would be below min or above max",
             "another change of the mirror came first",
             "the cluster was replaced by another one",
+            "the source has gone back to an earlier state, as from a copy of its disk",
             "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again",
             "set mirror.user and mirror.password_file to a user that has `backup` there",
         ];

@@ -189,8 +189,8 @@ fn answers(request: &Request, response: &Response) -> bool {
     match (request, response) {
         (Request::Get(_), Response::Read(_))
         | (Request::Write(_), Response::Operation(_))
-// These were decoded for their request.
-| (Request::Follow(_) | Request::ShardWrite(_) | Request::Txn(_), Response::Shard(_)) | (Request::ShardWrite(_), Response::RangeDeleted(_)) => true,
+        | (Request::Follow(_) | Request::ShardWrite(_) | Request::Txn(_), Response::Shard(_))
+        | (Request::ShardWrite(_), Response::RangeDeleted(_)) => true,
         (Request::Txn(txn), Response::Batch(results)) => results.len() >= txn.operations.len(),
         // An atomic batch that is not executed is refused as a whole.
         (Request::Atomic(batch), Response::Batch(results)) => {

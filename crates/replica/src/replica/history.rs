@@ -146,7 +146,11 @@ impl Replica {
             }
             (page.through, examined) = (position, examined + change.bytes());
             if is_wanted {
-                change.value.truncate(if read.keys_only { 0 } else { usize::MAX });
+                if read.keys_only {
+                    // A slice of the record would keep its value in memory.
+                    (change.key, change.value) =
+                        (Bytes::copy_from_slice(&change.key), Bytes::new());
+                }
                 taken += change.bytes() as u64;
                 page.changes.push(change);
             }

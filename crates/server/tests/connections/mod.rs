@@ -46,6 +46,7 @@ fn a_stop_leaves_no_busy_client_without_an_answer() -> Result<()> {
         idle.iter_mut().try_for_each(|client| client.get("/livez").map(drop))?;
         let status = server.terminate()?;
         ensure!(status.success(), "{status}\n{}", server.log_text());
+        ensure!(!server.log_text().contains("stop_timeout has passed"), "{}", server.log_text());
         for client in clients {
             client.join().map_err(|_| anyhow!("a client panicked"))??;
         }

@@ -135,7 +135,9 @@ fn a_held_upgrade_refuses_it_and_reverse_listings() -> Result<()> {
         let deleted = send(&mut client, "POST", "/v1/delete", &json!({"all": true}))?;
         for refused in [deleted, client.get("/v1/kv?reverse=true")?] {
             ensure!(
-                refused.status == 409 && refused.text().contains("upgrade finish"),
+                refused.status == 409
+                    && refused.json()["cause"] == "needs_upgrade"
+                    && refused.text().contains("upgrade finish"),
                 "{}",
                 refused.text()
             );

@@ -86,7 +86,9 @@ fn a_connection_beyond_the_limit_is_answered_with_tls() -> Result<()> {
 #[test]
 fn stalled_handshakes_delay_neither_other_clients_nor_a_stop() -> Result<()> {
     let setup = Setup::new()?;
-    let mut server = setup.options().set("limits.connections", "64").start()?;
+    let options = setup.options().set("limits.connections", "64");
+    // Only at this level is every failed handshake logged.
+    let mut server = options.set("logging.level", "info,ringfort_listener=debug").start()?;
     let mut open = Vec::new();
     for (sent, places) in [(&b""[..], 32), (b"\x16\x03", 16)] {
         let oldest = open.len();

@@ -295,7 +295,9 @@ fn wrong_requests_and_a_held_upgrade_are_refused() -> Result<()> {
         for (target, server) in
             targets.iter().flat_map(|target| [(target, server), (target, &*router)])
         {
-            assert_eq!(server.client().get(&format!("/v1/{target}"))?.status, status, "{target}");
+            let refused = server.client().get(&format!("/v1/{target}"))?;
+            assert_eq!(refused.status, status, "{target}");
+            assert_eq!(refused.json()["cause"] == "needs_upgrade", status == 409, "{target}");
         }
     }
     Ok(())

@@ -115,6 +115,10 @@ impl Lines {
                 self.begin_line(out, "end");
                 out.extend_from_slice(b",\"code\":");
                 json::write_text(out, why.code.as_str());
+                if let Some(cause) = why.cause_name() {
+                    out.extend_from_slice(b",\"cause\":");
+                    json::write_text(out, cause);
+                }
                 out.extend_from_slice(b",\"detail\":");
                 json::write_text(out, &why.detail);
             }

@@ -48,14 +48,14 @@ impl Situation<'_> {
         }
     }
 
-    /// Whether the feature level rises without this member: all others are upgraded, and none of them holds the upgrade.
+    /// Whether the feature level rises without this member: all others permit a higher level.
     pub(super) fn is_last_to_keep_level(&self, id: &NodeId) -> bool {
         let others = self.map.members().filter(|member| member.info.name.id != *id);
         self.map.settings().feature_level < FeatureLevel::NEWEST
             && self.map.member_by_id(id).is_some()
             && others
                 .map(|member| (self.nodes)(member.number).level)
-                .all(|level| level >= Some(FeatureLevel::NEWEST))
+                .all(|level| level > Some(self.map.settings().feature_level))
     }
 
     /// The refusal if one of these nodes runs a version that lacks the `needed` level.

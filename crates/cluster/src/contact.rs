@@ -7,15 +7,15 @@ use crate::control::{ControlPlane, DEAD_AFTER, Verdict};
 /// How this node and another one reach each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// In both directions.
+    /// The two nodes reach each other directly, in both directions.
     Direct,
     /// The other node accepts connections, and has never sent anything.
     Unanswered,
-    /// Its frames arrive, but this node has not been able to connect to it for a while.
+    /// The other node's frames arrive, but this node has not been able to connect to the other node for a while.
     OneWay,
-    /// Only through other nodes.
+    /// The two nodes reach each other only through other nodes.
     Indirect,
-    /// Not at all.
+    /// The two nodes do not reach each other at all.
     Lost,
 }
 

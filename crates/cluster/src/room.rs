@@ -22,7 +22,7 @@ const STOP_SHARE: u64 = 2;
 /// A receiver leaves this fraction of the spare room free. That is less than above, so a move that stalls is also stopped.
 const INTAKE_SHARE: u64 = 4;
 
-/// By how much the data of a node may grow.
+/// The number of bytes by which a node's data may grow, in memory and on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeRoom {
     memory: Supply,
@@ -74,7 +74,7 @@ impl NodeRoom {
         Self { disk: Supply { free: 0, ..self.disk }, ..self }
     }
 
-    /// The smaller one of memory and disk.
+    /// The number of bytes by which the data may grow: the smaller of the figures for memory and disk.
     pub fn free(&self) -> u64 {
         self.memory.free.min(self.disk.free)
     }
@@ -85,7 +85,7 @@ impl NodeRoom {
         left(self.memory).min(left(self.disk) / 2)
     }
 
-    /// By how much the data may grow on the disk.
+    /// The number of bytes by which the data may grow on the disk.
     pub fn free_on_disk(&self) -> u64 {
         self.disk.free
     }
@@ -124,7 +124,7 @@ impl NodeRoom {
 }
 
 impl Supply {
-    /// Of a resource that replicas do not use up.
+    /// The supply of a resource that replicas do not use up.
     pub const UNLIMITED: Self = Self { free: u64::MAX, spare: 0 };
 
     /// Puts may use `free` bytes before they reach the `reserve`.

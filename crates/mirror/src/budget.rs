@@ -9,11 +9,11 @@ pub(crate) const BYTES_MAX: u64 = 40 << 20;
 #[derive(Default)]
 pub(crate) struct Budget {
     used: Cell<u64>,
-    /// One for each shard that waits.
+    /// One waker for each shard that waits for a reservation.
     waiting: RefCell<Vec<Waker>>,
 }
 
-/// Returns its bytes when it is dropped.
+/// Bytes reserved from a [`Budget`]. Dropping the reservation returns the bytes.
 pub(crate) struct Reservation<'a>(&'a Budget, u64);
 
 impl Budget {

@@ -28,7 +28,7 @@ pub trait Clusters {
 
 /// A node of the own cluster.
 pub trait Host: Clusters {
-    /// The number of its shards.
+    /// The number of shards in the cluster.
     fn shards(&self) -> u32;
 
     /// The wall clock, in milliseconds of Unix time.
@@ -69,7 +69,7 @@ pub(crate) async fn own<R: BackupRequest>(
     decode(clusters.own(BackupCall { origin: None, shard, step: Some(request.into_step()) }).await?)
 }
 
-/// With an origin, a cluster that has another one answers `history_gone`.
+/// Sends a request to a shard of the other cluster. If `origin` is given and the cluster's origin differs, the answer is `history_gone`.
 async fn other<R: BackupRequest>(
     clusters: &impl Clusters,
     (urls, origin): (&[String], Option<&Origin>),
@@ -144,7 +144,7 @@ pub(crate) async fn read_shard(
     own(clusters, shard, MirrorRead::default()).await
 }
 
-/// The own record, with its epoch.
+/// Reads this cluster's mirror record, and returns the record's epoch and the record.
 pub(crate) async fn read_record(clusters: &impl Clusters) -> Result<(u64, Record), Refusal> {
     let stored = read_shard(clusters, 0).await?.record;
     Ok((stored.epoch, Record::of(&stored)?))

@@ -17,13 +17,13 @@ const ATTEMPTS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Makes an empty cluster a mirror, or lets a mirror go on.
+    /// Turns an empty cluster into a mirror, or resumes an existing mirror.
     Start,
     /// Tells a primary where its mirror is.
     Pair,
     /// Has a primary hand its role to its mirror.
     Switchover,
-    /// Makes a mirror the primary, without the old one.
+    /// Makes a mirror the primary without the cooperation of the old primary.
     Promote,
     /// Fences an old primary whose mirror was promoted.
     Fence,
@@ -113,10 +113,10 @@ fn check_pair(own: &Description, other: &Description) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The next record, and what it means.
+/// The outcome of a command: the record to store, and a sentence that explains the change to the operator.
 type Decision = Result<(Record, String), Refusal>;
 
-/// What a command is decided by.
+/// The inputs from which a command is decided.
 struct Given<'a> {
     record: &'a Record,
     present: &'a Status,

@@ -10,9 +10,10 @@ use crate::follow::{for_mirror, read_page};
 use crate::record::Peer;
 use crate::shards::Shards;
 
-/// Of the names in a page.
+/// The maximum total size of the names in one page of a listing.
 const LISTED_BYTES: u64 = 64 << 10;
-/// A shard gets so many pages before the others have their turn, or the source's history would end meanwhile.
+/// The number of pages that one shard copies before the other shards get their turn. Otherwise the source could trim history that they
+/// need.
 const PAGES_PER_ROUND: usize = 8;
 
 async fn list(

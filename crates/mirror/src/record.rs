@@ -6,20 +6,20 @@ use ringfort_request::{Code, CompleteCut, Origin, Refusal, StoredRecord};
 /// What the cluster is, or is becoming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub(crate) enum State {
-    /// It is a primary.
+    /// The cluster is a primary.
     Serving = 0,
-    /// It is fenced, to make sure that it is empty.
+    /// The cluster is fenced while the runner verifies that the cluster is empty.
     Starting = 1,
     Clearing = 2,
     Copying = 3,
     Following = 4,
-    /// It becomes a primary, or again after a fence.
+    /// The cluster is becoming a primary, or is returning to that role after a fence.
     Opening = 5,
-    /// It is fenced until its mirror has the final cut.
+    /// The cluster is fenced during a switchover, until its mirror has the final cut.
     HandingOver = 6,
-    /// It is a mirror, and waits until the other cluster serves.
+    /// The cluster has become a mirror in a switchover, and waits until the other cluster serves.
     HandedOver = 7,
-    /// It is fenced, because the other cluster was promoted. It may have writes that this one lacks.
+    /// The cluster is fenced because the other cluster was promoted. This cluster may have writes that the promoted cluster lacks.
     Superseded = 8,
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Halt {
     Broken = 2,
 }
 
-/// The other cluster.
+/// The other cluster of a mirrored pair.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Peer {
     #[prost(string, repeated, tag = 1)]
@@ -60,13 +60,13 @@ pub(crate) struct Record {
     /// Names the switchover that this cluster has begun last.
     #[prost(uint64, tag = 7)]
     pub(crate) handover: u64,
-    /// The complete cut is the final one of this switchover of the source. 0: of none.
+    /// The switchover of the source whose final cut is the complete cut. 0 means that the complete cut is not a final cut.
     #[prost(uint64, tag = 8)]
     pub(crate) final_of: u64,
-    /// While it opens: later writes get versions above this one.
+    /// In [`State::Opening`], the version above which all later writes get their versions.
     #[prost(uint64, tag = 9)]
     pub(crate) floor: u64,
-    /// When it last began to open.
+    /// The Unix time in milliseconds at which the cluster last entered [`State::Opening`].
     #[prost(uint64, tag = 10)]
     pub(crate) opened_unix_ms: u64,
     /// A restore had closed a range in the complete cut.
@@ -89,7 +89,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// A cluster without one is the first primary.
+    /// Decodes the stored record. A cluster without a stored record is the first primary.
     pub(crate) fn of(stored: &StoredRecord) -> Result<Self, Refusal> {
         let known = |record: &Self| State::is_valid(record.state) && Halt::is_valid(record.halt);
         let record = Self::decode(&stored.content[..]).ok().filter(known);
@@ -102,7 +102,7 @@ impl Record {
         Ok(Self { generation: record.generation.max(1), ..record })
     }
 
-    /// The same record in another state.
+    /// Returns a copy of this record in `state`, with the halt, the problem and `is_fenced` reset.
     pub(crate) fn entering(&self, state: State) -> Self {
         let (halt, problem) = (Halt::None.into(), String::new());
         Self { state: state.into(), halt, problem, is_fenced: false, ..self.clone() }

@@ -31,7 +31,7 @@ impl<H: Host> Shards<'_, H> {
         self.step(shard, MirrorAction::Role(new)).await
     }
 
-    /// The same only for a shard that accepts writes.
+    /// Gives the shard `role` if the shard still accepts writes. A shard in any other role stays unchanged.
     pub(crate) async fn close(
         &self,
         shard: u32,

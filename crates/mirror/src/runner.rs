@@ -31,16 +31,16 @@ pub async fn commands_given(clusters: &impl Clusters) -> Result<u64, Refusal> {
     Ok(calls::read_record(clusters).await?.1.commands)
 }
 
-/// One node of a cluster should have one. Several only delay each other.
+/// Brings the shards into the state of the cluster's record. One node of a cluster should have a runner: several only delay each other.
 pub struct Runner<'a, H> {
     shards: Shards<'a, H>,
     record: Record,
-    /// It has written the record since all others, and knows what it has done to the shards since.
+    /// Whether this runner was the last to write the record, and therefore knows every change made to the shards since then.
     is_claimed: bool,
-    /// The users and roles that it has stored.
+    /// The users and roles that this runner has stored most recently.
     accounts: Option<Bytes>,
     kept_unix_ms: u64,
-    /// That of its cluster, once it has looked. No process outlives a recovery.
+    /// The latest recovery of this cluster, cached after the first lookup. No process outlives a recovery, so the value stays valid.
     recovery: Option<u64>,
 }
 
@@ -255,7 +255,7 @@ impl<'a, H: Host> Runner<'a, H> {
 
     // --- as a mirror ---
 
-    /// Only the fence makes sure that no write is acknowledged and then deleted.
+    /// Fences the cluster and then checks that it is empty. Without the fence, a write could be acknowledged and then deleted.
     async fn start(&mut self) -> Result<(), Refusal> {
         self.fence().await?;
         let next = match all_are_empty(&self.shards).await? {

@@ -14,7 +14,7 @@ const WIDTH_MAX: usize = 64;
 
 pub(crate) struct Shards<'a, H> {
     pub(crate) host: &'a H,
-    /// That of the record which this runner has written last.
+    /// The epoch of the record that this runner has written most recently.
     pub(crate) epoch: u64,
     /// The highest epoch that a shard has had. After a recovery of this cluster, the record may have a lower one.
     pub(crate) epoch_seen: Cell<u64>,

@@ -21,20 +21,20 @@ pub struct Status {
     pub state: String,
     /// Counts the primaries so far.
     pub generation: u64,
-    /// How far it may be behind the primary. `None`: it is the primary, or has no complete copy.
+    /// How far this cluster may lag behind the primary, in milliseconds. `None` if this cluster is the primary or has no complete copy.
     pub lag_ms: Option<u64>,
-    /// It can become the primary.
+    /// Whether this cluster can be promoted to primary.
     pub promotable: bool,
     /// The addresses of the other cluster.
     pub peer: Vec<String>,
     pub peer_cluster_id: Option<String>,
-    /// While it copies: how many shards have all items.
+    /// During the initial copy, the number of shards that have all their items.
     pub copied_shards: Option<u32>,
-    /// What needs an operator, with its remedy.
+    /// A problem that needs an operator, with its remedy.
     pub problem: Option<String>,
-    /// Why the last command was given up after it had been accepted.
+    /// Why the last command was abandoned after it had been accepted.
     pub failure: Option<String>,
-    /// What a command does. Only its answer has that.
+    /// A description of what a command does. Set only in the answer to that command.
     pub effect: Option<String>,
 }
 
@@ -47,13 +47,13 @@ pub async fn status(host: &impl Host) -> Result<Status, Refusal> {
     Ok(Status::of(&Record::of(&first.record)?, host.unix_ms(), first.age_ms))
 }
 
-/// In whole seconds, rounded up.
+/// Formats milliseconds as a duration in whole seconds, rounded up.
 pub(crate) fn seconds(ms: u64) -> String {
     format_duration(Duration::from_secs(ms.div_ceil(1000)))
 }
 
 impl Status {
-    /// One line for people.
+    /// A summary of the status in one line, for operators.
     #[must_use]
     pub fn summary(&self) -> String {
         let Self { role, state, generation, .. } = self;

@@ -25,14 +25,14 @@ struct Look {
     is_current: bool,
 }
 
-/// What the connected nodes say about this one.
+/// What the connected nodes report about this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerReports {
-    /// No leader finds it lagging.
+    /// No leader reports that this node lags.
     Current,
-    /// Some have not sent their status yet.
+    /// Some connected nodes have not sent their status yet.
     Unknown,
-    /// A leader has flushed entries that it lacks.
+    /// A leader has flushed entries that this node lacks.
     Lagging,
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct Clocks {
     /// The first and last group whose mark is newer than the file.
     changed: Option<(GroupId, GroupId)>,
     under_way: bool,
-    /// The first tick.
+    /// The time of the first tick.
     started: Option<Monotonic>,
     now: Monotonic,
     /// No write starts before this time.

@@ -43,7 +43,7 @@ pub enum Input {
     Frame { from: NodeNumber, frame: Box<Frame> },
     /// No connection accepted a frame.
     Unsent {
-        /// The node that it was for.
+        /// The node to which the frame was addressed.
         to: NodeNumber,
         channel: Channel,
         frame: Box<Frame>,
@@ -51,7 +51,7 @@ pub enum Input {
     },
     /// A connection with another node changed.
     Connection(NodeNumber, Connection),
-    /// So many bytes wait on the connection for consensus to a node.
+    /// This many bytes are waiting to be sent on the consensus connection to this node.
     Backlog(NodeNumber, usize),
     /// This submission and all earlier ones from the same source are durable.
     Durable(SourceId, SubmissionId),
@@ -91,7 +91,7 @@ pub enum Input {
 /// A change of a connection with another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connection {
-    /// It was established.
+    /// The connection was established.
     Up,
     /// A connection for requests or answers broke: what was sent on it may be lost.
     RequestsDown,
@@ -150,12 +150,12 @@ pub enum Output<W> {
         /// The host's handle for the request.
         waiter: W,
         result: RequestResult,
-        /// How long it spent in each stage.
+        /// How long the request spent in each stage.
         stages: Stages,
     },
     /// Pass this to the reader of a scan. Nothing follows the last item or an end.
     Scan(StreamId, Box<StreamEvent>),
-    /// Call [`Driver::pull_watch`] again.
+    /// The watch has more to deliver. Call [`Driver::pull_watch`] again.
     Watch(WatchId),
     /// Pass this to a worker of this node, which may be this one, as [`Input::FromWorker`].
     ToWorker(usize, WorkerMessage),

@@ -29,20 +29,20 @@ const DISK_MARGIN_SHARE: u64 = 8;
 const PUT_SHARE: u64 = 8;
 /// Freed space shows within this time, once no store is being written.
 const SHOWS_AFTER: Duration = Duration::from_secs(2);
-/// The same while stores are being written, or fail to be.
+/// The longest time until freed space shows while stores are being written, or while writing them fails.
 const SHOWS_AFTER_MAX: Duration = Duration::from_secs(30);
 
-/// Whether a node makes room for puts.
+/// Whether a node evicts keys to free space for puts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EvictionState {
-    /// It does not evict.
+    /// The node does not evict.
     #[default]
     Off,
-    /// It evicts when room is short, and puts wait for that.
+    /// The node evicts when free space is short, and puts wait for the eviction.
     On,
-    /// It would evict, but none of its keys has a deadline.
+    /// Eviction is enabled, but none of the node's keys has a deadline.
     NoKeys,
-    /// It would evict, but some node runs an earlier version.
+    /// Eviction is enabled, but some node runs an earlier version.
     AwaitsUpgrade,
 }
 
@@ -72,12 +72,12 @@ impl EvictionSurvey {
     }
 }
 
-/// The room of memory or disk, in bytes.
+/// The free space in memory or on disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// By how much the node's shards may grow.
+    /// The number of bytes by which the node's shards may grow.
     pub free: u64,
-    /// How much of that eviction keeps free.
+    /// The part of `free` that eviction tries to keep available.
     pub margin: u64,
     /// The largest growth of one put that fits, or for which room is made.
     pub put_max: u64,
@@ -132,22 +132,22 @@ impl Room {
 /// A key that can be evicted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Milliseconds until it expires.
+    /// The number of milliseconds until the key expires.
     pub(crate) ms_left: i128,
     /// What its eviction takes from [`EvictionSurvey::data`]. An estimate with engines on disk.
     pub(crate) bytes: u64,
-    /// Its shard.
+    /// The group of the key's shard.
     pub(crate) group: GroupId,
-    /// Its place there.
+    /// The key's place in the eviction order of its shard.
     pub(crate) place: EvictionPlace,
 }
 
 /// The keys of a worker that expire first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Candidates {
-    /// In the order of their deadlines.
+    /// The keys, in the order of their deadlines.
     pub(crate) keys: Vec<Candidate>,
-    /// There may be more, which expire no earlier than the last of these.
+    /// Whether the worker may have more candidates. Those expire no earlier than the last key in `keys`.
     pub(crate) is_cut: bool,
 }
 

@@ -35,7 +35,7 @@ pub enum NodeGuard {
     ListingsWaitForLocks,
     /// A transaction that only reads compares two passes.
     SnapshotsReadTwice,
-    /// It also notices a key that has come and gone between them.
+    /// A transaction that only reads also notices a key that was created and removed between its two passes.
     SnapshotsSeeRemovals,
     /// An old lock is dropped only if its home says that it is aborted.
     LocksAskTheirHome,

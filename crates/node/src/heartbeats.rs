@@ -23,14 +23,14 @@ use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 /// Rounds whose sending time is remembered. Acknowledging an older round renews no lease.
 const ROUNDS_MAX: usize = 64;
 
-/// One group of a set.
+/// A quiesced group that this worker leads, as part of the set that is announced to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Led {
     pub(crate) group: GroupId,
-    /// Its leader, on this node.
+    /// The group's leader, which is on this node.
     pub(crate) leader: ReplicaId,
     pub(crate) term: Term,
-    /// Its member on the other node.
+    /// The group's member on the other node.
     pub(crate) member: ReplicaId,
 }
 
@@ -74,11 +74,11 @@ pub(crate) type QuiescedGroup = (GroupId, ReplicaId, Term);
 pub(crate) struct FromWorker {
     boot: BootId,
     version: u64,
-    /// The quiesced groups that it leads, in order.
+    /// The quiesced groups that the other worker leads, in order.
     set: Vec<QuiescedGroup>,
     /// Acknowledged rounds and their times, in order. Rounds before the newest one that the sender knows to be acknowledged are removed.
     acknowledged: VecDeque<(u64, Monotonic)>,
-    /// When its last heartbeat arrived.
+    /// The time at which the other worker's last heartbeat arrived.
     at: Monotonic,
 }
 

@@ -44,20 +44,20 @@ const AHEAD_READS_MAX: u8 = 3;
 /// The state of records that are read ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ahead {
-    /// They are in memory.
+    /// The records are in memory.
     Ready,
-    /// Their read has just begun.
+    /// The read of the records has just begun.
     Begun,
-    /// Their read began earlier.
+    /// The read of the records began earlier, and has not finished.
     UnderWay,
 }
 
 /// A request for keys of one shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fetch<'a> {
-    /// Only keys that come after this.
+    /// Only keys that come after this key are returned.
     pub(crate) after: Option<&'a Key>,
-    /// Limit of keys.
+    /// The maximum number of keys to return.
     pub(crate) keys: usize,
     /// Limit of records that are read.
     pub(crate) records: usize,
@@ -69,7 +69,7 @@ pub(crate) struct Fetch<'a> {
 #[derive(Debug)]
 pub(crate) struct Listing {
     list: List,
-    /// When it was requested here.
+    /// The time at which the listing was requested on this worker.
     asked: Monotonic,
     /// It met a key that had expired when the listing was requested: the logs of its shards have to be stamped before it continues.
     stamps: bool,
@@ -108,12 +108,12 @@ struct Source {
     reads: u8,
 }
 
-/// What a source has after its fetched items.
+/// What remains in a source after the items that were fetched.
 #[derive(Debug)]
 enum Rest {
-    /// Possibly more, after this key.
+    /// The source may have more items after this key.
     Behind(Option<Key>),
-    /// Nothing.
+    /// The source has no more items.
     End,
 }
 
@@ -162,7 +162,7 @@ impl Listing {
         self.list
     }
 
-    /// The same page from its beginning, without items.
+    /// Returns a listing that assembles the same page again from its beginning.
     pub(crate) fn restarted(self) -> Self {
         let shards: Vec<_> = self.shards().collect();
         Self { stamps: self.stamps, ..Self::new(self.list, shards, self.asked) }

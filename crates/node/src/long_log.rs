@@ -18,7 +18,7 @@ use ringfort_types::{Entry, FeatureLevel, GroupId};
 
 /// What the state machine of a group needs, and how much is read at once.
 pub(crate) struct LongLogOptions {
-    /// The group's configuration if its store contains none.
+    /// The configuration to use if the group's store contains no configuration.
     pub(crate) initial: Configuration,
     /// The newest feature level to apply.
     pub(crate) known: FeatureLevel,

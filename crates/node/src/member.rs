@@ -62,7 +62,7 @@ pub struct Member {
     me: NodeNumber,
     control: ControlPlane,
     gossiper: Gossiper,
-    /// The first tick.
+    /// The time of the first tick.
     started: Option<Monotonic>,
     /// The nodes whose connection for consensus is broken, and since when.
     unconnected: BTreeMap<NodeNumber, Monotonic>,

@@ -12,7 +12,7 @@ use crate::member::Member;
 pub enum MemberInput {
     /// What this node announces about itself.
     Status {
-        /// The slowest recent sync of its log.
+        /// The slowest recent sync of this node's log.
         sync: Duration,
         warnings: Vec<String>,
     },

@@ -19,7 +19,7 @@ impl Ranked {
     }
 }
 
-/// What a listing asks of its pages.
+/// The limits and options that a listing sets for each of its pages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageShape {
     limit: usize,

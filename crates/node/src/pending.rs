@@ -134,7 +134,7 @@ impl<W> Pending<W> {
         Some((waiting.waiter, Err(refusal)))
     }
 
-    /// Refuses requests that their replica has given up.
+    /// Removes the requests that a replica abandoned when it lost its leadership, and returns the refusal for each request.
     pub(crate) fn lose(&mut self, tickets: Vec<Ticket>) -> Vec<(Waiting<W>, Refusal)> {
         let mut lost = Vec::new();
         for ticket in tickets {

@@ -34,11 +34,11 @@ pub struct Routes<'a> {
     pub started: Monotonic,
     pub me: NodeNumber,
     pub map: &'a ClusterMap,
-    /// The other members.
+    /// How this node reaches each of the other members.
     pub contacts: BTreeMap<NodeNumber, Contact>,
     /// The shards with an open replica here.
     pub open: BTreeSet<ShardId>,
-    /// Their state, summed over all workers.
+    /// The state of the shards in `open`, summed over all workers.
     pub reach: Reach,
     /// The number of replicas here that are closed.
     pub closed: usize,

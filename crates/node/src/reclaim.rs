@@ -37,9 +37,9 @@ pub(crate) fn is_worth_writing(removed: u64, live: u64) -> bool {
 /// What was removed from a store since it was last written again. All figures are bytes of keys and values.
 #[derive(Debug, Default)]
 pub(crate) struct Garbage {
-    /// Deleted or replaced.
+    /// The bytes that were deleted or replaced.
     removed: u64,
-    /// The same at the last look.
+    /// The value of `removed` at the last check.
     seen: u64,
     /// The largest size of the data.
     peak: u64,

@@ -18,7 +18,7 @@ use ringfort_types::{GroupId, Monotonic};
 /// The waiting chunks, and when the next one may be sent.
 #[derive(Debug)]
 pub(crate) struct SnapshotRateLimiter {
-    /// Zero: no limit.
+    /// The maximum rate of snapshot transfers. Zero means no limit.
     bytes_per_second: u64,
     free_at: Monotonic,
     waiting: VecDeque<ChunkRequest>,

@@ -53,7 +53,7 @@ impl<'a, W> WorkerView<'a, W> {
         self.0.rooms()
     }
 
-    /// Bytes of history in its replicas.
+    /// The total size of the history in this worker's open replicas, in bytes.
     #[must_use]
     pub fn history_bytes(&self) -> u64 {
         open_shards(self.0).map(|(_, replica)| replica.history_bytes()).sum()

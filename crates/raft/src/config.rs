@@ -161,7 +161,7 @@ impl Settings {
 /// What is missing on the disk at a start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DataLoss {
-    /// Nothing.
+    /// Nothing is missing.
     #[default]
     None,
     /// The hard state is proven, but entries up to this index may be missing. The replica neither

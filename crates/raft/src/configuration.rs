@@ -45,7 +45,7 @@ pub const MEMBERS_MAX: usize = 64;
 pub struct Learner {
     /// The learner's id.
     pub id: ReplicaId,
-    /// The voter that it is going to replace.
+    /// The voter that the learner is going to replace.
     pub replaces: Option<ReplicaId>,
 }
 

@@ -10,7 +10,7 @@ use crate::message::{Message, SnapshotId, SnapshotMeta};
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it would win an election.
+    /// Asks the voters whether this replica would win an election.
     PreCandidate,
     /// Requests votes.
     Candidate,
@@ -64,7 +64,7 @@ pub enum SnapshotEffect {
     },
     /// The peer no longer needs its snapshot.
     Release {
-        /// The peer.
+        /// The peer to which the snapshot was being sent.
         to: ReplicaId,
     },
     /// Append a chunk to those received before; offset 0 begins a new snapshot. Then call

@@ -28,7 +28,7 @@ use crate::shrink::shrink;
 struct InFlight {
     id: PersistId,
     asked: Monotonic,
-    /// The first index that it replaces.
+    /// The first index that this write replaces.
     first: Index,
     /// The last index of the log after this write.
     last: Index,

@@ -145,10 +145,10 @@ pub enum Body {
 /// Whether a replica lost entries that it may have acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ReportedLoss {
-    /// Nothing is lost.
+    /// The replica has lost nothing.
     #[default]
     None,
-    /// Entries are lost.
+    /// The replica has lost entries.
     Entries,
     /// The replica does not know its group: its disk is empty.
     Blank,

@@ -11,7 +11,7 @@ use ringfort_types::{Applied, Entry, Index, Term};
 pub struct Position {
     /// Term of the leader that created the entry.
     pub term: Term,
-    /// Its index in the log; 0 is before the first entry.
+    /// The entry's index in the log. Index 0 is before the first entry.
     pub index: Index,
 }
 

@@ -80,7 +80,7 @@ pub(crate) struct Progress {
     pub(crate) acknowledged: bool,
     /// When `matched` last increased, or when the first append in flight or a probe was sent.
     pub(crate) advanced: Monotonic,
-    /// The latest round of heartbeats that it acknowledged.
+    /// The latest round of heartbeats that the peer acknowledged.
     pub(crate) round: Round,
     /// The peer votes for no other replica until this time of the leader's clock.
     pub(crate) lease_until: Monotonic,

@@ -70,7 +70,7 @@ counters! {
     snapshots_installed,
     /// How often the group quiesced.
     quiesced,
-    /// How often it woke.
+    /// How often the group woke from quiescence.
     woken,
     /// Leaderships given up because no quorum answered.
     lost_quorum,
@@ -118,7 +118,7 @@ pub struct Status {
 pub struct PeerStatus {
     /// The peer's id.
     pub id: ReplicaId,
-    /// Its log is durable and agrees with the leader's up to this index.
+    /// The peer's log is durable and agrees with the leader's log up to this index.
     pub matched: Index,
     /// The next entry to send.
     pub next: Index,

@@ -184,7 +184,7 @@ pub enum MessageAction {
     Consume(Box<Consume>),
 }
 
-/// [`ringfort_request::ListedKeys`] as the log has them.
+/// The form in which the log stores [`ringfort_request::ListedKeys`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// The hash of the range.
@@ -218,14 +218,14 @@ impl CommandOperation {
 pub struct Operations {
     /// Whether the operations take effect together or not at all.
     pub atomic: bool,
-    /// Recognises a retry.
+    /// The identity by which a retry of the command is recognised.
     pub identity: CommandIdentity,
     /// Hash of the operations. It distinguishes a retry from another request with the same
     /// identity.
     pub fingerprint: u128,
     /// At least one operation; exactly one if not atomic.
     pub operations: Vec<CommandOperation>,
-    /// They are prepared, or they decide a transaction.
+    /// The step of a transaction, if the operations are prepared or decide a transaction.
     pub step: Option<Box<TxnStep>>,
 }
 

@@ -22,11 +22,11 @@ pub struct ReplicaConfig {
     pub replica: ReplicaId,
     /// The reopened hard state, which is proven.
     pub hard_state: HardState,
-    /// The start of its log.
+    /// The point at which the replica's log begins.
     pub base: Base,
     /// The entries after the base.
     pub entries: Vec<Entry>,
-    /// What is missing in its log.
+    /// What is missing in the replica's log.
     pub lost: DataLoss,
     /// The configuration with which the group was created; blank for a replica that joins. Used
     /// until the store contains a configuration.
@@ -90,7 +90,7 @@ pub struct ChunkRequest {
     pub group: GroupId,
     /// The receiving replica.
     pub to: ReplicaId,
-    /// It is not the first chunk.
+    /// Whether an earlier chunk of the snapshot precedes this chunk.
     pub is_continuation: bool,
 }
 
@@ -109,11 +109,11 @@ pub struct Install {
 
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
-    /// The status of its Raft group.
+    /// The status of the replica's Raft group.
     pub raft: ringfort_raft::Status,
     /// Bytes of entries since the base.
     pub log_bytes: u64,
-    /// The start of its log.
+    /// The point at which the replica's log begins.
     pub base: Base,
     /// Bytes of remembered answers.
     pub retry_bytes: u64,
@@ -128,7 +128,7 @@ pub struct Load {
     pub queued: usize,
     /// Commands that are proposed but not yet applied.
     pub proposed: usize,
-    /// Bytes of both.
+    /// The total size of the queued and the proposed commands, in bytes.
     pub bytes: usize,
 }
 

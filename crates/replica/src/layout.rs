@@ -220,7 +220,7 @@ pub(crate) fn session_key(session: SessionId, principal: &[u8]) -> Bytes {
     key.into()
 }
 
-/// Whether a key is that of a session.
+/// Whether `key` is the key of a session's record.
 pub(crate) fn is_session_key(key: &[u8]) -> bool {
     key.first() == Some(&SESSION)
 }

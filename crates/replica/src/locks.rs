@@ -38,7 +38,7 @@ pub(crate) struct LockedKey {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    /// With the version in its answer.
+    /// Deletes the key. The version is the one that the answer reports.
     Delete(Version),
     Put(Head, Bytes),
 }
@@ -88,7 +88,7 @@ impl Lock {
         Some(Self { number, stamp, keys })
     }
 
-    /// The size of its keys and values.
+    /// The size of the lock's keys and values, in bytes.
     fn bytes(&self) -> usize {
         let value = |key: &LockedKey| {
             if let Some(Change::Put(_, value)) = &key.change { value.len() } else { 0 }

@@ -25,7 +25,7 @@ pub(crate) struct Stream {
     /// The version that its first append has taken. It separates the stream from earlier ones of its name.
     #[prost(uint64, tag = 1)]
     pub(crate) generation: u64,
-    /// No message has a lower id.
+    /// A lower bound on the ids of the stored messages.
     #[prost(uint64, tag = 2)]
     pub(crate) first: u64,
     #[prost(uint64, tag = 3)]
@@ -46,7 +46,7 @@ pub(crate) struct Group {
     /// The messages up to this id were claimed or have expired.
     #[prost(uint64, tag = 1)]
     pub(crate) cursor: u64,
-    /// By id.
+    /// The pending messages, sorted by id.
     #[prost(message, repeated, tag = 2)]
     pub(crate) pending: Vec<Pending>,
 }
@@ -58,7 +58,7 @@ pub(crate) struct Pending {
     pub(crate) id: u64,
     #[prost(uint64, tag = 2)]
     pub(crate) claim: u64,
-    /// The end of its lease.
+    /// The time at which the lease on the message ends.
     #[prost(uint64, tag = 3)]
     pub(crate) due: u64,
     #[prost(uint64, tag = 4)]
@@ -71,7 +71,7 @@ impl Stream {
         self.mirrored.unwrap_or(self.generation).max(shard.generation_min)
     }
 
-    /// That generation as the value of a change.
+    /// Encodes [`Self::shown_generation`] as the value of a change.
     pub(crate) fn change_value(&self, shard: &MirrorShard) -> Bytes {
         Bytes::copy_from_slice(&self.shown_generation(shard).to_le_bytes())
     }
@@ -99,7 +99,7 @@ impl Stream {
 }
 
 impl Group {
-    /// Its [`GroupState`], encoded.
+    /// Encodes this group as a [`GroupState`].
     pub(crate) fn state(&self, name: &Bytes) -> Bytes {
         let ids = || self.pending.iter().map(|pending| pending.id);
         let state = GroupState {

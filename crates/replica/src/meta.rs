@@ -31,19 +31,19 @@ pub(crate) struct Meta {
 /// Which records the history has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// The newest position.
+    /// The newest position in the history.
     pub(crate) end: u64,
     /// Bytes of all records that there have been.
     pub(crate) total: u64,
     pub(crate) trimmed: Trimmed,
 }
 
-/// The part of the history that is gone.
+/// The part of the history that was trimmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trimmed {
-    /// Its last position.
+    /// The last position that was trimmed.
     pub(crate) through: u64,
-    /// Bytes of its records.
+    /// The size of the trimmed records, in bytes.
     pub(crate) bytes: u64,
     /// No record that is left has an earlier time stamp.
     pub(crate) oldest: ShardTime,

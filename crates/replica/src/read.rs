@@ -137,13 +137,13 @@ fn short_data_key(namespace: NamespaceId, key: &[u8]) -> ShortKey {
 #[derive(Clone, Debug)]
 pub struct ListQuery {
     pub namespace: NamespaceId,
-    /// Only keys with this prefix.
+    /// Only keys with this prefix are returned.
     pub prefix: Bytes,
     /// Smallest key, inclusive. Empty for the first key.
     pub start: Bytes,
     /// End of the range, exclusive.
     pub end: Option<Bytes>,
-    /// Only keys that come after this.
+    /// Only keys that come after this key are returned.
     pub after: Option<Key>,
     /// The keys come in descending order.
     pub reverse: bool,
@@ -173,7 +173,7 @@ pub struct ListPage {
     pub records: usize,
     /// The earliest deadline of an item.
     pub first_due: Option<ShardTime>,
-    /// If there may be more items, the key to continue after.
+    /// If there may be more items, the key after which the listing continues.
     pub behind: Option<Key>,
     /// What follows has to be fetched first. The page may then be short of its limits, or empty.
     pub is_cut: bool,

@@ -5,9 +5,9 @@
 use ringfort_request::Selector;
 use ringfort_types::ShardTime;
 
-/// From this number on, a new selector is joined with its closest neighbour.
+/// Once this many selectors are recorded, a new selector is joined with its closest neighbour.
 const NARROW_MAX: usize = 128;
-/// From this number on, it covers all keys or all channels.
+/// Once this many selectors are recorded, a new selector is widened to all keys or all channels.
 const JOINED_MAX: usize = 192;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -20,20 +20,20 @@ pub(crate) struct Recording {
 struct Recorded {
     #[prost(message, required, tag = 1)]
     selector: Selector,
-    /// All its changes behind this position were recorded.
+    /// All changes that match the selector were recorded after this position.
     #[prost(uint64, tag = 2)]
     since: u64,
-    /// It lapses with the first entry of this time stamp or a later one.
+    /// The recording ends with the first entry that has this time stamp or a later one.
     #[prost(uint64, tag = 3)]
     until: u64,
 }
 
-/// The command that adds selectors, or keeps them.
+/// The command that starts recording changes for selectors, or extends their recording.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Record {
     #[prost(message, repeated, tag = 1)]
     pub(crate) selectors: Vec<Selector>,
-    /// It adds nothing, and keeps all that these selectors touch.
+    /// If true, the command adds no selector, and only extends the recordings that overlap with `selectors`.
     #[prost(bool, tag = 2)]
     pub(crate) is_feed: bool,
     #[prost(uint64, tag = 3)]

@@ -29,7 +29,7 @@ pub(crate) fn encode_remembered(fingerprint: u128, reply: &Reply) -> Option<Byte
     put_remembered(&mut out, fingerprint, reply).map(|()| out.freeze())
 }
 
-/// The same, appended to other bytes.
+/// Appends a remembered answer to `out`: the fingerprint, and then the reply.
 pub(crate) fn put_remembered(out: &mut BytesMut, fingerprint: u128, reply: &Reply) -> Option<()> {
     out.put_u128_le(fingerprint);
     put_reply(out, reply)

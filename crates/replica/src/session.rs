@@ -22,7 +22,7 @@ pub(crate) struct Session<'a> {
     pub(crate) lowest_open: u64,
     /// When the requests are closed. If there are none, when the record is deleted.
     pub(crate) due: ShardTime,
-    /// They are well-formed.
+    /// The encoded open requests, which are known to be well-formed.
     requests: &'a [u8],
 }
 
@@ -30,9 +30,9 @@ pub(crate) struct Session<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenRequest<'a> {
     pub(crate) sequence: u64,
-    /// Length of its answers.
+    /// The length of the request's encoded answers, in bytes.
     pub(crate) len: usize,
-    /// Its answers. `None`: they have a record of their own.
+    /// The request's encoded answers. `None` if the answers are stored in a separate record.
     pub(crate) inline: Option<&'a [u8]>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Session<'a> {
         Some(Self::decode_and_find(stored, 0)?.0)
     }
 
-    /// The same, with the request that has this number.
+    /// Decodes a session, and also returns the open request with the number `sequence`, if there is one.
     pub(crate) fn decode_and_find(
         mut rest: &'a [u8],
         sequence: u64,

@@ -28,7 +28,7 @@ pub(crate) struct StagedWrites {
 /// The value of a key.
 #[derive(Clone, Debug)]
 pub(crate) enum StoredValue<'a> {
-    /// A staged value in its two parts.
+    /// A staged value, as its head and its body.
     Staged(&'a Bytes, &'a Bytes),
     /// A value in the engine.
     Engine(Value<'a>),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::Change;
 
-/// A read of a shard's changes, and then of its next items. It keeps the shard recording.
+/// A read of a shard's changes, and then of the shard's next items. Each read keeps the shard recording its changes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupRead {
     /// It reads the changes behind this position. `None`: behind the present one, once the shard records everything.
@@ -19,13 +19,13 @@ pub struct BackupRead {
     /// The shard records for at most this long without another read.
     #[prost(uint64, tag = 4)]
     pub keep_ms: u64,
-    /// It only lists the items with this prefix, for a restore. It reads no values and no changes, and nothing is recorded for it.
+    /// If set, the read only lists the items with this prefix, for a restore. It returns no values or changes, and starts no recording.
     #[prost(bytes = "bytes", optional, tag = 5)]
     pub listed: Option<Bytes>,
-    /// It also reads the answers to writes with idempotency keys, for a mirror.
+    /// Whether the read also returns the remembered answers to writes with idempotency keys. A mirror needs these answers.
     #[prost(bool, tag = 6)]
     pub has_answers: bool,
-    /// The reader has room for this size. Of a larger page it gets only [`BackupPage::withheld_bytes`].
+    /// The largest page that the reader can accept, in bytes. For a larger page, only [`BackupPage::withheld_bytes`] is returned.
     #[prost(uint64, optional, tag = 7)]
     pub room_bytes: Option<u64>,
 }
@@ -39,22 +39,22 @@ pub struct BackupPage {
     /// The position behind which the next read continues.
     #[prost(uint64, tag = 2)]
     pub through: u64,
-    /// The newest position.
+    /// The newest position in the shard's history.
     #[prost(uint64, tag = 3)]
     pub end: u64,
-    /// Changes behind the position that was asked for are missing.
+    /// Whether changes after the requested position are missing from the history.
     #[prost(bool, tag = 4)]
     pub is_gone: bool,
-    /// As in the next read. `None`: the copy is complete.
+    /// The cursor to pass to the next read. `None` means that the copy is complete.
     #[prost(bytes = "bytes", optional, tag = 5)]
     pub cursor: Option<Bytes>,
     /// The size of the items in the store, with their values.
     #[prost(uint64, tag = 6)]
     pub stored_bytes: u64,
-    /// The shard's time by its leader's clock.
+    /// The shard's time in milliseconds, according to the clock of its leader.
     #[prost(uint64, tag = 7)]
     pub clock_ms: u64,
-    /// Its size, if the reader has no room for it. It then has nothing else.
+    /// The size of the page, if the page exceeds [`BackupRead::room_bytes`]. All other fields are then empty.
     #[prost(uint64, optional, tag = 8)]
     pub withheld_bytes: Option<u64>,
 }
@@ -70,7 +70,7 @@ pub struct GroupState {
     /// The ids of the pending messages, each as its distance from the one before, or from 0.
     #[prost(uint64, repeated, tag = 3)]
     pub pending: Vec<u64>,
-    /// How often each of them was claimed.
+    /// How often each pending message was claimed, in the order of `pending`.
     #[prost(uint64, repeated, tag = 4)]
     pub deliveries: Vec<u64>,
 }

@@ -59,34 +59,34 @@ pub enum BackupStep {
 pub struct Origin {
     #[prost(string, tag = 1)]
     pub cluster_id: String,
-    /// It changes with each recovery from a lost majority.
+    /// Identifies the cluster's latest recovery from a lost majority. Each recovery changes the value.
     #[prost(uint64, tag = 2)]
     pub recovery: u64,
 }
 
-/// What the caller is about to do. A missing permission refuses it now.
+/// What the caller is about to do. Declaring this lets the cluster refuse a caller without the permission before the work begins.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Intent {
-    /// The range that it restores.
+    /// The key prefix that the caller is going to restore.
     #[prost(bytes = "bytes", optional, tag = 1)]
     pub restores: Option<Bytes>,
-    /// It restores users, roles and settings.
+    /// Whether the caller is going to restore users, roles and settings.
     #[prost(bool, tag = 2)]
     pub puts_controls: bool,
 }
 
-/// A cluster, for a backup or a restore.
+/// The properties of a cluster that a backup or a restore needs to know.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Description {
     #[prost(message, required, tag = 1)]
     pub origin: Origin,
-    /// The number of its shards.
+    /// The number of shards in the cluster.
     #[prost(uint32, tag = 2)]
     pub shards: u32,
-    /// `limits.max_value_bytes`.
+    /// The cluster's setting `limits.max_value_bytes`.
     #[prost(uint64, tag = 3)]
     pub value_bytes_max: u64,
-    /// `limits.max_request_bytes`.
+    /// The cluster's setting `limits.max_request_bytes`.
     #[prost(uint64, tag = 4)]
     pub request_bytes_max: u64,
     /// The nodes whose room is known.
@@ -94,15 +94,15 @@ pub struct Description {
     pub nodes: Vec<NodeCapacity>,
 }
 
-/// How much a node can take.
+/// How much more data a node can store.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeCapacity {
     #[prost(string, tag = 1)]
     pub id: String,
-    /// The number of shards that it holds.
+    /// The number of shards of which the node holds a replica.
     #[prost(uint32, tag = 2)]
     pub replicas: u32,
-    /// By how much its data may grow.
+    /// The number of bytes by which the node's data may grow.
     #[prost(uint64, tag = 3)]
     pub room_bytes: u64,
 }
@@ -121,7 +121,7 @@ pub struct Controls {
 /// What a restore of [`Controls`] has left as it was.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Remarks {
-    /// Sentences for people.
+    /// The remarks, as sentences for an operator to read.
     #[prost(string, repeated, tag = 1)]
     pub lines: Vec<String>,
 }

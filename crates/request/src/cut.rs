@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// No leader holds its commit index for longer.
+/// The longest time for which a leader holds its commit index during a cut.
 pub const HOLD_MAX: Duration = Duration::from_millis(100);
 
 /// A step of a cut at the leader of one shard. Its answer is a [`ShardState`].
@@ -18,19 +18,20 @@ pub struct CutRead {
     pub resolved: Vec<String>,
 }
 
-/// The state of a shard after all that is committed.
+/// The state of a shard after all committed entries.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ShardState {
-    /// The commit index.
+    /// The commit index of the shard.
     #[prost(uint64, tag = 1)]
     pub index: u64,
-    /// The end of the history.
+    /// The position at which the shard's history ends.
     #[prost(uint64, tag = 2)]
     pub position: u64,
-    /// With a hold: the transactions that have a lock here.
+    /// The transactions that have a lock in this shard. Filled only for a step that holds the commit index.
     #[prost(string, repeated, tag = 3)]
     pub locked: Vec<String>,
-    /// With a hold: the transactions that were committed here, and may still have locks elsewhere.
+    /// The transactions that were committed in this shard and may still have locks in others. Filled only for a step that holds the commit
+    /// index.
     #[prost(string, repeated, tag = 4)]
     pub committed: Vec<String>,
     /// The latest time stamp that is applied.
@@ -64,13 +65,13 @@ pub struct ShardFigures {
     pub mirrored: u64,
 }
 
-/// One real moment.
+/// A consistent point across all shards: the state that the whole cluster had at one moment.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Cut {
-    /// By shard.
+    /// The part of the cut in each shard, indexed by shard.
     #[prost(message, repeated, tag = 1)]
     pub shards: Vec<ShardCut>,
-    /// How many holds it took.
+    /// How many attempts to hold the commit indexes were needed to take the cut.
     #[prost(uint32, tag = 2)]
     pub attempts: u32,
 }
@@ -78,19 +79,19 @@ pub struct Cut {
 /// The part of a [`Cut`] in one shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ShardCut {
-    /// The commit index.
+    /// The commit index of the shard.
     #[prost(uint64, tag = 1)]
     pub index: u64,
-    /// The end of the history.
+    /// The position at which the shard's history ends.
     #[prost(uint64, tag = 2)]
     pub position: u64,
-    /// The transactions that were committed, and still had a lock here. Their changes are the *late parts*.
+    /// The transactions that were committed but still had a lock in this shard. Their changes are called the *late parts*.
     #[prost(string, repeated, tag = 3)]
     pub late: Vec<String>,
-    /// No late part is behind this position.
+    /// Every late part is at or before this position of the history.
     #[prost(uint64, tag = 4)]
     pub late_through: u64,
-    /// The time of the shard. A key whose deadline is not later has expired, also if its removal comes behind the position.
+    /// The shard's time at the cut. A key with this deadline or an earlier one has expired, even if its removal comes after `position`.
     #[prost(uint64, tag = 5)]
     pub time_ms: u64,
     /// What a backup notes.

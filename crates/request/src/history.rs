@@ -5,19 +5,19 @@ use bytes::Bytes;
 /// Shards record by at most this much of a prefix.
 const RECORDED_BYTES_MAX: usize = 128;
 
-/// Some keys, or some channels.
+/// Selects keys or channels by their name or by a prefix of their name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Selector {
-    /// The names are those of channels.
+    /// Whether the selector matches channels instead of keys.
     #[prost(bool, tag = 1)]
     pub is_channel: bool,
-    /// The beginning of the names.
+    /// The prefix of the selected names.
     #[prost(bytes = "bytes", tag = 2)]
     pub prefix: Bytes,
-    /// The prefix is the whole name.
+    /// Whether a name must equal `prefix` instead of only starting with `prefix`.
     #[prost(bool, tag = 3)]
     pub is_exact: bool,
-    /// It also selects all streams. Only [`Selector::BACKUP`] does.
+    /// Whether all streams are selected as well. This is true only for [`Selector::BACKUP`].
     #[prost(bool, tag = 4)]
     pub has_streams: bool,
 }
@@ -27,7 +27,7 @@ impl Selector {
     pub const BACKUP: Self =
         Self { is_channel: false, prefix: Bytes::new(), is_exact: false, has_streams: true };
 
-    /// Whether it selects a name.
+    /// Whether this selector matches the key or channel `name`.
     #[inline]
     #[must_use]
     pub fn matches(&self, is_channel: bool, name: &[u8]) -> bool {
@@ -36,7 +36,7 @@ impl Selector {
             && (!self.is_exact || name.len() == self.prefix.len())
     }
 
-    /// Whether it selects all that another one does.
+    /// Whether this selector matches everything that `other` matches.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.matches(other.is_channel, &other.prefix)
@@ -66,7 +66,7 @@ impl Selector {
     }
 }
 
-/// What has happened.
+/// The kind of event that a [`Change`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum ChangeKind {
     /// A key was written.
@@ -110,10 +110,10 @@ impl ChangeKind {
 /// One record of the history.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Change {
-    /// Its number. 0: it is an item of the present state.
+    /// The position of the change in the shard's history. 0 marks an item of the current state instead of a change.
     #[prost(uint64, tag = 1)]
     pub position: u64,
-    /// What has happened.
+    /// The [`ChangeKind`], as its protobuf number.
     #[prost(enumeration = "ChangeKind", tag = 2)]
     pub kind: i32,
     /// The key, or the name of the channel.
@@ -124,7 +124,7 @@ pub struct Change {
     /// What is left of the key's time to live.
     #[prost(uint64, optional, tag = 5)]
     pub ttl_ms: Option<u64>,
-    /// The transaction that made it. Empty: none.
+    /// The transaction that made the change, or empty for a change outside a transaction.
     #[prost(string, tag = 6)]
     pub txn: String,
     /// The whole value after the change.
@@ -136,7 +136,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Whether it concerns a selector.
+    /// Whether a reader with `selector` has to receive this change.
     #[must_use]
     pub fn concerns(&self, selector: &Selector) -> bool {
         match self.kind() {
@@ -163,7 +163,7 @@ impl Change {
         }
     }
 
-    /// Whether applying it stores something.
+    /// Whether applying the change stores data, and therefore needs free space.
     #[must_use]
     pub fn needs_room(&self) -> bool {
         use ChangeKind::{Answer, Appended, Group, Put, Stream};
@@ -215,22 +215,22 @@ pub struct HistoryRead {
 /// The answer to a [`HistoryRead`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HistoryPage {
-    /// In order.
+    /// The changes, in the order in which they happened.
     #[prost(message, repeated, tag = 1)]
     pub changes: Vec<Change>,
-    /// The position behind which the next read continues.
+    /// The next read continues after this position.
     #[prost(uint64, tag = 2)]
     pub through: u64,
-    /// The newest position.
+    /// The newest position in the shard's history.
     #[prost(uint64, tag = 3)]
     pub end: u64,
-    /// Changes behind the position that was asked for are missing.
+    /// Whether changes after the requested position are missing from the history.
     #[prost(bool, tag = 4)]
     pub is_gone: bool,
-    /// As in the next read. `None`: the copy is complete.
+    /// The value to pass as `copied` to the next read. `None` means that the copy is complete.
     #[prost(bytes = "bytes", optional, tag = 5)]
     pub copied: Option<Bytes>,
-    /// All changes that were acknowledged this long ago are at or before `end`. The highest number: that is unknown.
+    /// All changes that were acknowledged this many milliseconds ago are at or before `end`. `u64::MAX` means that the age is unknown.
     #[prost(uint64, tag = 6)]
     pub age_ms: u64,
     /// How long the read was at the leader. With this, the way back of the page cannot make it look younger.

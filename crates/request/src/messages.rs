@@ -44,7 +44,7 @@ pub struct Consume {
     /// The name of a group. Empty: the whole stream, which can only be deleted.
     #[prost(bytes = "bytes", tag = 1)]
     pub group: Bytes,
-    /// `None`: it is deleted.
+    /// The step to execute. `None` deletes the group, or the whole stream if `group` is empty.
     #[prost(oneof = "ConsumeStep", tags = "2, 3")]
     pub step: Option<ConsumeStep>,
 }
@@ -52,10 +52,10 @@ pub struct Consume {
 /// What a consumer does.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum ConsumeStep {
-    /// Takes messages.
+    /// Claims messages for a consumer.
     #[prost(message, tag = 2)]
     Claim(Claim),
-    /// Ends deliveries.
+    /// Acknowledges claimed messages, which ends their deliveries.
     #[prost(message, tag = 3)]
     Ack(Ack),
 }
@@ -63,27 +63,27 @@ pub enum ConsumeStep {
 /// Takes messages whose lease has ended, and then new ones.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Claim {
-    /// At most so many.
+    /// The maximum number of messages to claim.
     #[prost(uint32, tag = 1)]
     pub limit: u32,
-    /// No other consumer gets them for this long.
+    /// For how many milliseconds no other consumer can claim the same messages.
     #[prost(uint64, tag = 2)]
     pub lease_ms: u64,
 }
 
-/// Ends deliveries.
+/// Acknowledges claimed messages, which ends their deliveries.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Ack {
     #[prost(message, repeated, tag = 1)]
     pub receipts: Vec<Receipt>,
 }
 
-/// Names one delivery.
+/// Identifies one delivery of a message to a consumer.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Receipt {
     #[prost(uint64, tag = 1)]
     pub id: u64,
-    /// The version that its claim has taken.
+    /// The version that the shard assigned to the claim which delivered the message.
     #[prost(uint64, tag = 2)]
     pub claim: u64,
 }
@@ -106,21 +106,21 @@ impl FromStr for Receipt {
 /// A message of a stream.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Message {
-    /// From 1, without gaps.
+    /// The id of the message. The ids of a stream start at 1 and have no gaps.
     #[prost(uint64, tag = 1)]
     pub id: u64,
-    /// Its content.
+    /// The content of the message.
     #[prost(bytes = "bytes", tag = 2)]
     pub value: Bytes,
-    /// As in its [`Receipt`]. 0: it was only read.
+    /// The claim that delivered the message, as in [`Receipt::claim`]. 0 means that the message was read without a claim.
     #[prost(uint64, tag = 3)]
     pub claim: u64,
-    /// How often it was claimed.
+    /// How often the message was claimed.
     #[prost(uint64, tag = 4)]
     pub deliveries: u64,
 }
 
-/// The state of a group.
+/// The state of a consumer group.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GroupInfo {
     #[prost(bytes = "bytes", tag = 1)]
@@ -128,7 +128,7 @@ pub struct GroupInfo {
     /// Messages that were claimed and not acknowledged.
     #[prost(uint64, tag = 2)]
     pub pending: u64,
-    /// At most so many messages were never claimed.
+    /// An upper bound on the number of messages that the group has never claimed.
     #[prost(uint64, tag = 3)]
     pub backlog: u64,
 }
@@ -139,7 +139,7 @@ pub struct Messages {
     /// What was read or claimed.
     #[prost(message, repeated, tag = 1)]
     pub items: Vec<Message>,
-    /// No message has a lower id. 0: the stream does not exist.
+    /// A lower bound on the ids of the stored messages. 0 means that the stream does not exist.
     #[prost(uint64, tag = 2)]
     pub first_id: u64,
     /// The id of the latest append.
@@ -160,7 +160,7 @@ pub struct Messages {
     /// The number of stored messages.
     #[prost(uint64, tag = 8)]
     pub count: u64,
-    /// The size of their values.
+    /// The total size of the values of the stored messages.
     #[prost(uint64, tag = 9)]
     pub bytes: u64,
     /// The groups, if the state was asked for.

@@ -11,32 +11,33 @@ pub const BETWEEN_CUTS: u64 = u64::MAX;
 /// No mirror takes a version this high, so a shard has at least 2^40 left.
 pub const MIRRORED_VERSION_LIMIT: u64 = VERSION_MAX + 1 - (1 << 40);
 
-/// What a shard serves.
+/// The role of a shard in mirroring, which decides what requests the shard serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum ShardRole {
-    /// Everything.
+    /// The shard serves all requests.
     Primary = 0,
-    /// Stale reads of its own last state. Transactions end, and so do the keys that had expired at the fence.
+    /// The shard serves only stale reads of its own last state. Open transactions still end, and keys that had expired at the fence are
+    /// still removed.
     Fenced = 1,
-    /// Stale reads of a cut of the source. No key expires.
+    /// The shard serves only stale reads of a cut of the source cluster. No key expires.
     Mirror = 2,
-    /// Nothing: its copy is not complete.
+    /// The shard serves no requests, because its copy of the source is not complete.
     Copying = 3,
 }
 
 /// The replicated state of a shard's part in a mirror.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MirrorShard {
-    /// Counts its steps.
+    /// The number of mirror steps that the shard has applied.
     #[prost(uint64, tag = 1)]
     pub serial: u64,
-    /// That of its last step.
+    /// The epoch of the last mirror step that the shard has applied.
     #[prost(uint64, tag = 2)]
     pub epoch: u64,
-    /// What it serves.
+    /// The shard's [`ShardRole`], as its protobuf number.
     #[prost(enumeration = "ShardRole", tag = 3)]
     pub role: i32,
-    /// The address that refusals name. Empty: none is known.
+    /// The address of the primary cluster, which refusals pass on to clients. Empty if no address is known.
     #[prost(string, tag = 4)]
     pub primary: String,
     /// The shard's time when it got its role or its last cut.
@@ -63,7 +64,7 @@ pub struct MirrorShard {
     /// The number of the first staged page.
     #[prost(uint64, tag = 12)]
     pub first_page: u64,
-    /// The number of the next one.
+    /// The number of the next page that will be staged.
     #[prost(uint64, tag = 13)]
     pub next_page: u64,
     /// The end of its own history when it was last promoted.
@@ -85,10 +86,10 @@ impl MirrorShard {
 /// The record of the whole cluster's part in a mirror, as the first shard keeps it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StoredRecord {
-    /// Rises with each change. 0: there is none.
+    /// The version of the record, which rises with each change. 0 means that no record is stored.
     #[prost(uint64, tag = 1)]
     pub epoch: u64,
-    /// Shards do not read it.
+    /// The encoded record. Shards store these bytes without interpreting them.
     #[prost(bytes = "bytes", tag = 2)]
     pub content: Bytes,
 }
@@ -107,13 +108,13 @@ pub struct MirrorAnswer {
     /// The state of the shard.
     #[prost(message, required, tag = 1)]
     pub shard: MirrorShard,
-    /// The record, if the first shard is read.
+    /// The cluster's mirror record. Only a read of the first shard returns the record.
     #[prost(message, required, tag = 2)]
     pub record: StoredRecord,
-    /// The step has had its effect.
+    /// Whether the step took effect.
     #[prost(bool, tag = 3)]
     pub is_applied: bool,
-    /// How long ago the shard got its role or its last cut, at least.
+    /// A lower bound on the milliseconds since the shard got its role or its last cut.
     #[prost(uint64, tag = 4)]
     pub age_ms: u64,
 }
@@ -156,13 +157,13 @@ pub enum MirrorAction {
 pub struct NewRole {
     #[prost(enumeration = "ShardRole", tag = 1)]
     pub role: i32,
-    /// As in [`MirrorShard`].
+    /// The new value of [`MirrorShard::primary`].
     #[prost(string, tag = 2)]
     pub primary: String,
-    /// As in [`MirrorShard`].
+    /// The new value of [`MirrorShard::as_of_unix_ms`].
     #[prost(uint64, tag = 3)]
     pub as_of_unix_ms: u64,
-    /// For a mirror: where it continues in the source's history.
+    /// If the shard becomes a mirror: the position in the source's history from which the shard continues.
     #[prost(uint64, optional, tag = 4)]
     pub position: Option<u64>,
     /// For a promotion: the clock for its [jump of versions](crate::version_floor).
@@ -176,13 +177,13 @@ pub struct NewRole {
 /// Changes of the source, in order.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MirrorPage {
-    /// Each has a time to live instead of a deadline.
+    /// The changes. Each change carries a time to live instead of a deadline.
     #[prost(message, repeated, tag = 1)]
     pub changes: Vec<Change>,
-    /// The cut that they belong to. In a copy: how far they reach.
+    /// The cut that the changes belong to. During the initial copy, the position that the changes reach.
     #[prost(message, optional, tag = 2)]
     pub position: Option<ShardCut>,
-    /// In a copy: where it continues.
+    /// During the initial copy, the cursor at which the next page continues.
     #[prost(bytes = "bytes", optional, tag = 3)]
     pub cursor: Option<Bytes>,
 }
@@ -190,10 +191,10 @@ pub struct MirrorPage {
 /// A cut that all shards have staged.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CompleteCut {
-    /// Its label. 0: there is none.
+    /// The label that identifies the cut. 0 means that no cut is complete.
     #[prost(uint64, tag = 1)]
     pub label: u64,
-    /// When the mirror asked for it.
+    /// The Unix time in milliseconds at which the mirror requested the cut.
     #[prost(uint64, tag = 2)]
     pub as_of_unix_ms: u64,
 }
@@ -221,7 +222,7 @@ impl MirrorStep {
             .then(|| Self::decode(bytes).ok())?
     }
 
-    /// The changes that it brings.
+    /// The changes that this step loads or stages. Other steps have no changes.
     #[must_use]
     pub fn changes(&self) -> &[Change] {
         match &self.action {
@@ -238,7 +239,7 @@ impl MirrorStep {
 }
 
 impl Change {
-    /// Whether a mirror can apply it.
+    /// Whether the change has a kind, a key and a version that a mirror can apply.
     #[must_use]
     pub fn is_mirrored(&self) -> bool {
         let is_name = (1..=KEY_BYTES_MAX).contains(&self.key.len());

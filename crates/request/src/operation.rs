@@ -111,7 +111,7 @@ impl Operation {
         }
     }
 
-    /// The keys that it reads or changes.
+    /// The keys that the operation reads or changes.
     #[must_use]
     pub fn keys(&self) -> &[Key] {
         match self {
@@ -139,7 +139,7 @@ impl Operation {
         }
     }
 
-    /// The condition of a write, to change it.
+    /// A mutable reference to the operation's condition, if the operation has a condition.
     pub fn condition_mut(&mut self) -> Option<&mut Condition> {
         match self {
             Self::Get { .. }
@@ -156,7 +156,7 @@ impl Operation {
         }
     }
 
-    /// The value that it brings.
+    /// The value that the operation stores or publishes, if any.
     #[must_use]
     pub fn value(&self) -> Option<&Bytes> {
         match self {
@@ -201,7 +201,7 @@ impl Operation {
         self.value().map_or(0, Bytes::len) + self.condition().value().map_or(0, <[u8]>::len)
     }
 
-    /// Whether it may change the key.
+    /// Whether the operation may change its key.
     #[must_use]
     pub fn is_write(&self) -> bool {
         !matches!(self, Self::Get { .. } | Self::Check { .. })
@@ -307,13 +307,13 @@ pub enum Done {
     Put(Version),
     /// A delete, with the shard's revision. `None` if the key was absent.
     Deleted(Option<Version>),
-    /// An increment.
+    /// The key's number was incremented.
     Incremented {
-        /// The new number.
+        /// The number after the increment.
         value: i64,
         version: Version,
     },
-    /// An append, with the id of its message.
+    /// A message was appended to a stream, and got this id.
     Appended(u64),
     /// The answer to an [`Operation::Consume`].
     Consumed(Box<Messages>),
@@ -337,7 +337,7 @@ impl Done {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationResult {
-    /// The effect.
+    /// What the operation did.
     pub done: Done,
     /// An earlier request with the same identity caused the effect, and this is its remembered result.
     pub replayed: bool,

@@ -9,7 +9,7 @@ use crate::Identity;
 /// Deletes the first keys of a range in each shard. It is not atomic.
 #[derive(Clone, Debug)]
 pub struct DeleteRange {
-    /// Only keys with this prefix. Empty: all keys.
+    /// Only keys with this prefix are deleted. An empty prefix matches all keys.
     pub prefix: Bytes,
     /// The first key, inclusive. Empty: from the beginning.
     pub start: Bytes,

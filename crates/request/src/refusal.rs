@@ -21,7 +21,7 @@ pub struct Refusal {
     pub current_version: Option<Version>,
     /// For an atomic batch: the index of the operation at fault.
     pub failed_op: Option<usize>,
-    /// This is the remembered response to an earlier request.
+    /// Whether this refusal is the remembered response to an earlier attempt of the request.
     pub replayed: bool,
     /// For a transaction, once its protocol module has the refusal. `failed_op` then counts only checks, or only operations.
     pub at_fault: Option<Box<AtFault>>,
@@ -64,7 +64,7 @@ impl Refusal {
         Self { cause: Some(Box::new(cause)), ..self }
     }
 
-    /// The same refusal with another explanation.
+    /// Returns this refusal with `detail` as its explanation.
     #[must_use]
     pub fn with_detail(self, detail: impl Into<Cow<'static, str>>) -> Self {
         Self { detail: Self::new(self.code, detail).detail, ..self }

@@ -67,12 +67,12 @@ pub struct List {
     pub bytes_max: usize,
     /// The page contains no values.
     pub keys_only: bool,
-    /// The keys come in descending order. A stream does not take this.
+    /// Whether keys are listed in descending order. A streamed listing does not support this.
     pub reverse: bool,
-    /// The names of streams are listed in place of keys. Only with `keys_only`.
+    /// Whether the names of streams are listed instead of keys. Requires `keys_only`.
     pub of_streams: bool,
     pub consistency: Consistency,
-    /// As in [`Get`].
+    /// How old the listed state may be, as in [`Get::max_staleness`].
     pub max_staleness: Option<Duration>,
 }
 

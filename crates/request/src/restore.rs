@@ -14,7 +14,7 @@ pub const LOAD_CHANGES_MAX: usize = 4096;
 /// It closes the keys and streams with a prefix to clients. A shard has at most one.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RestoreClaim {
-    /// The closed range.
+    /// The prefix of the range that the restore has closed to clients.
     #[prost(bytes = "bytes", tag = 1)]
     pub prefix: Bytes,
     /// What the restore needs to continue. Shards do not read it.
@@ -23,7 +23,7 @@ pub struct RestoreClaim {
 }
 
 impl RestoreClaim {
-    /// Whether it closes a key or a stream.
+    /// Whether the claim closes the key or stream `name` to clients.
     #[must_use]
     pub fn closes(&self, is_stream: bool, name: &[u8]) -> bool {
         name.starts_with(&self.prefix) && !(is_stream && name == MARKS_STREAM)
@@ -34,7 +34,7 @@ impl RestoreClaim {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RestoreRead {}
 
-/// What a shard knows of restores. It answers a read, and each [`RestoreStep`].
+/// The state of restores in one shard. It is the answer to a [`RestoreRead`] and to each [`RestoreStep`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RestoreState {
     /// Counts the changes of the claim.
@@ -56,19 +56,19 @@ pub struct RestoreState {
 /// Changes the claim of a shard, or writes into its range. It has no effect unless the serial and the prefix are those of the shard.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RestoreStep {
-    /// As in [`RestoreState`].
+    /// The serial that the shard is expected to have. See [`RestoreState`].
     #[prost(uint64, tag = 1)]
     pub serial: u64,
-    /// The range.
+    /// The prefix of the range that is restored.
     #[prost(bytes = "bytes", tag = 2)]
     pub prefix: Bytes,
     /// Later writes get versions above this one.
     #[prost(uint64, tag = 3)]
     pub floor: u64,
-    /// Without a load: the plan of the new claim. `None` opens the range.
+    /// For a step without `load`: the plan of the new claim, or `None` to open the range to clients again.
     #[prost(bytes = "bytes", optional, tag = 4)]
     pub plan: Option<Bytes>,
-    /// What it writes.
+    /// The changes to write into the closed range, if any.
     #[prost(message, optional, tag = 5)]
     pub load: Option<Load>,
 }
@@ -76,10 +76,10 @@ pub struct RestoreStep {
 /// Changes for a closed range. A restore numbers all its changes, so that each is applied once.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Load {
-    /// It has no effect unless this is the shard's `loaded`.
+    /// The load takes effect only if the shard's `loaded` equals this number.
     #[prost(uint64, tag = 1)]
     pub after: u64,
-    /// The shard's next `loaded`.
+    /// The value of the shard's `loaded` after this load.
     #[prost(uint64, tag = 2)]
     pub through: u64,
     /// Each has a time to live instead of a deadline.
@@ -107,13 +107,13 @@ impl RestoreStep {
         (count <= LOAD_CHANGES_MAX).then(|| Self::decode(bytes).ok())?
     }
 
-    /// The changes that it writes.
+    /// The changes that this step writes.
     #[must_use]
     pub fn changes(&self) -> &[Change] {
         self.load.as_ref().map_or(&[], |load| &load.changes)
     }
 
-    /// The sizes of those that need room.
+    /// The size in bytes of each change that stores data.
     pub fn stored_bytes(&self) -> impl Iterator<Item = usize> {
         let stored = self.changes().iter().filter(|change| change.needs_room());
         stored.map(|change| change.key.len() + change.value.len())

@@ -20,9 +20,9 @@ const KEYS_ELECT: &str =
 
 /// Begins a refusal with [`Cause::NeedsUpgrade`]. Released routers look for the word "upgrade".
 pub const NEEDS_UPGRADE: &str = "this operation needs a finished upgrade of all nodes";
-/// The same for a watch.
+/// The text of a refusal with [`Cause::NeedsUpgrade`] for a watch.
 pub const WATCH_NEEDS_UPGRADE: &str = "a watch needs feature level 5: finish the upgrade";
-/// The same for users and roles.
+/// The text of a refusal with [`Cause::NeedsUpgrade`] for users and roles.
 pub const ACCOUNTS_NEED_UPGRADE: &str = "all nodes must run a version with authentication";
 /// What the client library says of a server that is too old for an operation.
 pub const SERVER_NEEDS_UPGRADE: &str = "does not know this operation: upgrade it";

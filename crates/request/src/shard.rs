@@ -100,7 +100,7 @@ pub enum ShardStep {
 }
 
 impl ShardStep {
-    /// The size of its keys and values.
+    /// The approximate size of the step's keys and values, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {

@@ -21,11 +21,11 @@ pub enum Stage {
     LogSync,
     /// From proposal until a majority has the entry durably.
     Replicate,
-    /// From then until the entry is applied.
+    /// From the commit of the entry until the entry is applied.
     Apply,
     /// For a read, until the replica has confirmed that it leads, or how old its state may be.
     Confirm,
-    /// A listing reads its page.
+    /// The time in which a listing reads its page.
     Scan,
 }
 
@@ -65,9 +65,9 @@ impl Stage {
 /// The time that a request spent in each stage, and the nodes that it waited for. A request in parts has those of its slowest part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stages {
-    /// By [`Stage`]. Zero: the request skipped the stage.
+    /// The microseconds spent in each stage, indexed by [`Stage`]. Zero means that the request skipped the stage.
     micros: [u32; Stage::ALL.len()],
-    /// The node of [`Stage::Forward`].
+    /// The node to which the request was sent during [`Stage::Forward`].
     pub forwarded_to: Option<NodeNumber>,
     /// The latest node that should have served the request and gave no answer.
     pub unanswered_by: Option<NodeNumber>,

@@ -46,11 +46,11 @@ impl Scan {
 /// What a reader receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamEvent {
-    /// The next item. Without `more`, the stream is complete. With it, the page has a key.
+    /// The next page. A page without `more` completes the stream, and a page with `more` has at least one key.
     Item(Page),
     /// The stream has ended before it was complete.
     End {
-        /// The position behind the last item. A stream that is opened there continues this one.
+        /// The position after the last item. A stream that is opened at this position continues the ended stream.
         position: Option<Key>,
         refusal: Refusal,
     },

@@ -34,20 +34,21 @@ impl fmt::Display for TxnId {
 pub struct TxnRequest {
     pub shard: ShardId,
     pub step: TxnStep,
-    /// That of the client's request, for [`TxnStep::Run`] and [`TxnStep::Decide`].
+    /// The identity of the client's request. Used by [`TxnStep::Run`] and [`TxnStep::Decide`].
     pub identity: Identity,
-    /// Those on the shard's keys; for [`TxnStep::Run`] all.
+    /// The operations on this shard's keys. For [`TxnStep::Run`], all operations of the transaction.
     pub operations: Vec<Operation>,
-    /// Its share of what the transaction may read. With larger values it is refused as too large, and reads none.
+    /// This shard's share of the bytes that the transaction may read. If the values are larger, the step reads nothing and is refused as
+    /// too large.
     pub share_bytes: Option<u32>,
 }
 
 /// Asks a shard for [`TxnStep::Read`].
 #[derive(Clone, Debug)]
 pub struct SnapshotRead {
-    /// Only gets and checks.
+    /// The operations to execute, which must be gets or checks.
     pub operations: Vec<Operation>,
-    /// As in [`TxnRequest`].
+    /// This shard's share of the bytes that the transaction may read. See [`TxnRequest::share_bytes`].
     pub share_bytes: Option<u32>,
 }
 
@@ -61,7 +62,7 @@ impl SnapshotRead {
 /// What a shard has read at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotResults {
-    /// One for each operation.
+    /// One result for each operation.
     pub results: Vec<Done>,
     /// The shard's revision at that moment.
     pub revision: Version,
@@ -72,12 +73,12 @@ pub struct SnapshotResults {
 /// Asks a shard for [`TxnStep::Prepare`].
 #[derive(Clone, Debug)]
 pub struct Prepare {
-    /// The attempt.
+    /// The attempt of the transaction that this step belongs to.
     pub id: TxnId,
-    /// The step waits for other locks. Otherwise they refuse it.
+    /// Whether the step waits for keys that other transactions have locked. If false, such a lock makes the shard refuse the step.
     pub waits: bool,
     pub operations: Vec<Operation>,
-    /// As in [`TxnRequest`].
+    /// This shard's share of the bytes that the transaction may read. See [`TxnRequest::share_bytes`].
     pub share_bytes: Option<u32>,
 }
 
@@ -92,7 +93,7 @@ impl Prepare {
 /// A shard has locked the keys of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// One for each operation. They take effect if the attempt commits.
+    /// One result for each operation. The results take effect only if the attempt commits.
     pub results: Vec<Done>,
     /// The number of the lock, which the commit names.
     pub lock: u64,
@@ -107,16 +108,16 @@ pub enum TxnStep {
     Read,
     /// Executes operations without showing their effects, and locks their keys. The answer is [`Prepared`].
     Prepare {
-        /// The attempt.
+        /// The attempt of the transaction that this step belongs to.
         id: TxnId,
-        /// It waits for other locks. Otherwise they refuse it.
+        /// Whether the step waits for keys that other transactions have locked. If false, such a lock makes the shard refuse the step.
         waits: bool,
     },
-    /// Executes the home's operations, and so commits. It never goes to another node.
+    /// Executes the operations of the home shard, which commits the transaction. This step is never forwarded to another node.
     Decide(Decision),
     /// Ends the lock of an attempt.
     Resolve {
-        /// The attempt.
+        /// The attempt of the transaction that this step belongs to.
         id: TxnId,
         /// The number of the lock that takes effect. Any other is dropped.
         commit: Option<u64>,
@@ -144,7 +145,7 @@ impl TxnStep {
 /// What the home needs from the other shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The attempt.
+    /// The attempt of the transaction that this step belongs to.
     pub id: TxnId,
     /// A hash of all operations, by which a retry is recognised.
     pub fingerprint: u128,

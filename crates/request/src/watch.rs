@@ -12,20 +12,20 @@ pub const FROM_STATE: &str = "state";
 pub struct Watch {
     /// The keys or channels.
     pub selector: Selector,
-    /// Where it begins.
+    /// Where the watch begins.
     pub from: WatchFrom,
-    /// Values are not needed.
+    /// Whether the client wants the changes without their values.
     pub keys_only: bool,
 }
 
 /// Where a watch begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchFrom {
-    /// With the next change.
+    /// The watch begins with the next change.
     Now,
-    /// With all existing items.
+    /// The watch first sends all existing items, and then their changes.
     State,
-    /// Behind the line that had this token.
+    /// The watch resumes after the line that carried this token.
     Token(String),
 }
 
@@ -40,7 +40,7 @@ impl WatchFrom {
         }
     }
 
-    /// What [`Self::parse`] reads.
+    /// The text form, which [`Self::parse`] accepts.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -51,25 +51,25 @@ impl WatchFrom {
     }
 }
 
-/// The next lines of a watch: changes, and then a note. It has at least one.
+/// The next lines of a watch: changes, and then an optional note. A batch has at least one line.
 #[derive(Clone, Debug, Default)]
 pub struct WatchBatch {
-    /// The changes. Watchers share them.
+    /// The changes, which are shared with other watchers.
     pub changes: Vec<Arc<Change>>,
-    /// What follows them.
+    /// The note that follows the changes, if any.
     pub note: Option<Note>,
-    /// The token of the last line. The others have the previous one. `None`: all do.
+    /// The token of the last line. Earlier lines carry the previous token. With `None`, the last line carries the previous token too.
     pub token: Option<String>,
 }
 
-/// A line that is no change.
+/// A line of a watch that reports its state instead of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
     /// All existing items have been sent.
     Current,
-    /// Everything was sent that had been acknowledged so many milliseconds ago.
+    /// Every change that was acknowledged at least this many milliseconds ago has been sent.
     Progress(u64),
-    /// Nothing follows.
+    /// The watch has ended for this reason. No line follows.
     End(Refusal),
 }
 

@@ -46,11 +46,11 @@ struct Announcement {
     version: Version,
     recorded: NodeRecord,
     addresses: Addresses,
-    /// The process that announces them.
+    /// The process that announces the addresses.
     boot: BootId,
     /// When the recorded address was last probed.
     probed_at: Option<Monotonic>,
-    /// Since when no process has answered there.
+    /// The time since which no process has answered at the recorded address.
     silent_since: Option<Monotonic>,
     /// No other process of the node is at the recorded address, so the record may change.
     is_confirmed: bool,

@@ -37,7 +37,6 @@ pub struct ClusterMap {
     sites: SiteSettings,
     needs_identity: bool,
     members: BTreeMap<NodeNumber, MapMember>,
-    /// Removed nodes.
     left: BTreeMap<NodeNumber, NodeName>,
     numbers: BTreeMap<NodeId, NodeNumber>,
     catalog: ShardPlacement,
@@ -314,7 +313,7 @@ impl ClusterMap {
         &self.catalog
     }
 
-    /// One group. `None` if it does not exist.
+    /// The placement of a group, or `None` if the group does not exist.
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<&ShardPlacement> {
         match group.shard() {
@@ -323,7 +322,7 @@ impl ClusterMap {
         }
     }
 
-    /// One shard. `None` if it does not exist.
+    /// The placement of a shard, or `None` if the shard does not exist.
     #[must_use]
     pub fn shard(&self, shard: ShardId) -> Option<&ShardPlacement> {
         self.shards.get(usize::try_from(shard.0).ok()?)

@@ -67,7 +67,7 @@ impl Configured {
     }
 }
 
-/// A capacity as the configuration has it.
+/// Converts a capacity into the decimal number that the configuration uses.
 pub(super) fn weight(capacity: Capacity) -> f64 {
     f64::from(capacity.hundredths()) / 100.0
 }

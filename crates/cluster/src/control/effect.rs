@@ -20,23 +20,23 @@ pub enum ControlEffect {
     /// Send this node's epoch, boot id and [`ControlPlane::addresses`](super::ControlPlane::addresses) to another node. The other node
     /// responds with a delta if its epoch is newer.
     Gossip {
-        /// The other node.
+        /// The receiving node.
         to: NodeNumber,
         /// The epoch of this node's copy.
         epoch: Epoch,
     },
     /// Send another node the records that it lacks.
     Delta {
-        /// The other node.
+        /// The receiving node.
         to: NodeNumber,
-        /// The records.
+        /// The records that the receiving node lacks.
         delta: CatalogDelta,
     },
     /// Send the state of a group to another node that may lead the catalog.
     Report {
-        /// The other node.
+        /// The receiving node.
         to: NodeNumber,
-        /// The state.
+        /// The state of the group.
         report: GroupReport,
     },
     /// Have the leader of a group change its members. The leader may be on this node.
@@ -63,7 +63,7 @@ pub enum ControlEffect {
     },
     /// Send a command to another node that may lead the catalog.
     Command {
-        /// The other node.
+        /// The receiving node.
         to: NodeNumber,
         /// Identifies the command on this node.
         id: CommandId,
@@ -71,17 +71,17 @@ pub enum ControlEffect {
     },
     /// Send the answer to a command of another node.
     AnswerCommand {
-        /// The other node.
+        /// The receiving node.
         to: NodeNumber,
         /// Identifies the command on that node.
         id: CommandId,
-        /// The answer.
+        /// The result of the command.
         result: CommandResult,
     },
     /// A command that this node submitted has ended.
     CommandEnded {
         id: CommandId,
-        /// The answer.
+        /// The result of the command.
         result: CommandResult,
     },
     /// Show this to the operator.

@@ -71,9 +71,9 @@ pub struct SingleNode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a process has one, while it starts")]
 pub enum Identity {
-    /// In the current format.
+    /// An identity in the current format.
     Current(IdentityContent),
-    /// In an earlier format. See [`SingleNode::upgrade`].
+    /// An identity in an earlier format. See [`SingleNode::upgrade`].
     Earlier(SingleNode),
 }
 
@@ -139,7 +139,7 @@ struct File {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     number: Option<u16>,
     founded: CreatedGroups,
-    /// Since format 5.
+    /// The latest recovery that the node took part in. Present since format 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovery: Option<RecoveryFile>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -13,11 +13,11 @@ pub(crate) const DEAD_AFTER: Duration = Duration::from_secs(5);
 /// What the failure detector says about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It answers probes, directly or through other nodes.
+    /// The node answers probes, directly or through other nodes.
     Alive,
-    /// It has missed a probe, and can still refute that it is down.
+    /// The node has missed a probe, and can still refute that it is down.
     Suspect,
-    /// It has not refuted a suspicion in time.
+    /// The node has not refuted a suspicion in time.
     Down,
 }
 

@@ -21,21 +21,21 @@ const STOPPED_AFTER: Duration = Duration::from_millis(2_500);
 /// What a node announces about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gossip {
-    /// The epoch of its map.
+    /// The epoch of the node's cluster map.
     pub epoch: Epoch,
     /// Identifies the process.
     pub boot: BootId,
-    /// Its addresses, if it announces them.
+    /// The node's addresses, if the node announces them.
     pub addresses: Option<Addresses>,
-    /// The version of its executable.
+    /// The version of the node's executable.
     pub version: String,
     /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
-    /// The highest feature level that it supports and permits.
+    /// The highest feature level that the node supports and permits.
     pub level: FeatureLevel,
-    /// The higher level that it supports, if it holds the upgrade.
+    /// The higher feature level that the node supports, if the node is holding back the upgrade.
     pub withheld: Option<FeatureLevel>,
-    /// The slowest recent sync of its log.
+    /// The slowest recent sync of the node's log.
     pub sync: Duration,
     /// What the cluster does with its nodes, if the node leads the catalog.
     pub tasks: Option<Vec<Task>>,
@@ -52,11 +52,11 @@ pub struct PeerStatus {
     pub version: String,
     /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
-    /// The highest feature level that it supports and permits.
+    /// The highest feature level that the node supports and permits.
     pub level: FeatureLevel,
-    /// The higher level that it supports, if it holds the upgrade.
+    /// The higher feature level that the node supports, if the node is holding back the upgrade.
     pub withheld: Option<FeatureLevel>,
-    /// The slowest recent sync of its log.
+    /// The slowest recent sync of the node's log.
     pub sync: Duration,
 }
 

@@ -50,7 +50,7 @@ impl Reporter {
         self.unchecked.extend(self.groups.keys());
     }
 
-    /// Only these records have changed.
+    /// Marks the local groups whose records are among the changed `records`, so that only these groups are checked again.
     pub(super) fn check(&mut self, records: &[Record]) {
         self.unchecked.extend(records.iter().filter_map(|record| match record.key {
             RecordKey::Group(group) if self.groups.contains_key(&group) => Some(group),

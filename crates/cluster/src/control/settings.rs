@@ -19,10 +19,11 @@ pub const REPAIR_AFTER: Duration = Duration::from_secs(600);
 /// How a leader confirms linearizable reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ReadsBy {
-    /// By its lease. If a hypervisor stops the leader's clock, it can serve stale reads for up to one election timeout.
+    /// The leader relies on its lease. If a hypervisor stops the leader's clock, the leader can serve stale reads for up to one election
+    /// timeout.
     #[default]
     Lease,
-    /// By contacting a quorum. This is safe on hosts whose clocks may stop.
+    /// The leader contacts a quorum. This is safe on hosts whose clocks may stop.
     ReadIndex,
 }
 

@@ -34,7 +34,7 @@ pub enum TaskKind {
     Join,
     /// A node's replicas move to other nodes.
     Drain,
-    /// The replicas of a removed node are created anew on others.
+    /// The replicas of a removed node are created again on other nodes.
     Remove,
     /// Shards get more or fewer replicas.
     Replicate,
@@ -84,26 +84,26 @@ impl TaskState {
     }
 }
 
-/// Something that the cluster does with its nodes.
+/// A long-running change of the cluster's nodes or replicas, with its progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
     pub kind: TaskKind,
-    /// The node that it is about. `None`: the whole cluster.
+    /// The node that the task is about, or `None` for the whole cluster.
     pub node: Option<NodeNumber>,
     pub state: TaskState,
-    /// Replicas that are where they should be, of those that were not when it began.
+    /// How many of the replicas in `replicas_total` are now in the right place.
     pub replicas_done: u32,
-    /// Replicas that were not where they should be when it began.
+    /// The number of replicas that were not in the right place when the task began.
     pub replicas_total: u32,
-    /// The same in bytes of data.
+    /// The size of the data in the replicas of `replicas_done`, in bytes.
     pub bytes_done: u64,
-    /// The same in bytes of data.
+    /// The size of the data in the replicas of `replicas_total`, in bytes.
     pub bytes_total: u64,
-    /// The estimated time until its end.
+    /// The estimated time until the task ends.
     pub remaining: Option<Duration>,
-    /// What it waits for, or what slows it down. Empty: nothing.
+    /// What the task is waiting for, or what slows the task down. Empty if nothing does.
     pub cause: String,
-    /// What to do about it. Empty: nothing.
+    /// What an operator can do about `cause`. Empty if there is nothing to do.
     pub remedy: String,
 }
 
@@ -136,7 +136,7 @@ struct Memory {
     begun: Monotonic,
     /// The size of each group that had to move.
     groups: BTreeMap<GroupId, u64>,
-    /// The latest progress, and when it changed.
+    /// The latest progress of the task. `progressed` is the time at which the progress last changed.
     progress: (u64, u64),
     progressed: Monotonic,
 }

@@ -45,7 +45,6 @@ const PACKET_BYTES_MAX: NonZeroUsize = NonZeroUsize::new(48 << 10).expect("not z
 #[derive(Debug)]
 pub(crate) struct Malformed;
 
-/// The failure detector.
 pub(crate) struct Detector {
     foca: Foca<Process, Codec, Xoshiro256PlusPlus, Rumors>,
     runtime: Runtime,
@@ -64,10 +63,10 @@ pub(crate) struct Detector {
     next_greeting: Duration,
 }
 
-/// Another node. Times are those of the runtime.
+/// What the detector knows about another node. Times are measured on the runtime's clock.
 #[derive(Default)]
 struct Other {
-    /// Its entry in the list of members, and since when that is unchanged.
+    /// The node's entry in the list of members, and the time since which the entry is unchanged.
     seen: Option<(Member<Process>, Duration)>,
     /// When its latest frame arrived. `None`: none has since the start, or since it was suspected for its silence.
     heard: Option<Duration>,

@@ -41,15 +41,15 @@ pub struct Gossiper {
     compare_due: Monotonic,
     /// Nodes that wait for this node's status.
     to_answer: Vec<NodeNumber>,
-    /// What the workers were told last.
+    /// The slow nodes that were last reported to the workers.
     slow_nodes: SlowNodes,
-    /// The own health that the operator was told last.
+    /// This node's health as it was last reported to the operator.
     reported: Health,
     /// Counters for metrics.
     pub stats: GossipStats,
-    /// For metrics, too.
+    /// The round-trip times of probes, for metrics.
     pub round_trips: RoundTrips,
-    /// For the operator.
+    /// Messages for the operator.
     pub messages: VecDeque<String>,
 }
 

@@ -32,7 +32,7 @@ impl Process {
         (generation > 0).then_some(Self { generation, ..Self::started(node, boot) })
     }
 
-    /// This process in the generation after that of another one.
+    /// Returns this process with the generation that follows the generation of `other`.
     pub(super) fn after(self, other: Self) -> Self {
         Self { generation: other.generation.saturating_add(1), ..self }
     }

@@ -12,7 +12,7 @@ use ringfort_types::{Monotonic, NodeNumber};
 
 use crate::control::ClusterMap;
 
-/// So many probes of each node are kept.
+/// The number of recent probes that are kept for each node.
 const PROBES_KEPT: usize = 4;
 /// The first probe may have waited for a connection, so it does not count by itself.
 const PROBES_MIN: usize = 2;

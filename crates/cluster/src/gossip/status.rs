@@ -20,7 +20,7 @@ const RUMOR_PAUSE: Duration = Duration::from_millis(500);
 /// Without news, a process renews its rumor after this time for each node of the cluster. All rumors together then have the same rate in
 /// clusters of any size.
 const RENEWAL_PER_NODE: Duration = Duration::from_millis(200);
-/// In small clusters, probes renew the statuses.
+/// The shortest interval at which a process renews its rumor. In small clusters, probes already renew the statuses.
 const RENEWAL_MIN: Duration = Duration::from_secs(5);
 
 /// What this process says about itself, besides what its control plane knows.

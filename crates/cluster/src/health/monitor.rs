@@ -102,7 +102,7 @@ impl Monitor {
         self.slow_since = self.own.is_slow().then(|| self.slow_since.unwrap_or(now));
     }
 
-    /// The slow nodes among those that run.
+    /// Determines which of the running nodes are slow.
     pub(crate) fn slow_nodes(
         &self,
         now: Monotonic,

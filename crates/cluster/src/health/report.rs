@@ -12,15 +12,15 @@ pub struct Health {
     pub delay: Duration,
     /// Writes to its log are slow, or have stalled.
     pub has_slow_disk: bool,
-    /// Its threads do not get the processor in time.
+    /// Whether the node's threads do not get the processor in time.
     pub has_slow_processor: bool,
-    /// Its disk has no space for more data.
+    /// Whether the node's disk has no space for more data.
     pub has_full_disk: bool,
     /// How far its wall clock is ahead of those of most nodes, in milliseconds. 0: it agrees with them.
     pub clock_offset_ms: i64,
-    /// Requests of clients that it received.
+    /// The rate of client requests that the node received.
     pub requests_per_second: u64,
-    /// The free space of its disk. `None`: unknown.
+    /// The free space on the node's disk, or `None` if that is unknown.
     pub disk_free_bytes: Option<u64>,
 }
 

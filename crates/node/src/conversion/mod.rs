@@ -62,7 +62,7 @@ pub enum ConversionError {
     Full {
         /// Size of the old copies that were read, in bytes.
         read: u64,
-        /// Size of their content without compression, in bytes.
+        /// The uncompressed size of the content of the old copies that were read, in bytes.
         content: u64,
         /// The error of the disk.
         error: EngineError,
@@ -142,7 +142,7 @@ struct Conversion<'a> {
     converted: BTreeMap<GroupId, Retention>,
     /// Size of the old copies that were read.
     read: u64,
-    /// Size of their content.
+    /// The uncompressed size of the content of the old copies that were read, in bytes.
     content: u64,
     /// Size of everything that the chosen engine has to hold.
     held: u64,

@@ -99,7 +99,7 @@ impl<W> Cuts<W> {
         self.open.as_ref().is_some_and(|open| !open.unsent.is_empty())
     }
 
-    /// When its pause ends.
+    /// The time at which the open cut's pause ends, if the cut is pausing.
     pub(super) fn due(&self) -> Option<Monotonic> {
         if let Round::Pause(until) = self.open.as_ref()?.round { Some(until) } else { None }
     }

@@ -16,11 +16,11 @@ use super::layout::Layout;
 use crate::eviction::{Candidates, EvictionState, EvictionSurvey, Evictor, Room};
 use crate::worker::admission::{Holdings, Measurement, Space};
 
-/// Pause between two passes while there is much room.
+/// The pause between two eviction passes while the node has plenty of free space.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The same while room is short, or may soon be.
+/// The pause between two eviction passes while free space is short, or may soon be.
 const INTERVAL_NEAR: Duration = Duration::from_millis(100);
-/// The same after a pass that could not choose enough keys at once.
+/// The pause after an eviction pass that could not choose enough keys at once.
 const INTERVAL_BEHIND: Duration = Duration::from_millis(25);
 
 /// Why a pass has chosen keys.
@@ -208,7 +208,7 @@ mod tests {
 
     const NOW: Monotonic = Monotonic(1);
 
-    /// A pass over two workers, after their surveys.
+    /// Runs a pass over two workers until both have answered the survey.
     fn surveyed(awaits_upgrade: bool) -> (Passes, Option<Action>) {
         let mut passes = Passes::new(NOW, Layout { shards: 4, workers: 2 });
         assert!(matches!(passes.poll(NOW), Some(Action::Survey(NOW))));

@@ -18,7 +18,7 @@ pub enum KeyRequest {
     Txn(Batch),
     /// One page of a listing.
     List(List),
-    /// A part of the delete of a range. It is no dry run.
+    /// One part of the delete of a range. Dry runs do not use this request.
     DeleteRange(DeleteRange),
     /// A read that may wait.
     Follow(Box<Follow>),

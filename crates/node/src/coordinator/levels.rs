@@ -21,9 +21,9 @@ pub(super) const NO_LEVEL: &str =
 /// Whether the cluster has a feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LevelState {
-    /// It has. The level never falls.
+    /// The cluster has reached the level. The level never falls again.
     Reached,
-    /// No node is known to keep it from rising.
+    /// The cluster has not reached the level yet, but no node is known to prevent that.
     Expected,
     /// A node is silent, runs an earlier version, or holds the upgrade.
     Prevented,
@@ -87,10 +87,10 @@ pub(super) struct Held<W> {
 pub(super) struct LevelGate<W> {
     /// The cluster is known to have this level.
     level: FeatureLevel,
-    /// In order of arrival.
+    /// The requests that wait for the level, in order of arrival.
     held: Vec<Held<W>>,
     bytes: usize,
-    /// Limits of `held`.
+    /// The limits on the number and the size of the requests in `held`.
     requests_max: usize,
     bytes_max: usize,
     /// When the first worker is asked next. `None` while it is being asked, or no write waits.
@@ -194,7 +194,7 @@ mod tests {
         })
     }
 
-    /// Holds a write, whose waiter is its deadline.
+    /// Holds a write, and uses the write's deadline as its waiter.
     fn hold(gate: &mut LevelGate<u64>, deadline_ms: u64) -> Result<(), Code> {
         let held = gate.hold(at(0), &context(deadline_ms), write(), || deadline_ms);
         held.map_err(|refusal| refusal.code)

@@ -59,14 +59,14 @@ pub struct Part<W> {
     pub(super) request: Request,
 }
 
-/// A request in parts, each with its worker.
+/// A request that was split into parts, with the worker that executes each part.
 #[derive(Debug)]
 pub(super) struct Split {
     parts: Vec<(usize, Request)>,
     merge: Merge,
 }
 
-/// How the results of parts become one.
+/// How the results of the parts are merged into one result.
 #[derive(Debug)]
 enum Merge {
     /// For each part, the position of each operation in the batch, and whether it is a write.
@@ -125,7 +125,7 @@ pub(super) struct SplitRequests<W> {
 #[derive(Debug)]
 struct Open<W> {
     waiter: W,
-    /// By part; `None` until it has arrived.
+    /// The result of each part, indexed by part. `None` until the result has arrived.
     results: Vec<Option<RequestResult>>,
     merge: Merge,
 }

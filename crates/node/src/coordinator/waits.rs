@@ -42,7 +42,7 @@ pub enum Wait {
     Session {
         /// The user who opens the session.
         principal: Principal,
-        /// A random number for its id.
+        /// A random number from which the session's id is made.
         random: u64,
     },
 }
@@ -54,9 +54,9 @@ pub enum Waited {
     Done,
     /// Which members enforce an epoch.
     Enforced {
-        /// Those that have announced it.
+        /// The members that have announced the epoch.
         enforced: Vec<NodeId>,
-        /// The others.
+        /// The members that have not announced the epoch.
         unreachable: Vec<NodeId>,
     },
     Session(SessionId),

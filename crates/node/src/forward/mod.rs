@@ -69,9 +69,9 @@ pub struct ForwardRequest<'a> {
     pub node: NodeNumber,
     /// The attempt's id: worker << 48 | counter.
     pub id: u64,
-    /// The replica that should serve it.
+    /// The replica that should serve the request.
     pub replica: ReplicaId,
-    /// The epoch of the map that it was routed by.
+    /// The epoch of the cluster map by which the attempt was routed.
     pub epoch: Epoch,
     /// The request, with its deadline.
     pub forwarded: &'a Forwarded,
@@ -134,11 +134,11 @@ struct Entry<W> {
     routed_by: Epoch,
     /// A node with a newer map answered that the replica does not lead.
     by_stale_map: bool,
-    /// When its timer fires.
+    /// The time at which this request's timer fires.
     due: Monotonic,
     /// For a listing, the items received so far, and the shards that are missing.
     listed: Option<(Option<Page>, Vec<ShardId>)>,
-    /// For a stale read that goes to the nearest replica.
+    /// For a stale read that goes to the nearest replica, the state of the search among the replicas.
     walk: Option<Walk>,
 }
 
@@ -174,7 +174,7 @@ pub struct Forwarder<W> {
     responses: VecDeque<(W, RequestResult)>,
     returned: VecDeque<Returned<W>>,
     stats: ForwardStats,
-    /// The next turn has to look at it.
+    /// Whether the forwarder has work to do in the next turn.
     pub(crate) due: bool,
     /// How far the nodes of other zones are.
     pub distances: Distances,

@@ -12,11 +12,11 @@ use ringfort_types::{Monotonic, ShardId};
 pub struct Forwarded {
     /// The shard of all its keys. For a listing, any of its shards.
     pub shard: ShardId,
-    /// The deadline for its answer.
+    /// The deadline for the answer to the request.
     pub deadline: Monotonic,
-    /// The client.
+    /// The client that sent the request.
     pub principal: Principal,
-    /// The trace that it belongs to, if any.
+    /// The trace that the request belongs to, if any.
     pub trace: Trace,
     pub request: Request,
 }
@@ -32,10 +32,10 @@ pub(crate) trait Forwardable {
     /// Whether the request may be repeated after an attempt that may have been executed.
     fn safety(&self) -> RetrySafety;
 
-    /// Which replicas can serve it.
+    /// Which replicas can serve the request.
     fn eligible(&self) -> Eligible;
 
-    /// Its approximate size in bytes.
+    /// The approximate size of the request, in bytes.
     fn bytes(&self) -> usize;
 }
 

@@ -9,7 +9,7 @@ use super::marks::{Lineage, Mark};
 
 /// The file with the marks of a data directory, and with those that it has seen of others.
 pub const LINEAGE_FILE: &str = "lineage.json";
-/// Its name until it is complete and synced.
+/// The temporary name of [`LINEAGE_FILE`] until the new content is complete and synced.
 pub const LINEAGE_FILE_NEW: &str = "lineage.json.tmp";
 
 const FORMAT: u32 = 1;

@@ -20,13 +20,13 @@ const SHOWN_MS: u64 = 24 * 60 * 60 * 1000;
 /// The process that a ledger belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerOwner {
-    /// Its data directory.
+    /// Identifies the data directory of the process.
     pub incarnation: Incarnation,
-    /// The latest recovery that it has taken part in.
+    /// The latest recovery that the process has taken part in.
     pub recovery: RecoveryId,
-    /// Its start.
+    /// Identifies this start of the process.
     pub boot: BootId,
-    /// Only tests remove a guard.
+    /// The safety checks that are enabled. Only tests disable a check.
     pub guards: NodeGuards,
 }
 
@@ -35,11 +35,11 @@ pub struct LedgerOwner {
 pub struct Ledger {
     boot: BootId,
     guards: NodeGuards,
-    /// Its lineage is durable. The rest may be ahead of the file.
+    /// The content of the file. The lineage in it is durable, but the other fields may be newer than the file.
     content: Content,
     /// The lineage that is being stored.
     storing: Option<Lineage>,
-    /// This process has written to its log.
+    /// Whether this process has written to its log.
     is_writer: bool,
     needs_mark: bool,
     is_changed: bool,

@@ -10,18 +10,18 @@ use ringfort_types::Incarnation;
 pub enum Fate {
     /// The recovered cluster needs its data. It stops until it is given the plan.
     Survivor,
-    /// It sets its data aside, and rejoins empty.
+    /// The node sets its data aside, and rejoins as an empty node.
     Lost,
 }
 
 /// The durable decision of a lost node to rejoin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejoin {
-    /// The data that it sets aside.
+    /// Identifies the data directory whose content the node sets aside.
     pub incarnation: Incarnation,
     /// Where that data goes: a name within the data directory.
     pub directory: String,
-    /// The recovery that it has heard of.
+    /// The recovery that the node has learned about.
     pub recovery: RecoveryId,
     /// Peer addresses of the recovered cluster.
     pub seeds: Vec<String>,

@@ -7,13 +7,13 @@ const FORMAT: u16 = 1;
 /// Why a file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
-    /// It is another kind of file.
+    /// The file is not of the expected kind.
     #[error("it is not {0}")]
     Kind(&'static str),
-    /// It is truncated or changed.
+    /// The file is truncated, or its content was changed.
     #[error("it is damaged: its checksum does not match")]
     Damaged,
-    /// A newer version wrote it.
+    /// A newer version of Ringfort wrote the file in this format.
     #[error("it has format {0}, and this version reads format {FORMAT}: use the one that wrote it")]
     Format(u16),
     /// The checksum matches, but the content cannot be used.
@@ -25,7 +25,7 @@ pub enum FileError {
 pub trait RecoveryFile: Sized {
     /// The first bytes of the file.
     const MAGIC: &[u8; 8];
-    /// What it is, for messages.
+    /// The name of this kind of file, for error messages.
     const KIND: &str;
 
     /// Encodes the content between head and checksum.

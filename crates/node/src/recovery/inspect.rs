@@ -19,9 +19,9 @@ use crate::worker::name_of;
 
 /// What an inspection needs to know about a node.
 pub struct Inspection<'a> {
-    /// The formation of its cluster.
+    /// The record of how the node's cluster was formed.
     pub formation: &'a FormationRecord,
-    /// The groups that it has held since then.
+    /// The groups that the node has held since the cluster was formed.
     pub initial_groups: &'a InitialGroups,
     /// All engines that may have files in its directory. At least one.
     pub engines: &'a [Box<dyn EngineFiles>],

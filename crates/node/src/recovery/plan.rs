@@ -8,10 +8,10 @@ use ringfort_types::{ClusterId, GroupId, NodeId, NodeNumber, ReplicaId, ShardId,
 use super::report::{CopyHealth, ReplicaCopy, Report};
 use crate::worker::name_of;
 
-/// A recovery.
+/// The plan for a recovery from a lost majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The event, as the catalog has it.
+    /// The record of this recovery, as the catalog stores it.
     pub record: RecoveryRecord,
     /// The catalog of the recovered cluster.
     pub catalog: CatalogCopy,
@@ -24,18 +24,18 @@ pub struct Plan {
 /// What a group has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupOutcome {
-    /// Nothing: a quorum has survived.
+    /// The group has lost nothing, because a quorum has survived.
     Intact,
-    /// The writes that its source had not received.
+    /// The group continues from one surviving copy, and has lost the writes that this copy had not received.
     Rebuilt,
-    /// Everything.
+    /// The group has lost all its data.
     Emptied,
 }
 
 /// What becomes of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupPlan {
-    /// What it has lost.
+    /// What the group has lost.
     pub outcome: GroupOutcome,
     /// The only member of the new group. `None`: the group stays as it is. The catalog always gets a new group.
     pub new_replica: Option<ReplicaId>,

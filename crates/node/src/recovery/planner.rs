@@ -34,7 +34,7 @@ pub enum PlanError {
     /// A node was given twice.
     #[error("node {0} is given twice: give only its newest directory")]
     Twice(NodeId),
-    /// The nodes have different recoveries behind them.
+    /// The two nodes differ in the latest recovery that they took part in.
     #[error("nodes {0} and {1} have not taken part in the same recoveries: leave one of them out")]
     OtherRecovery(NodeId, NodeId),
     /// The catalog does not name this directory as a member.

@@ -30,9 +30,9 @@ use crate::worker::name_of;
 /// The durable stores of a node's new replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuiltStores {
-    /// The recovery that they belong to.
+    /// The recovery for which the stores were built.
     pub recovery: RecoveryId,
-    /// Where the log of each begins.
+    /// The point at which the log of each new replica begins.
     pub bases: BTreeMap<GroupId, Base>,
 }
 

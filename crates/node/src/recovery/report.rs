@@ -6,31 +6,31 @@ use ringfort_cluster::control::{CatalogCopy, NodeName, RecoveryId};
 use ringfort_raft::Configuration;
 use ringfort_types::{Applied, GroupId, Index, NodeNumber, ReplicaId, Term, Version};
 
-/// The content of one data directory, without its data.
+/// A description of one data directory, without the keys and values in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub name: NodeName,
     pub number: NodeNumber,
-    /// The latest recovery that it took part in.
+    /// The latest recovery that the node took part in.
     pub recovery: RecoveryId,
-    /// Authentication was on when it last ran.
+    /// Whether authentication was on when the node last ran.
     pub had_authentication: bool,
-    /// Its cached copy of the catalog. Everything in it was committed.
+    /// The node's cached copy of the catalog. Everything in this copy was committed.
     pub cached_catalog: CatalogCopy,
-    /// The content of its replica of the catalog, if it has a usable one.
+    /// The content of the node's replica of the catalog, if the node has a usable replica.
     pub replicated_catalog: Option<CatalogCopy>,
     pub copies: BTreeMap<GroupId, ReplicaCopy>,
 }
 
-/// How much of a replica can be read. Better ones are greater.
+/// How much of a replica can be read. A healthier copy compares as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CopyHealth {
-    /// Its store cannot be opened, or its log cannot be applied.
+    /// The replica's store cannot be opened, or its log cannot be applied.
     #[default]
     Unusable,
-    /// Some keys of its store cannot be read.
+    /// Some keys in the replica's store cannot be read.
     StoreDamaged,
-    /// Its log has lost records. The state before them can be read.
+    /// The replica's log has lost records. The state before the lost records can be read.
     LogDamaged,
     /// No damage was found.
     Whole,
@@ -40,21 +40,21 @@ pub enum CopyHealth {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaCopy {
     pub replica: ReplicaId,
-    /// How much of it can be read.
+    /// How much of the replica can be read.
     pub health: CopyHealth,
     /// Describes the damage. Empty if there is none.
     pub damage: String,
-    /// Its last readable entry.
+    /// The replica's last readable entry.
     pub last: Applied,
-    /// The highest term that it knows.
+    /// The highest term that the replica knows.
     pub term: Term,
     /// How many of its last entries are not known to be committed.
     pub unconfirmed: u64,
-    /// The revision after its last entry.
+    /// The revision after the replica's last entry.
     pub revision: Version,
-    /// The number of keys after its last entry.
+    /// The number of keys after the replica's last entry.
     pub keys: u64,
-    /// The newest configuration in it.
+    /// The newest configuration that the replica contains.
     pub configuration: Configuration,
 }
 

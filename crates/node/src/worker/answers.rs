@@ -30,7 +30,7 @@ pub(crate) enum Waiter<W> {
     Host(W),
     /// Another node, with its id of the request and, for a listing, the shards that the answer covers.
     Peer { node: NodeNumber, id: u64, shards: Vec<ShardId> },
-    /// This node's member of the catalog, with its id of the proposal.
+    /// The control plane on this node, with its id of the proposal to the catalog.
     Catalog(u64),
     /// A request that was first tried on other nodes and is now served here. Its earlier attempts may have been executed.
     Returned { waiter: Box<Waiter<W>>, attempts: RetryState, search: Search },
@@ -196,7 +196,7 @@ impl<W> Worker<W> {
         }
     }
 
-    /// As [`Worker::answer`], with the time that the request spent in each stage.
+    /// Delivers an answer like [`Worker::answer`], and reports `stages` as the time that the request spent in each stage.
     pub(super) fn answer_after(
         &mut self,
         stages: Stages,

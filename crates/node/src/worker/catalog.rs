@@ -30,7 +30,7 @@ pub(crate) struct CatalogState {
     /// It leads its group and has applied everything that earlier leaders committed. It may have been deposed since, in which case a
     /// proposal fails.
     pub(crate) leads: bool,
-    /// It is the only voter of its group.
+    /// Whether this replica is the only voter of the catalog's group.
     pub(crate) is_alone: bool,
     pub(crate) revision: Version,
 }

@@ -14,7 +14,7 @@ use super::{Worker, describe, name_of};
 #[derive(Debug)]
 pub(crate) struct ClosedGroup {
     pub(crate) replica: ReplicaId,
-    /// The reason, as operators read it.
+    /// Why the group is closed, in words for operators.
     pub(crate) reason: String,
     /// The group has other members, so this replica can be replaced.
     pub(crate) quarantined: bool,
@@ -64,7 +64,7 @@ impl<W> Worker<W> {
         self.close_for(group, &reason)
     }
 
-    /// As [`Worker::close`], for a given reason.
+    /// Closes a group like [`Worker::close`], with the reason given as text.
     pub(super) fn close_for(&mut self, group: GroupId, reason: &str) -> Refusal {
         self.messages.push_back(format!("{} is closed: {reason}", name_of(group)));
         if let Some(open) = self.end_replica(group) {

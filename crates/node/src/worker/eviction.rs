@@ -21,7 +21,7 @@ use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
 const WANTED_FOR: Duration = Duration::from_millis(1500);
 /// While the disk is short of room, a store is written again once this fraction of its size was removed.
 const RECLAIM_SHARE: u64 = 16;
-/// The same while puts wait.
+/// While puts wait for free space, a store is rewritten once this smaller fraction of its size was removed.
 const RECLAIM_SHARE_URGENT: u64 = 64;
 
 /// What a worker knows about the eviction of all nodes.
@@ -52,12 +52,12 @@ struct Policy {
     put_max: Option<u64>,
 }
 
-/// What an evicting node does for a put that lacks room.
+/// Whether an evicting node will free space for a put that does not fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Prospect {
-    /// It makes room.
+    /// The node will free space for the put.
     Room,
-    /// It makes none, for this reason.
+    /// The node will not free space for the put, for this reason.
     NoRoom(&'static str),
 }
 

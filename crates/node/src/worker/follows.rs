@@ -25,10 +25,10 @@ const ANSWER_TIME: Duration = Duration::from_millis(250);
 struct Read {
     what: Followed,
     attempt: Attempt,
-    /// Until when it waits for news, and for anything else.
+    /// The read waits for new changes until `waits_until`, and for anything else until `deadline`.
     waits_until: Monotonic,
     deadline: Monotonic,
-    /// The replica's news when there was nothing for it.
+    /// The value of the replica's `news` counter when the read last found nothing to return.
     seen: Option<u64>,
 }
 
@@ -45,7 +45,7 @@ impl Read {
 }
 
 pub(super) struct Follows<W> {
-    /// In order of arrival.
+    /// The waiting reads of each group, in order of arrival.
     waiting: BTreeMap<GroupId, Vec<(Read, Waiter<W>)>>,
     len: usize,
     /// The groups whose reads all wait for news, each with the news at that time.
@@ -81,7 +81,7 @@ impl<W> Follows<W> {
     }
 }
 
-/// Serves a read. This node leads its shard.
+/// Serves a read of a shard that this node leads.
 pub(super) fn serve<W>(
     worker: &mut Worker<W>,
     now: Monotonic,

@@ -15,7 +15,7 @@ pub(super) struct Forwarding<W> {
     /// The latest attempt that ended without an answer, or the leader that could not be reached.
     unanswered_by: Option<NodeNumber>,
     attempt: Option<Attempt>,
-    /// It waits for news at the leader, so its time says nothing.
+    /// Whether the request waits at the leader for new changes. The duration of such a request says nothing about latency.
     waits: bool,
 }
 

@@ -38,7 +38,7 @@ enum Stage {
     Waiting(Monotonic),
     /// Is being flushed as this generation.
     Flushing(Generation),
-    /// Its record is on its way to the log.
+    /// The record of the installed snapshot is being written to the log.
     Recording,
 }
 

@@ -52,12 +52,12 @@ pub(super) struct Command<'a> {
 }
 
 impl Command<'_> {
-    /// Whether overload refuses it.
+    /// Whether the command may be refused under overload. Commands for the catalog and steps that release locks never are.
     pub(super) fn is_limited(&self) -> bool {
         self.group != GroupId::CATALOG && !self.step.is_some_and(TxnStep::is_release)
     }
 
-    /// Until when it waits for a lock.
+    /// The time until which the command may wait for a lock. Some time before the deadline is left for the answer.
     pub(super) fn until(&self, now: Monotonic) -> Monotonic {
         let left = self.context.deadline.since(now);
         now + left.saturating_sub(ANSWER_TIME.min(left / 4))

@@ -71,7 +71,7 @@ pub(crate) struct ReplicaSettings {
     pub(crate) raft: Settings,
     /// The active feature level, and the levels that this executable knows.
     pub(crate) levels: Levels,
-    /// Raft's checks. Only tests take one out.
+    /// Raft's safety checks that are enabled. Only tests disable a check.
     pub(crate) guards: Guards,
     /// Random bits, fresh at each start.
     pub(crate) seed: u64,

@@ -46,9 +46,9 @@ pub(super) struct ActiveListing {
 /// The listings that a worker answers, in order.
 #[derive(Debug, Default)]
 pub(super) struct Listings {
-    /// Only the first one has fetched items.
+    /// The listings in order. Only the first listing has fetched items.
     pub(super) queue: VecDeque<ActiveListing>,
-    /// A turn can continue one of them.
+    /// Whether the next turn can continue one of the listings.
     pub(super) due: bool,
 }
 

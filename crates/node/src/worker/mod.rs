@@ -122,7 +122,7 @@ pub struct WorkerConfig {
     pub history: HistoryLimits,
     /// Limits on the work of one step.
     pub limits: WorkerLimits,
-    /// The node's checks. Only tests take one out.
+    /// The node's safety checks that are enabled. Only tests disable a check.
     pub guards: NodeGuards,
 }
 

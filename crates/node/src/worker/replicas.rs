@@ -62,11 +62,11 @@ pub(super) struct OpenReplica {
     pub(super) garbage: Garbage,
     /// A snapshot from another replica that is in the store and not yet recorded in the log.
     pub(super) installing: Option<Installing>,
-    /// It lost entries, and other replicas have to send them again. Its store is flushed once they have arrived.
+    /// Whether the replica lost entries that other replicas have to send again. Its store is flushed once the entries have arrived.
     pub(super) healing: bool,
     /// The group is in [`Replicas::dirty`].
     pub(super) dirty: bool,
-    /// Its queue is held back for batching.
+    /// Whether the replica's queue of commands is held back for batching.
     pub(super) held: bool,
 }
 
@@ -76,13 +76,13 @@ pub(super) struct Replicas {
     pub(super) settings: ReplicaSettings,
     /// The saved clocks of the shards.
     pub(super) clocks: Clocks,
-    /// How much history they keep.
+    /// How much history the replicas keep.
     pub(super) retention: super::retention::Retention,
     /// By group; `None` where another worker owns the group or this node has no replica of it.
     slots: Vec<Option<Slot>>,
     /// This worker's groups, in order.
     own: Vec<GroupId>,
-    /// By group.
+    /// The state of quiescence, indexed by group.
     quiet: Vec<Quiet>,
     /// Groups that the next turn has to look at.
     pub(super) dirty: Vec<GroupId>,

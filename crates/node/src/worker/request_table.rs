@@ -30,7 +30,7 @@ pub(super) struct RequestTable<W> {
     pub(super) follows: Follows<W>,
     /// Answers to proposals to the catalog.
     pub(super) to_catalog: VecDeque<(u64, RequestResult)>,
-    /// Each with its part of `to_host_bytes`.
+    /// Answers for the host, each with the number of bytes that it adds to `to_host_bytes`.
     to_host: VecDeque<(W, RequestResult, Stages, usize)>,
     /// Bytes of values in `to_host`, without those of atomic batches.
     to_host_bytes: usize,

@@ -160,7 +160,7 @@ impl<W> Worker<W> {
         }
     }
 
-    /// Reads one key. This node leads its shard.
+    /// Reads one key of a shard that this node leads.
     pub(super) fn get_here(
         &mut self,
         now: Monotonic,
@@ -228,7 +228,7 @@ impl<W> Worker<W> {
         }
     }
 
-    /// Writes one key. This node leads its shard.
+    /// Writes one key of a shard that this node leads.
     fn write_here(
         &mut self,
         now: Monotonic,

@@ -23,7 +23,7 @@ const MEMORY_SHARE: u64 = 8;
 pub struct HistoryLimits {
     /// Older changes are removed, and a prefix without a reader for this long is recorded no more.
     pub age_max: Duration,
-    /// For all replicas of the node, in bytes.
+    /// The maximum size of the history of all replicas of the node together, in bytes.
     pub bytes_max: u64,
 }
 

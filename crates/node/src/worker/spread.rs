@@ -46,14 +46,14 @@ struct Known {
     excluded: BTreeSet<NodeNumber>,
 }
 
-/// What a worker keeps from one look to the next.
+/// The state that a worker keeps between two checks of how leaderships are spread.
 #[derive(Debug, Default)]
 pub(super) struct Spread {
-    /// When the next look is due.
+    /// The time at which the next check is due.
     due: Monotonic,
-    /// Since when the cluster has been healthy.
+    /// The time since which the cluster has been healthy.
     calm_since: Option<Monotonic>,
-    /// The state for which the last look found no transfer to make.
+    /// The state in which the last check found no leadership to transfer.
     settled: Option<Known>,
 }
 

@@ -38,7 +38,7 @@ struct Queue {
     under_way: VecDeque<UnderWay>,
 }
 
-/// Both queues.
+/// The queues of small and of large writes that wait to be submitted to the log.
 #[derive(Debug)]
 pub(super) struct Submissions {
     source: SourceId,

@@ -43,7 +43,7 @@ impl Inbox {
 pub(crate) struct TxnAccess<'a, W>(pub(crate) &'a mut Worker<W>);
 
 impl<W> TxnAccess<'_, W> {
-    /// Serves a request. This node leads its shard.
+    /// Serves a transaction request for a shard that this node leads.
     pub(super) fn serve(
         &mut self,
         now: Monotonic,
@@ -153,7 +153,7 @@ impl<W> TxnAccess<'_, W> {
         }
     }
 
-    /// Answers a transaction, unless its deadline has.
+    /// Answers a transaction, unless the transaction was already answered at its deadline.
     pub(crate) fn answer(&mut self, ticket: Ticket, stages: Stages, result: RequestResult) {
         if let Some(waiting) = self.0.requests.pending.take(ticket) {
             self.0.answer_after(waiting.with_disk_read(stages), waiting.waiter, result);

@@ -44,7 +44,7 @@ pub(super) struct Leader {
     pub(super) busy: Monotonic,
     /// The index of the membership change that this leader began.
     pub(super) change_begun: Option<Index>,
-    /// It commits nothing before this time.
+    /// The leader commits nothing before this time.
     pub(super) held_until: Option<Monotonic>,
 }
 

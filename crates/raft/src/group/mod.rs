@@ -108,7 +108,7 @@ pub struct Group {
     counters: Counters,
 }
 
-/// The role with its state.
+/// The replica's role, with the state that belongs to the role.
 #[derive(Clone, Debug)]
 enum State {
     Follower(Follower),
@@ -377,7 +377,7 @@ impl Group {
         self.writes.durable()
     }
 
-    /// The last position of its log.
+    /// The last position of this replica's log.
     #[must_use]
     pub fn last(&self) -> Position {
         self.log.last()

@@ -11,7 +11,7 @@ use crate::message::Message;
 
 /// Writes of this many bytes of entries record the commit index.
 const COMMIT_RECORDED_BYTES: usize = 64 << 10;
-/// One of this many entries records it as well.
+/// A write of this many entries records the commit index as well.
 const COMMIT_RECORDED_ENTRIES: u64 = 64;
 
 impl Group {

@@ -12,7 +12,7 @@ use crate::layout;
 pub struct ExpiredKeys {
     /// Data keys and versions in the order of their deadlines.
     pub keys: Vec<(Bytes, Version)>,
-    /// If there may be more, the record to continue after.
+    /// If there may be more keys, the point after which the search continues.
     pub behind: Option<Bytes>,
 }
 

@@ -30,7 +30,7 @@ impl Machine {
         self.meta.history
     }
 
-    /// Records a change, if its name is recorded.
+    /// Adds a change to the history, if the key or channel is being recorded.
     #[inline]
     pub(super) fn note(&mut self, kind: ChangeKind, data_key: &Bytes, head: Head, value: &Bytes) {
         if self.recording.is_empty()

@@ -38,7 +38,7 @@ impl Machine {
         Ok(id)
     }
 
-    /// The caller saves it.
+    /// Loads the stream `name`, or creates the stream if it does not exist. The caller has to save the stream.
     pub(super) fn stream_or_new(
         &mut self,
         engine: &dyn StorageEngine,
@@ -298,7 +298,7 @@ impl Machine {
     }
 }
 
-/// For each receipt, whether it was that of a pending delivery.
+/// Ends the pending deliveries that the receipts name. Returns for each receipt whether it matched a pending delivery.
 fn acknowledge(group: &mut Group, ack: &Ack) -> Vec<bool> {
     let found = ack.receipts.iter().map(|receipt| {
         let place = group.pending.binary_search_by_key(&receipt.id, |pending| pending.id).ok();

@@ -55,9 +55,9 @@ pub enum Reply {
     Shard(Box<ShardAnswer>),
     /// Listed keys were removed.
     RangeDeleted {
-        /// How many of them existed.
+        /// How many of the listed keys existed.
         keys: u64,
-        /// The last one, if the shard may have more.
+        /// The last listed key, if the shard may have more keys in the range.
         next_after: Option<Key>,
     },
     /// A condition did not hold, and nothing changed.
@@ -69,7 +69,7 @@ pub enum Reply {
     },
     /// The key does not suit the operation, and nothing changed.
     Unsuitable {
-        /// What is wrong.
+        /// Why the key does not suit the operation.
         why: Unsuitable,
         /// The current version; 0 if the key does not exist.
         current: Version,
@@ -110,9 +110,9 @@ impl From<ShardAnswer> for Reply {
 /// Why a key does not suit an operation. The numbers are stored in remembered answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsuitable {
-    /// It does not exist.
+    /// The key does not exist.
     Absent = 1,
-    /// Its value is not a number.
+    /// The key's value is not a number.
     NotANumber = 2,
     /// The sum does not fit into 64 bits.
     Overflow = 3,

@@ -198,7 +198,7 @@ fn position_of(write: &SessionWrite, atomic: bool) -> u16 {
     if atomic { POSITION_SINGLE } else { write.position }
 }
 
-/// Only different operations of a batch can share a sequence number.
+/// Whether two writes with one sequence number conflict. Only different operations of a batch can share a sequence number.
 fn overlap(one: u16, other: u16) -> bool {
     one == other || one == POSITION_SINGLE || other == POSITION_SINGLE
 }

@@ -19,9 +19,9 @@ use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, S
 use crate::machine::MachineError;
 use crate::messages::{self, DEADLINE_BYTES, Group, Stream};
 
-/// One read looks at so many items at most.
+/// The maximum number of items that one read examines.
 const ITEMS_MAX: usize = 1024;
-/// The same for streams, each of which may have 64 groups.
+/// The maximum number of streams that one read examines. Each stream may have 64 groups.
 const STREAMS_MAX: usize = 16;
 const BYTES_MAX: u64 = 1 << 20;
 /// The kinds of records that are copied, in this order.

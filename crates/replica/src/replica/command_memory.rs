@@ -31,9 +31,9 @@ const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// Memory that a command needs, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandMemory {
-    /// Values that it reads.
+    /// The size of the values that the command reads.
     pub read: usize,
-    /// Its remembered answers.
+    /// The size of the answers that will be remembered for the command.
     pub remembered: u64,
 }
 
@@ -122,7 +122,7 @@ impl Replica {
         memory
     }
 
-    /// The same with what other shards have read for its answer.
+    /// The memory that a command needs, including the values that other shards have read for its remembered answer.
     pub(super) fn memory_of(
         &self,
         engine: &dyn StorageEngine,

@@ -9,7 +9,7 @@ use super::Replica;
 use super::follow::{Attempt, Attempted};
 
 impl Replica {
-    /// Its leadership is confirmed.
+    /// Reads the shard's state for a cut. The caller has confirmed that this replica leads.
     pub(super) fn read_for_cut(
         &mut self,
         now: Monotonic,

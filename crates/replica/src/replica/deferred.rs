@@ -60,7 +60,7 @@ impl DeferredCommands {
         self.commands.push(command.to_waiting());
     }
 
-    /// Removes all commands and returns their requests.
+    /// Removes all commands and returns their tickets.
     pub(super) fn take_tickets(&mut self) -> impl Iterator<Item = Ticket> + use<> {
         std::mem::take(self).commands.into_iter().map(|command| command.submitted().ticket)
     }

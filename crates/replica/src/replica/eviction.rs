@@ -43,7 +43,7 @@ impl EvictionPlace {
 pub struct Evictable {
     /// The keys. There may be none although more follow, if many were deleted.
     pub places: Vec<EvictionPlace>,
-    /// If there may be more, the place to continue after.
+    /// If there may be more keys, the point after which the search continues.
     pub behind: Option<EvictionPlace>,
 }
 

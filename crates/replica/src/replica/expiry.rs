@@ -51,7 +51,7 @@ const FETCHES_MAX: u32 = 4;
 /// The Expire commands of this replica as leader.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryState {
-    /// The queue of this turn contains one.
+    /// Whether the queue of this turn already contains an Expire command.
     queued: bool,
     /// Indexes of those that are proposed but not applied.
     pending: VecDeque<Index>,
@@ -74,7 +74,7 @@ pub(super) struct ExpiryState {
 struct ExpiryRound {
     /// Keys with this deadline or an earlier one are removed.
     at: ShardTime,
-    /// So are those up to this one, which is later.
+    /// Keys up to this place are evicted as well, although their deadlines are later than `at`.
     evict: Option<EvictionPlace>,
     /// The record to continue after.
     after: Option<Bytes>,

@@ -23,11 +23,11 @@ const FETCH_BYTES: usize = 1 << 20;
 pub struct Attempt {
     /// When the read arrived.
     pub asked: Monotonic,
-    /// It is not answered while there is nothing new.
+    /// Whether the read may stay unanswered while there is nothing new.
     pub may_wait: bool,
     /// How long the shard records without a reader. `None`: no command is queued for this read, or no further one.
     pub keep: Option<Duration>,
-    /// Since when it waits for the disk.
+    /// The time since which the read has been waiting for the disk.
     pub fetching: Option<Monotonic>,
     /// An attempt has queued a command or a probe, or ended a hold. The caller polls the replica, and clears this.
     pub needs_poll: bool,
@@ -39,11 +39,11 @@ pub enum Attempted<A = Response> {
     Answer(A),
     /// There is nothing new until [`Replica::news`] changes, or a lease ends.
     Unchanged,
-    /// It waits for the disk, a lock, an entry, or the confirmation of the leadership.
+    /// The read waits for the disk, a lock, an entry, or the confirmation of the leadership.
     Later,
-    /// A restore has closed what it reads.
+    /// A restore has closed the range that is read.
     Restoring,
-    /// Only a primary serves it.
+    /// Only a primary cluster serves this read, and this shard is not a primary.
     NotPrimary(Box<str>),
 }
 

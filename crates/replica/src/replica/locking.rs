@@ -24,16 +24,16 @@ use crate::read::{self, ListQuery};
 /// Further prepares are refused when a shard has this many locks, or this many bytes in them.
 const LOCKS_MAX: usize = 4096;
 const LOCK_BYTES_MAX: usize = 32 << 20;
-/// The same for commands that wait for locks.
+/// Further commands cannot wait for locks when this many commands, or this many bytes, are already waiting.
 const WAITING_MAX: usize = 1024;
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// A lock, for operators and for those who end it.
 #[derive(Clone, Debug)]
 pub struct HeldLock {
-    /// The attempt.
+    /// The attempt of the transaction that holds the lock.
     pub id: TxnId,
-    /// The time since it was prepared.
+    /// The time since the attempt was prepared.
     pub age: Duration,
     /// The locked keys.
     pub keys: Vec<Bytes>,
@@ -43,7 +43,7 @@ pub struct HeldLock {
 #[derive(Debug)]
 struct Blocked {
     command: Waiting,
-    /// That of the operation that waits.
+    /// The position, within the command, of the operation that waits.
     position: usize,
     memory: CommandMemory,
 }
@@ -52,12 +52,12 @@ struct Blocked {
 pub(super) struct Locking {
     /// The keys of prepares that are not applied: the number of their operations, and whether one writes.
     pending: BTreeMap<Key, (usize, bool)>,
-    /// Those of the queue.
+    /// The keys of the prepares that are still in the replica's queue.
     queued: Vec<Key>,
-    /// In order of arrival.
+    /// The commands that wait for a lock, in order of arrival.
     waiting: Vec<Blocked>,
     waiting_keys: BTreeSet<Key>,
-    /// With the values that they will read.
+    /// The size of the waiting commands, including the values that they will read.
     waiting_bytes: usize,
     remembered: u64,
     /// The number of ended locks when the waiting commands were last tried. `None`: they have to be tried.
@@ -318,7 +318,7 @@ impl Replica {
         })
     }
 
-    /// The same for the range of a listing.
+    /// The staleness of this replica's state for the key range of a listing.
     #[must_use]
     pub fn staleness_of_range(&self, now: Monotonic, query: &ListQuery) -> Option<Duration> {
         self.staleness_within(now, || read::bounds(query))

@@ -56,7 +56,7 @@ impl LogSize {
         self.last = last.index;
     }
 
-    /// Entries are applied. Returns their size.
+    /// Counts `entries` as applied, and returns their size in bytes.
     pub(super) fn apply(&mut self, entries: &[Entry]) -> u64 {
         let in_log = entries.iter().filter(|entry| entry.index <= self.last);
         self.pending = self.pending.saturating_sub(in_log.map(entry_bytes).sum());

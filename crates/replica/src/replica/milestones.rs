@@ -5,13 +5,13 @@ use ringfort_types::{Monotonic, NodeNumber};
 
 use super::Replica;
 
-/// The times of one proposal.
+/// The times at which one proposal reached each stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Milestones {
     proposed: Monotonic,
-    /// When the own log had it.
+    /// The time at which this node's log made the entry durable.
     synced: Option<Monotonic>,
-    /// When a majority had it, and the follower that completed it.
+    /// The time at which a majority had the entry, and the follower whose acknowledgement completed the majority.
     committed: Option<(Monotonic, Option<NodeNumber>)>,
 }
 

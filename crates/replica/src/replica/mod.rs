@@ -85,7 +85,7 @@ struct Proposal {
     large_puts: Vec<(Key, usize)>,
     /// The keys under which its answers will be remembered.
     keyed: Vec<Bytes>,
-    /// The keys that it locks.
+    /// The keys that the proposal locks.
     prepared: Vec<Key>,
 }
 
@@ -290,7 +290,7 @@ impl Replica {
         self.raft.applied()
     }
 
-    /// The start of its log.
+    /// The point at which the replica's log begins.
     #[must_use]
     pub fn base(&self) -> Base {
         self.base

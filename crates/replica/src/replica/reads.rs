@@ -64,7 +64,7 @@ impl Reads {
         self.waiting.remove(position).map(|(_, ticket)| ticket)
     }
 
-    /// Removes all waiting reads and returns them.
+    /// Removes all waiting reads and returns their tickets.
     pub(super) fn give_up(&mut self) -> Vec<Ticket> {
         let waiting = self.waiting.drain(..).map(|(_, ticket)| ticket);
         waiting.chain(self.confirmed.drain(..).map(|(_, ticket)| ticket)).collect()

@@ -54,7 +54,7 @@ struct OutgoingSnapshot {
     engine: EngineSnapshot,
     /// The last chunk sent, and its offset.
     sent: (u64, Bytes),
-    /// The chunk after it.
+    /// The chunk that follows `sent`.
     next: Next,
     /// When the last chunk was first sent, until it is acknowledged.
     sent_at: Option<Monotonic>,
@@ -75,9 +75,9 @@ enum Next {
 enum ChunkResult {
     /// The chunk, and whether it is the last one.
     Read(SnapshotMeta, Bytes, bool),
-    /// The engine reads it from the disk.
+    /// The engine is still reading the chunk from the disk.
     Waits,
-    /// The stream cannot return it any more.
+    /// The snapshot stream can no longer return the chunk.
     Gone,
 }
 
@@ -93,7 +93,7 @@ struct ChunkRead {
 #[derive(Debug)]
 struct IncomingSnapshot {
     id: SnapshotId,
-    /// All parts, unless the engine stages them.
+    /// The parts received so far. Empty if the engine stages the parts itself.
     parts: Vec<Bytes>,
     bytes: u64,
     /// The engine is staging the last part.

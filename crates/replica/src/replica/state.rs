@@ -142,7 +142,7 @@ impl Replica {
         self.machine.state_hash(engine)
     }
 
-    /// The key as an Expire command contains it.
+    /// Encodes `key` in the form that an Expire command uses.
     #[must_use]
     pub fn expiry_name(key: &Key) -> Bytes {
         layout::data_key(NamespaceId::default(), key.as_bytes())

@@ -11,16 +11,16 @@ use crate::interface::Ticket;
 /// A command for [`Replica::submit`](super::Replica::submit).
 #[derive(Clone, Copy, Debug)]
 pub struct Submitted<'a> {
-    /// Identifies its answer.
+    /// The ticket with which the command is answered.
     pub ticket: Ticket,
-    /// Recognises a retry.
+    /// The identity by which a retry of the command is recognised.
     pub identity: &'a CommandIdentity,
     /// The operations take effect together or not at all.
     pub atomic: bool,
     pub operations: &'a [Operation],
-    /// It is this step of a transaction.
+    /// The step of a transaction that the command executes, if any.
     pub step: Option<&'a TxnStep>,
-    /// It waits for locks until this time.
+    /// The command waits for locks until this time.
     pub until: Monotonic,
 }
 
@@ -42,7 +42,7 @@ impl Submitted<'_> {
         Waiting { ticket, identity, atomic, operations, step, until }
     }
 
-    /// Its approximate memory.
+    /// The approximate memory that the command occupies, in bytes.
     pub(super) fn bytes(self) -> usize {
         let of = |operation: &Operation| {
             size_of::<Operation>() + operation.key().as_bytes().len() + operation.value_bytes()

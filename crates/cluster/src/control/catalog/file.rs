@@ -43,7 +43,7 @@ pub struct CatalogFile {
     writing: Option<Bytes>,
     steps: VecDeque<DiskOperation>,
     under_way: bool,
-    /// The latest operation, if it was a sync.
+    /// The latest disk operation, if that operation was a sync.
     sync: Option<Synced>,
     /// No attempt begins before this time.
     pause_until: Monotonic,

@@ -28,7 +28,7 @@ pub enum RecordKey {
     Group(GroupId),
     /// Users, roles and signing keys.
     Accounts,
-    /// The schedule of backups, and how they went.
+    /// The schedule of backups, and the results of past backups.
     Backups,
     /// A recovery from a lost majority, by its number.
     Recovery(u32),
@@ -60,7 +60,7 @@ pub struct AccountsRecord {
     pub content: Bytes,
 }
 
-/// Without the content, which has hashes of passwords.
+/// Omits the content, because the content includes password hashes.
 impl fmt::Debug for AccountsRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AccountsRecord")
@@ -138,7 +138,7 @@ pub struct ReplicaRecord {
 pub struct PendingLearner {
     /// The learner's id, which contains its node.
     pub id: ReplicaId,
-    /// The voter that it replaces.
+    /// The voter that the learner is going to replace.
     pub replaces: Option<ReplicaId>,
 }
 
@@ -146,7 +146,7 @@ pub struct PendingLearner {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: RecordKey,
-    /// The epoch at which it was written.
+    /// The epoch at which the record was written.
     pub version: Version,
     pub value: RecordValue,
 }
@@ -159,7 +159,7 @@ pub struct RawRecord {
     pub value: Bytes,
 }
 
-/// The key as the catalog stores it.
+/// Formats the key as the catalog stores it.
 impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

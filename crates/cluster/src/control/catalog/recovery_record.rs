@@ -15,13 +15,13 @@ pub struct RecoveryId {
 /// A recovery in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryRecord {
-    /// Which one it is.
+    /// Identifies the recovery.
     pub id: RecoveryId,
-    /// When it was decided, in seconds since 1970.
+    /// The time at which the recovery was decided, in seconds since 1970.
     pub unix_seconds: u64,
-    /// The nodes whose data it kept.
+    /// The nodes whose data the recovery kept.
     pub survivors: Vec<NodeNumber>,
-    /// The nodes that it removed.
+    /// The nodes that the recovery removed.
     pub lost: Vec<NodeNumber>,
     /// Shards that continue from one copy. They may have lost their latest writes.
     pub rebuilt: Vec<ShardId>,

@@ -44,22 +44,22 @@ pub(in super::super) struct Situation<'a> {
 #[derive(Clone, Debug)]
 pub(in super::super) struct NodeLife {
     pub(in super::super) liveness: Liveness,
-    /// It was heard from within the last moments: a process that was just stopped no longer counts.
+    /// Whether the node was heard from within the last moments. A process that was just stopped no longer counts.
     pub(in super::super) is_heard: bool,
-    /// The highest feature level that it supports and permits. `None`: unknown.
+    /// The highest feature level that the node supports and permits, or `None` if that is unknown.
     pub(in super::super) level: Option<FeatureLevel>,
-    /// The higher level that it supports, if it holds the upgrade.
+    /// The higher feature level that the node supports, if the node is holding back the upgrade.
     pub(in super::super) withheld: Option<FeatureLevel>,
-    /// The version of its executable. Empty: unknown.
+    /// The version of the node's executable, or empty if the version is unknown.
     pub(in super::super) version: String,
 }
 
 /// Whether a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Liveness {
-    /// It was heard from recently.
+    /// The node was heard from recently.
     Alive,
-    /// It has been silent for a while.
+    /// The node has been silent for a while.
     Silent,
     /// This process has led the catalog for too short a time to know.
     Unknown,

@@ -40,12 +40,12 @@ pub struct CommandId(pub u64);
 /// What is asked of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// The node is a member.
+    /// Makes the node a member of the cluster.
     Join {
         node: NodeInfo,
-        /// The dead node whose place it takes.
+        /// The dead node that the joining node replaces.
         replaces: Option<NodeId>,
-        /// The highest feature level that it supports.
+        /// The highest feature level that the joining node supports.
         level: FeatureLevel,
     },
     /// The node's replicas move to other nodes.
@@ -100,9 +100,9 @@ pub struct SettingsChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeChange {
     pub node: NodeId,
-    /// Its failure domain.
+    /// The node's new failure domain.
     pub zone: Option<Zone>,
-    /// Its weight.
+    /// The node's new weight in the placement of replicas.
     pub capacity: Option<Capacity>,
 }
 
@@ -140,9 +140,9 @@ pub struct CommandRefusal {
 pub enum CommandRefusalKind {
     /// The command names something that does not exist, or a value out of range.
     Invalid,
-    /// The state of the cluster forbids it.
+    /// The state of the cluster forbids the command.
     Conflict,
-    /// It may succeed later.
+    /// The command cannot be executed now, but may succeed later.
     Unavailable,
 }
 

@@ -46,12 +46,12 @@ pub(super) struct Contact {
     pub(super) wants_hello: bool,
     /// The node that last responded there.
     pub(super) name: Option<NodeName>,
-    /// At least one request has ended, with or without a response.
+    /// Whether at least one request to the address has ended, with or without a response.
     pub(super) is_tried: bool,
     pub(super) open: Option<RequestId>,
     pub(super) next_at: Monotonic,
     failures: u32,
-    /// Since when no node has responded.
+    /// The time since which no node has responded at the address.
     pub(super) silent_since: Monotonic,
 }
 

@@ -56,7 +56,7 @@ pub struct FormationRequest {
 /// The content of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestKind {
-    /// Only exchanges introductions.
+    /// The request only exchanges introductions.
     Hello,
     /// The proposer asks for a grant of this formation.
     Propose(FormationRecord),
@@ -69,9 +69,9 @@ pub enum RequestKind {
 /// A node's request to join a cluster that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// The id of the dead node whose place it takes.
+    /// The dead node that the joining node replaces.
     pub replaces: Option<NodeId>,
-    /// The highest feature level that it supports.
+    /// The highest feature level that the joining node supports.
     pub level: FeatureLevel,
 }
 
@@ -97,7 +97,7 @@ pub struct FormationResponse {
 /// The content of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResponseKind {
-    /// Only the introduction.
+    /// The response contains only the sender's introduction.
     Hello,
     /// The formation of this cluster is granted, durably.
     Granted(ClusterId),

@@ -137,7 +137,7 @@ pub enum FormationEffect {
         /// The request of the node.
         to: IncomingId,
         node: NodeInfo,
-        /// What it asks for.
+        /// What the joining node asks for.
         request: JoinRequest,
     },
     /// Write this content to `catalog.bin`. It must be durable before the state that follows.
@@ -150,7 +150,7 @@ pub enum FormationEffect {
     Discovered {
         /// The node, with its current addresses.
         node: NodeInfo,
-        /// Identifies its process.
+        /// Identifies the node's process.
         boot: BootId,
     },
     /// A warning for the operator. Each warning is emitted once, or when it applies again.
@@ -201,7 +201,6 @@ pub struct Formation {
     refusal: Option<String>,
     /// When the current state began. `None` before the first input.
     since: Option<Monotonic>,
-    /// The latest time.
     now: Monotonic,
     random: Random,
     warned: BTreeSet<String>,

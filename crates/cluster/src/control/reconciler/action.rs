@@ -31,7 +31,7 @@ pub(super) enum Action {
     ReserveLearner {
         /// The node that receives the learner.
         node: NodeNumber,
-        /// The voter that it replaces.
+        /// The voter that the learner is going to replace.
         replaces: Option<ReplicaId>,
     },
     /// Have the group's leader change the members.

@@ -61,7 +61,7 @@ const LEADERLESS_AFTER: Duration = Duration::from_secs(10);
 /// A move begins only if the group's leader has reported within this time. It is much shorter than `LEADERLESS_AFTER`, so that no
 /// group whose leader has died takes the place of another one that has just stopped counting.
 const LED_WITHIN: Duration = Duration::from_secs(3);
-/// With fewer observed groups, every report leads to a pass of the reconciler.
+/// While fewer groups than this are observed, every report leads to a pass of the reconciler.
 const SMALL: u32 = 64;
 const PAUSE_PER_GROUP: Duration = Duration::from_micros(30);
 /// A membership change without effect is requested again after this time.
@@ -103,7 +103,7 @@ struct Requested {
 pub(super) struct Reconciler {
     /// Since when this node has led the catalog. `None` if it does not.
     leads_since: Option<Monotonic>,
-    /// The catalog contains its initial records.
+    /// Whether the catalog contains its initial records.
     is_initialized: bool,
     observations: Observations,
     proposals: Proposals,

@@ -14,7 +14,6 @@ const PROPOSALS_MAX: usize = 64;
 /// Pause after a proposal that was refused or whose outcome is unknown.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
-/// The open proposals.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposals {
     open: BTreeMap<ProposalId, Vec<RecordKey>>,

@@ -20,12 +20,12 @@ pub(super) struct Producers(BTreeMap<ProducerKey, Producer>);
 
 #[derive(Debug)]
 struct Producer {
-    /// With the position behind the items that were sent.
+    /// The request that opened this producer. Its position is advanced past the items that were sent.
     asked: OpenStream,
     credit: Credit,
-    /// While a page is read: when it was begun, or was last reported.
+    /// While a page is being read, the time at which the read began or was last reported to the reader.
     reading: Option<Monotonic>,
-    /// When it last heard from the reader, or sent an item.
+    /// The time at which this producer last heard from the reader or sent an item.
     heard: Monotonic,
 }
 
@@ -110,7 +110,7 @@ impl Producers {
 }
 
 impl Producer {
-    /// Begins the next page, if it may.
+    /// Starts reading the next page, unless a read is under way or the reader's credit is used up.
     fn read(&mut self, now: Monotonic, key: ProducerKey, shared: &mut Shared) {
         if self.reading.is_some() || !self.credit.is_left() {
             return;

@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const AGE_MAX: Duration = Duration::from_secs(1);
 /// The reader waits this much longer than its producers, because their refusals have the cause.
 const GRACE: Duration = Duration::from_millis(50);
-/// Each source has room for this many of its items: one is merged while the next is read.
+/// The number of items that each source may buffer: one item is merged while the next is read.
 const WINDOW_ITEMS: u64 = 2;
 
 /// A scan with its position.

@@ -9,10 +9,10 @@ use ringfort_types::{Key, Monotonic, NodeNumber, ShardId};
 
 use crate::guard::NodeGuards;
 
-/// Shards, by the node that should produce them.
+/// Shards, grouped by the node that should produce their keys.
 pub(in crate::coordinator) type Leaders = Vec<(NodeNumber, Vec<ShardId>)>;
 
-/// The node of a producer's reader, and the id that it has given.
+/// Identifies a producer by the node of its reader, and by the id that the reader has assigned.
 pub(super) type ProducerKey = (NodeNumber, ProducerId);
 
 /// A page that is being read.

@@ -14,13 +14,13 @@ pub(super) struct Source {
     pub(super) node: NodeNumber,
     pub(super) producer: ProducerId,
     pub(super) shards: Vec<ShardId>,
-    /// With the position behind the items that have arrived.
+    /// The scan. Its position is advanced past the items that have arrived.
     scan: Scan,
-    /// The sum of all credit.
+    /// The total credit that was granted to the producer.
     granted: u64,
-    /// Only the last item of the producer stays when its keys are taken.
+    /// The items that have arrived. An item is removed once its keys are taken, except for the producer's last item.
     items: VecDeque<Received>,
-    /// When the producer last showed that it runs.
+    /// The time at which the producer last showed that it is running.
     pub(super) heard: Monotonic,
     /// Nothing more can be expected of the producer. The keys that have arrived are still delivered.
     pub(super) is_lost: bool,

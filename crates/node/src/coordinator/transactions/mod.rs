@@ -40,7 +40,7 @@ pub(super) struct Transactions {
     config: WorkerConfig,
     /// Limited in number by the worker's requests.
     running: BTreeMap<Ticket, Run>,
-    /// Of their keys, and of the values that they write or have read.
+    /// The total size of the running transactions: their keys, and the values that they write or have read.
     bytes: usize,
     resolver: Resolver,
     results: VecDeque<(Sent, RequestResult)>,

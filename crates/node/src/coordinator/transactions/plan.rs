@@ -12,15 +12,15 @@ use crate::coordinator::Layout;
 
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// At least one.
+    /// The parts of the transaction. There is at least one part.
     pub(super) parts: Vec<Part>,
     /// For each operation in the order of the parts, its position in the request.
     positions: Vec<usize>,
     pub(super) is_write: bool,
-    /// None if nothing is written.
+    /// The identity that recognises a retry. A transaction that writes nothing has no identity.
     pub(super) identity: Identity,
     pub(super) fingerprint: u128,
-    /// The size of its keys and values.
+    /// The size of the transaction's keys and values, in bytes.
     pub(super) bytes: usize,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Part {
 }
 
 impl Plan {
-    /// Divides at least one operation.
+    /// Divides a transaction into parts by shard. `operations` must not be empty.
     pub(super) fn new(layout: Layout, operations: Vec<Operation>, identity: &Identity) -> Self {
         let is_write = operations.iter().any(Operation::is_write);
         let identity = if is_write { identity.clone() } else { Identity::None };
@@ -72,7 +72,7 @@ impl Plan {
         Ok(Response::Batch(placed.into_iter().map(|(_, result)| result).collect()))
     }
 
-    /// The same for the position in a refusal.
+    /// Translates the refusal's `failed_op` from the order of the parts into the order of the request.
     pub(super) fn refusal(&self, refusal: Refusal) -> Refusal {
         Refusal {
             failed_op: refusal.failed_op.and_then(|at| self.positions.get(at).copied()),

@@ -36,9 +36,9 @@ pub(super) struct Resolver {
     guards: NodeGuards,
     principal: Principal,
     open: BTreeMap<(TxnId, ShardId), Open>,
-    /// Records that surveys pass over until a time.
+    /// Records that surveys skip, each until the given time.
     resting: BTreeMap<(TxnId, ShardId), Monotonic>,
-    /// By home, the commits that the next survey has it forget.
+    /// The resolved commits, grouped by home shard. The next survey tells each home shard to forget its commits.
     resolved: BTreeMap<ShardId, Vec<TxnId>>,
     pub(super) orphans: u64,
 }

@@ -36,16 +36,16 @@ const ANSWER_TIME: Duration = Duration::from_millis(50);
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Attempts are repeated this often after a shard was unavailable.
 const FAILURES_MAX: u32 = 2;
-/// After so many reads that were disturbed, a transaction takes locks.
+/// After this many lock-free reads were disturbed by concurrent writes, a transaction takes locks instead.
 const MISSES_MAX: u32 = 2;
 
 #[derive(Debug)]
 enum Phase {
     Read,
-    /// With the answers of the first pass.
+    /// The second pass of a read-only transaction, with the results of the first pass.
     ReadAgain(Vec<SnapshotResults>),
     Prepare(TxnId),
-    /// With the locks that it commits, and the results that the home does not get.
+    /// The home shard is deciding the attempt. Holds the locks to commit, and the results that are not sent to the home shard.
     Decide(TxnId, Vec<(ShardId, u64)>, Vec<Done>),
 }
 
@@ -94,7 +94,7 @@ impl Run {
         }
     }
 
-    /// Its time before the decision, and since.
+    /// How long the transaction ran before its decision began, and how long since then.
     pub(super) fn stages(&self, now: Monotonic) -> Stages {
         let Some(decided) = self.decided else {
             return Stages::default().with(Stage::Prepare, now.since(self.began));
@@ -178,7 +178,7 @@ impl Run {
         u32::try_from(turn.answer_bytes_max / parts).ok().filter(|_| is_at_once && parts > 2)
     }
 
-    /// The size of the values that it holds.
+    /// The size of the values that the transaction has read and still holds, in bytes.
     pub(super) fn read_bytes(&self) -> usize {
         match &self.phase {
             Phase::Read => self.reads.read_bytes(),

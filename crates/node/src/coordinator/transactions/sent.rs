@@ -7,7 +7,7 @@ use ringfort_types::ShardId;
 /// Identifies a request to a shard.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::coordinator) enum Sent {
-    /// For the part of a transaction at this position.
+    /// A request for the part with this index of the transaction with this ticket.
     Part(Ticket, usize),
     Errand(Errand),
 }
@@ -19,8 +19,8 @@ pub(super) type Requests = Vec<(Sent, Context, TxnRequest)>;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::coordinator) enum Errand {
     Commit(TxnId),
-    /// About the lock in a shard.
+    /// Asks about the attempt's lock in this shard.
     Inquiry(TxnId, ShardId),
-    /// Its failure is made up for by a later survey.
+    /// A request whose result is not needed: if the request fails, a later survey repeats the work.
     Other,
 }

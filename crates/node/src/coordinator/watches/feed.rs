@@ -12,9 +12,9 @@ pub(super) type Confirmed = Option<Monotonic>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Feed {
-    /// The number of watchers that cover its shard.
+    /// The number of watchers that cover this feed's shard.
     pub(super) watchers: usize,
-    /// `None` until the first read of a watcher has found one.
+    /// The feed's position in the shard's history. `None` until the first read of a watcher has found a position.
     pub(super) position: Option<u64>,
     /// Covers the selectors of all watchers.
     pub(super) filter: Vec<Selector>,
@@ -22,7 +22,7 @@ pub(super) struct Feed {
     pub(super) read: Option<u64>,
     /// When the leader last answered.
     pub(super) heard: Monotonic,
-    /// Of what it has passed on.
+    /// How recent the changes are that this feed has passed on to its watchers.
     pub(super) confirmed: Confirmed,
     /// Whether `confirmed` was found with a narrower filter. It then ignores the locks of the added names.
     pub(super) is_widened: bool,
@@ -61,7 +61,7 @@ impl Feed {
         }
     }
 
-    /// The next read, if it needs one.
+    /// The next read of the shard's history. `None` while a read is under way or the position is unknown.
     pub(super) fn next_read(&self, bytes_max: u64) -> Option<HistoryRead> {
         let after = Some(self.position.filter(|_| self.read.is_none())?);
         Some(HistoryRead {

@@ -30,7 +30,7 @@ impl<T: Copy + Ord> Index<T> {
         }
     }
 
-    /// Those whose prefix begins a name.
+    /// The entries whose prefix matches the beginning of `name`.
     pub(super) fn of(&self, name: &[u8]) -> impl Iterator<Item = T> {
         self.0
             .range(..=name.len())

@@ -130,11 +130,11 @@ pub(crate) struct Hub {
     limits: WorkerLimits,
     /// A hash of the cluster, and one of the cluster and its recovery.
     origin: (u64, u32),
-    /// Numbers watchers and the reads of feeds.
+    /// The last number that was assigned to a watcher or to the read of a feed.
     last: u64,
     watchers: BTreeMap<WatchId, Watcher>,
     index: Index<WatchId>,
-    /// By shard. Empty until the first watch.
+    /// The feeds, indexed by shard. Empty until the first watch.
     feeds: Vec<Feed>,
     covered: usize,
     agenda: Agenda,
@@ -142,9 +142,9 @@ pub(crate) struct Hub {
     /// The weight of the reads of watchers that are under way.
     reads: usize,
     woken: VecDeque<WatchId>,
-    /// When each watcher gets its next progress.
+    /// The time at which each watcher is due for its next progress note.
     rotation: VecDeque<(Monotonic, WatchId)>,
-    /// When the filters are built anew.
+    /// The time at which the filters of the feeds are rebuilt.
     narrow_due: Option<Monotonic>,
     marks: Marks,
     /// Watchers that get their first token when a mark is written.

@@ -43,7 +43,7 @@ impl Token {
         self.offsets.iter().map(|offset| offset.saturating_add(self.base))
     }
 
-    /// `None`: it is too long.
+    /// Encodes the token as text. Returns `None` if the token has more than `positions_max` positions or the text is too long.
     pub(super) fn to_text(&self, positions_max: usize) -> Option<String> {
         if self.offsets.len() > positions_max {
             return None;

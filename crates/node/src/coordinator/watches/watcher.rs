@@ -29,9 +29,9 @@ const READS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// So many shards have not confirmed its position.
+    /// The watcher waits for this many shards to confirm its starting position.
     Opening(usize),
-    /// So many shards have items left for it. With none, it gets its first token.
+    /// This many shards still have existing items to send. When the count reaches zero, the watcher gets its first token.
     Copying(usize),
     Live,
 }
@@ -55,7 +55,7 @@ struct Queued {
     shard: usize,
     is_from_feed: bool,
     change: Arc<Change>,
-    /// Without this change.
+    /// How recent the watcher's view of the shard is before this change is delivered.
     confirmed: Confirmed,
 }
 
@@ -79,9 +79,9 @@ pub(super) struct Watcher {
     pub(super) queued_since: Monotonic,
     pub(super) is_progress_due: bool,
     pub(super) end: Option<Refusal>,
-    /// Its token, until the mark that it names is read.
+    /// The token from which the watcher resumes, kept until the mark that the token names has been read.
     pub(super) marked: Option<Box<Token>>,
-    /// Its first positions, if its tokens need marks.
+    /// The watcher's starting positions, kept only if its tokens need marks.
     pub(super) floor: Option<Vec<u64>>,
 }
 
@@ -179,7 +179,7 @@ impl Watcher {
         self.unread.extend(self.failed.drain(..));
     }
 
-    /// Handles the result of its own read.
+    /// Handles the result of a read that this watcher made itself, instead of through a feed.
     pub(super) fn handle_page(
         &mut self,
         now: Monotonic,
@@ -359,7 +359,7 @@ impl Watcher {
         positions
     }
 
-    /// Of what the host has got.
+    /// How recent the changes are that the host has received: the minimum over all shards and all queued changes.
     pub(super) fn confirmed(&self, feeds: &[Feed]) -> Confirmed {
         let of_shard = |shard: usize| match self.lanes.get(&shard) {
             Some(Lane::Behind { confirmed, .. }) => *confirmed,

@@ -23,7 +23,7 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// What refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) enum Full {
-    /// This node's disk.
+    /// This node's disk is the one that is full.
     OwnDisk,
     /// The disks of other replicas: without them the shard has no quorum.
     QuorumOfDisks,
@@ -105,7 +105,7 @@ impl DiskAdmission {
         }
     }
 
-    /// The same for a change of the memory.
+    /// Applies `change` to the admission state of the memory, through [`Self::change`].
     pub(in crate::worker) fn change_memory(&mut self, change: impl FnOnce(&mut MemoryAdmission)) {
         self.change(|disk| change(&mut disk.memory));
     }

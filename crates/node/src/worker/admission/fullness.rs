@@ -21,7 +21,7 @@ const CALM: Duration = Duration::from_secs(5);
 /// Which requests a node's disk has space for, from the best state to the worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fullness {
-    /// All requests.
+    /// The disk has space for all requests.
     #[default]
     HasSpace,
     /// Reads and deletes. Puts are refused.

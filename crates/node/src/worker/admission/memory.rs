@@ -21,9 +21,9 @@ const LOG_SHARE: u64 = 16;
 /// Whose memory refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) enum FullMemory {
-    /// This node's.
+    /// This node's memory refuses the put.
     Own,
-    /// That of another node with a replica of the shard.
+    /// The memory of this other node, which has a replica of the shard, refuses the put.
     Other(NodeNumber),
     /// None as far as is known. Puts since the last measurement may have used up what was free then, but if they replaced values, the next one
     /// shows free memory again.
@@ -34,7 +34,7 @@ pub(in crate::worker) enum FullMemory {
 #[derive(Debug, Default)]
 pub(in crate::worker) struct MemoryAdmission {
     share: MemoryShare,
-    /// By how much this worker's shards might grow after the host's last measurement.
+    /// The bytes by which this worker's shards were allowed to grow at the host's last measurement.
     measured: u64,
     /// What was refused since the host's last measurement.
     report: MemoryReport,
@@ -48,7 +48,7 @@ impl MemoryAdmission {
         (self.share, self.measured) = (share, share.growth_max);
     }
 
-    /// By how much this worker's shards may grow.
+    /// The number of bytes by which this worker's shards may grow.
     pub(in crate::worker) fn own(&self) -> u64 {
         self.share.growth_max
     }
@@ -124,7 +124,7 @@ impl MemoryAdmission {
         self.full_peer_for(node, group, configuration, growth).or(own)
     }
 
-    /// The same without this node's memory.
+    /// Checks only the memory of the group's other nodes, and returns the reason if one of them cannot take `growth` more bytes.
     pub(in crate::worker) fn full_peer_for<'a>(
         &self,
         node: NodeNumber,

@@ -41,7 +41,7 @@ pub fn memory_remedy(holds_data: bool) -> &'static str {
 pub struct MemoryShare {
     /// The state of the node's memory.
     pub memory: Memory,
-    /// By how much the worker's shards may grow.
+    /// The number of bytes by which the worker's shards may grow.
     pub growth_max: u64,
     /// How many bytes of puts it may accept from other leaders.
     pub intake_max: u64,
@@ -72,7 +72,7 @@ const RESERVE_SHARE: u64 = 8;
 /// Requests under way, and the buffers of log, flushes and connections, take this much on any machine.
 const RESERVE_MIN: u64 = 32 << 20;
 const RESERVE_MAX: u64 = 1 << 30;
-/// The same for memory that other processes use, too.
+/// The reserve of memory that other processes also use, as a fraction of that memory.
 const SHARED_RESERVE_SHARE: u64 = 16;
 const SHARED_RESERVE_MAX: u64 = 128 << 20;
 /// The part of the reserve that only the node's own work uses, as a fraction of the reserve.

@@ -12,6 +12,16 @@
 //!
 //! This is a core: its futures wait only for its [`Host`], which is a server or the simulator. Dropping one is as safe as a crash.
 //!
+//! # The path of a mirror
+//!
+//! The node that leads a mirror's first shard reads the source cluster in the same way as a backup does. Paths are relative to `crates/`.
+//!
+//! | step | file | function |
+//! | --- | --- | --- |
+//! | 1. Check both clusters, and change this cluster's record | `mirror/src/commands.rs` | `command` |
+//! | 2. Take a cut of the source, stage it in all shards, and declare it complete | `mirror/src/runner.rs` | `Runner::take_cut` |
+//! | 3. Apply the staged pages, or change the shard's role | `replica/src/machine/mirror.rs` | `Machine::mirror_step` |
+//!
 //! # Invariants
 //!
 //! - A shard applies changes of a cut only after the record has declared that all shards have staged it.

@@ -9,6 +9,17 @@
 //!
 //! Freed space shows late: the allocator keeps memory, and files shrink only when they are written again. What has left the data since room
 //! became short therefore counts as room. That credit is given up only if puts wait, and the space has had time to show.
+//!
+//! # The path of an eviction
+//!
+//! A full node can have keys with a time to live removed from all replicas (`docs/rfd/0018-eviction.md`). Paths are relative to `crates/`.
+//!
+//! | step | file | function |
+//! | --- | --- | --- |
+//! | 1. Measure the free space, and decide how many bytes to evict | `server/src/worker/measurements.rs`, `node/src/coordinator/eviction.rs`, `node/src/eviction.rs` | `for_eviction`, `Passes::handle_measurement`, `Evictor::need` |
+//! | 2. Find the earliest deadlines among the keys of all workers | `node/src/worker/candidates.rs`, `node/src/eviction.rs` | `Worker::eviction_candidates`, `Evictor::choose` |
+//! | 3. Tell each leader the last key to evict | `node/src/worker/eviction.rs` | `Worker::evict` |
+//! | 4. Propose the commands that expiry uses | `replica/src/replica/expiry.rs` | `Replica::continue_expiry` |
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -29,6 +29,20 @@
 //! passes in. [`formation::Formation`] runs from the first start of a node, and also after the decision, to
 //! answer founders that have not heard of it. [`ControlPlane`] starts with the decided record.
 //!
+//! # The path of a membership change
+//!
+//! When nodes join or leave, the catalog's leader moves replicas (`docs/rfd/0011-nodes-join-and-leave.md`). Paths are relative to
+//! `crates/`.
+//!
+//! | step | file | function |
+//! | --- | --- | --- |
+//! | 1. Send the command to the catalog's leader until the leader answers. Confirm the command when the nodes show the change | `server/src/cluster/cluster_changes.rs` | `change`, `admit` |
+//! | 2. Accept or refuse the command, and write the catalog's records | `cluster/src/control/commands/decide.rs` | `decide` |
+//! | 3. Compute which nodes should hold each group | `placement/src/rebalance/target.rs` | `target_placement` |
+//! | 4. Add learners, promote them, remove voters, one step at a time | `cluster/src/control/reconciler/action.rs`, `placement/src/step.rs` | `next_action`, `next_step` |
+//! | 5. Begin a move only if the replica fits on the receiver, or else let another node stand in. Stop the move before the receiver is full | `cluster/src/control/reconciler/receivers.rs`, `placement/src/room.rs` | `Receivers::fit`, `next_step_with_room` |
+//! | 6. Delete the replica that the group has removed | `node/src/worker/removal.rs` | `Worker::handle_removed` |
+//!
 //! # Invariants
 //!
 //! - **One formation.** A cluster is decided once, by one proposer, after every node that its record names

@@ -82,7 +82,7 @@ impl<'a> Range<'a> {
         Self { start, end, reverse: false }
     }
 
-    /// Whether it can have no key.
+    /// Whether the bounds leave no key that could be in the range.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.end.is_some_and(|end| end <= self.start)
@@ -165,7 +165,7 @@ pub struct CompletedFlush {
 /// The state of a store's compactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionStatus<'a> {
-    /// How far they are behind. At the limit, a flush would fail.
+    /// How far the compactions lag. At the limit, a flush would fail.
     pub backlog: Backlog,
     /// Why one has failed, until it succeeds.
     pub failure: Option<&'a TableError>,
@@ -248,9 +248,9 @@ pub struct StreamError {
 /// Whether an engine can take the next part of a snapshot that is being received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Staging {
-    /// It can, and [`StorageEngine::install_staged`] can be called after the last part.
+    /// The engine can take the next part, and [`StorageEngine::install_staged`] can be called after the last part.
     Ready,
-    /// It is writing earlier parts. [`StorageEngine::poll_fetched`] returns the group afterwards.
+    /// The engine is writing earlier parts. [`StorageEngine::poll_fetched`] returns the group afterwards.
     Busy,
     /// There is no snapshot, or the disk is full. The snapshot has to be sent again.
     Failed,
@@ -527,7 +527,7 @@ pub trait StorageEngine: Send {
         0
     }
 
-    /// Number of those that have not ended.
+    /// The number of reads that fetches have begun and that have not ended.
     fn reads_under_way(&self) -> u64 {
         0
     }

@@ -26,7 +26,7 @@ pub struct TablesId {
 pub struct TablesState {
     /// The newest generation.
     pub generation: Generation,
-    /// Its applied position.
+    /// The applied position that the tables contain.
     pub applied: Applied,
 }
 
@@ -78,7 +78,7 @@ pub enum TableError {
 /// How far compactions are behind the changes that were added to tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Backlog {
-    /// They keep up.
+    /// The compactions keep up with the changes.
     #[default]
     Short,
     /// Half of the limit is reached. The store should not grow.
@@ -88,7 +88,7 @@ pub enum Backlog {
 }
 
 impl Backlog {
-    /// The backlog of so many unmerged changes.
+    /// The backlog that corresponds to `unmerged` changes.
     #[must_use]
     pub fn of(unmerged: usize, limit: usize) -> Self {
         match unmerged {

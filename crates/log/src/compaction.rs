@@ -73,7 +73,7 @@ struct CompactionRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Assessment {
     segment: SegmentId,
-    /// Bytes of live entries in it.
+    /// The total size of the live entries in the segment, in bytes.
     live_bytes: u64,
     /// Few of these bytes belong to groups that may still compact their logs.
     asking_is_useless: bool,

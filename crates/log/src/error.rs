@@ -14,7 +14,7 @@ pub enum LogError {
     )]
     NewerFormat {
         file: FileName,
-        /// Its format version.
+        /// The format version that was found.
         found: u16,
         /// The newest version that this executable reads.
         known: u16,

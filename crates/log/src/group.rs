@@ -11,7 +11,7 @@ use crate::{Base, Damage, DamageKind};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     pub(crate) replica: ReplicaId,
-    /// Sequence number of the record that created it.
+    /// The sequence number of the record that created the group.
     pub(crate) created: u64,
     pub(crate) hard_state: HardState,
     pub(crate) base: Base,
@@ -19,7 +19,7 @@ pub(crate) struct Group {
     pub(crate) sequence: u64,
     pub(crate) live: LiveEntries,
     pub(crate) damage: Option<Damage>,
-    /// Its term when the damage was found.
+    /// The group's term when the damage was found.
     pub(crate) damaged_in: Term,
     /// The last batch whose directory names the group, and its position in that directory.
     pub(crate) listed: Option<(u64, usize)>,

@@ -18,7 +18,7 @@ use crate::group::Group;
 #[derive(Clone, Debug)]
 pub(crate) struct Rewrite {
     pub(crate) group: GroupId,
-    /// Sequence number of the record that first wrote it.
+    /// The sequence number of the record that first wrote the entry.
     pub(crate) sequence: u64,
     pub(crate) index: Index,
     pub(crate) term: Term,

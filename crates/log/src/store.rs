@@ -170,7 +170,7 @@ pub struct LogOptions {
 pub struct LogStats {
     /// Batches that became durable.
     pub batches: u64,
-    /// Records in them.
+    /// The number of records in the batches that became durable.
     pub records: u64,
     /// Bytes of these batches, padding included.
     pub bytes: u64,
@@ -239,7 +239,7 @@ impl Damage {
 #[derive(Clone, Debug, Default)]
 pub struct ReopenedGroup {
     pub replica: ReplicaId,
-    /// Its hard state. If it is damaged, the newest known one.
+    /// The group's hard state. For a damaged group, the newest hard state that is known.
     pub hard_state: HardState,
     /// The start of its log.
     pub base: Base,

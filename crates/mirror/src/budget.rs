@@ -17,7 +17,7 @@ pub(crate) struct Budget {
 pub(crate) struct Reservation<'a>(&'a Budget, u64);
 
 impl Budget {
-    /// Waits until so many bytes are free, or all.
+    /// Waits until `bytes` are free, and reserves them. A request for more than the whole budget reserves the whole budget.
     pub(crate) async fn reserve(&self, bytes: u64) -> Reservation<'_> {
         let bytes = bytes.min(BYTES_MAX);
         poll_fn(|context| {

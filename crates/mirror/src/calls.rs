@@ -15,7 +15,7 @@ const TEXT_CHARS_MAX: usize = 400;
 
 /// Carries the calls of `POST /v1/backup`. Each ends in bounded time.
 pub trait Clusters {
-    /// Calls the own cluster.
+    /// Sends a call to this node's own cluster.
     fn own(&self, call: BackupCall) -> impl Future<Output = Result<Bytes, Refusal>>;
 
     /// Calls the other cluster at one of these addresses.
@@ -26,7 +26,7 @@ pub trait Clusters {
     ) -> impl Future<Output = Result<Bytes, Refusal>>;
 }
 
-/// A node of the own cluster.
+/// The node on which the mirror code runs, with access to its own cluster.
 pub trait Host: Clusters {
     /// The number of shards in the cluster.
     fn shards(&self) -> u32;
@@ -56,7 +56,7 @@ pub(crate) fn malformed() -> Refusal {
     )
 }
 
-/// A step or a change of the record has met that of another runner or command.
+/// The refusal of a step or a change of the record that conflicts with another runner or command.
 pub(crate) fn overtaken() -> Refusal {
     Refusal::of(Cause::Overtaken).with_outcome(Outcome::NotApplied)
 }
@@ -150,7 +150,7 @@ pub(crate) async fn read_record(clusters: &impl Clusters) -> Result<(u64, Record
     Ok((stored.epoch, Record::of(&stored)?))
 }
 
-/// Replaces the record of one epoch by that of a later one.
+/// Replaces the record of the epoch `replaced` by `record`, which gets the later `epoch`.
 pub(crate) async fn write_record(
     host: &impl Host,
     (replaced, epoch): (u64, u64),

@@ -29,7 +29,7 @@ pub enum Action {
     Fence,
     /// Deletes the data of a fenced old primary, and makes it a mirror.
     Rejoin,
-    /// Deletes the data of a mirror, and copies anew.
+    /// Deletes the data of a mirror, and copies the source again.
     Resync,
     /// Stops a mirror, cancels a switchover, or has a primary forget its mirror.
     Stop,

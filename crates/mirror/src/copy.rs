@@ -32,7 +32,7 @@ async fn list(
     calls::own(clusters, shard, read).await
 }
 
-/// Whether a shard of the own cluster has no key and no stream.
+/// Whether a shard of this cluster has no key and no stream.
 pub(crate) async fn is_empty(clusters: &impl Clusters, shard: u32) -> Result<bool, Refusal> {
     let mut cursor = Some(Bytes::new());
     while cursor.is_some() {

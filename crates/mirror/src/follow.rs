@@ -16,7 +16,7 @@ pub(crate) const PAGE_BYTES: u64 = 512 << 10;
 /// After a read that has taken so long, pages go one at a time. On a slow link they could otherwise all run out of time.
 const SLOW_READ_MS: u64 = 30_000;
 
-/// Reads the changes behind a position, and then the items behind a cursor. The source goes on recording.
+/// Reads the source's changes after a position, and then its items after a cursor. The read keeps the source recording.
 pub(crate) async fn read_page<'s, H: Host>(
     shards: &'s Shards<'_, H>,
     source: &Peer,

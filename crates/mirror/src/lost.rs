@@ -10,7 +10,7 @@ use crate::record::State;
 /// A part of what was lost.
 #[derive(Debug)]
 pub enum Lost {
-    /// A write that the new primary lacks. Those of one shard come in order.
+    /// A write that the new primary lacks. The writes of one shard come in order.
     Change(Change),
     /// The history of this shard is gone. Its whole state follows.
     History(u32),

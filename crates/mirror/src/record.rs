@@ -142,7 +142,7 @@ impl Record {
         self.peer.as_ref().is_some_and(|peer| peer.origin.cluster_id == cluster_id)
     }
 
-    /// Whether it has a complete state that is not the primary's.
+    /// Whether the cluster is not the primary and has a complete state, so that it can be promoted.
     pub(crate) fn is_promotable(&self) -> bool {
         matches!(self.state(), State::Following | State::HandedOver | State::Superseded)
     }

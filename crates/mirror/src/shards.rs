@@ -54,7 +54,7 @@ impl<'a, H: Host> Shards<'a, H> {
         results.fold(Ok(()), async |first, result| first.and(result)).await
     }
 
-    /// The same for work that holds a page. It ends with the first failure.
+    /// Runs `work` for each shard, where the work holds a page in memory. Stops at the first failure.
     pub(crate) async fn each_with_pages<F: Future<Output = Result<(), Refusal>>>(
         &self,
         work: impl Fn(u32) -> F,

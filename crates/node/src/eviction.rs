@@ -145,7 +145,7 @@ impl Room {
 pub(crate) struct Candidate {
     /// The number of milliseconds until the key expires.
     pub(crate) ms_left: i128,
-    /// What its eviction takes from [`EvictionSurvey::data`]. An estimate with engines on disk.
+    /// The bytes by which evicting the key reduces [`EvictionSurvey::data`]. With an engine on disk, this is an estimate.
     pub(crate) bytes: u64,
     /// The group of the key's shard.
     pub(crate) group: GroupId,

@@ -40,7 +40,7 @@ pub struct WorkerLimits {
     pub watch_queue_max: usize,
     /// The size of a page that a watcher reads by itself, in bytes. A page of a feed has four times as much. Default 64 KiB; at least 1.
     pub watch_page_bytes: usize,
-    /// A watch token names the positions of at most so many shards. Default 256; at least 1.
+    /// The maximum number of shards whose positions a watch token contains. Default 256; at least 1.
     pub token_positions_max: usize,
 }
 

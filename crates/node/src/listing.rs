@@ -34,7 +34,7 @@ const FETCH_UNITS: usize = 4;
 const UNIT_BYTES: usize = 1024;
 /// A larger value is worth a fetch of its own. Smaller ones are in the blocks that were read for their keys.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
-/// So many bytes of a value that is read and left out count as one byte of the page.
+/// When a value is read but left out of the page, this many of its bytes count as one byte of the page.
 const UNLISTED_BYTES: usize = 16;
 /// The most records that are read ahead in a shard at once.
 const AHEAD_RECORDS_MAX: usize = 1024;
@@ -71,7 +71,8 @@ pub(crate) struct Listing {
     list: List,
     /// The time at which the listing was requested on this worker.
     asked: Monotonic,
-    /// It met a key that had expired when the listing was requested: the logs of its shards have to be stamped before it continues.
+    /// Whether the listing met a key that had expired at the time of the request. The logs of its shards must then be stamped before it
+    /// continues.
     stamps: bool,
     begun: Option<Monotonic>,
     /// For a stale listing, how old the state of its shards may have been at its start.
@@ -188,17 +189,17 @@ impl Listing {
         self.bound = bound;
     }
 
-    /// How old its items may be now; `None` before it is started.
+    /// How old the listing's items may be now, or `None` before the listing has started.
     pub(crate) fn age(&self, now: Monotonic) -> Option<Duration> {
         Some(self.bound + now.since(self.begun?))
     }
 
-    /// When it was requested. Unless the listing is stale, no item may be older.
+    /// The time at which the listing was requested. Unless the listing is stale, no item may be older.
     pub(crate) fn asked(&self) -> Monotonic {
         self.asked
     }
 
-    /// When its first key was fetched, if one was: no item is older.
+    /// The time at which the first key was fetched, if any was. No item is older.
     pub(crate) fn begun(&self) -> Option<Monotonic> {
         self.begun
     }
@@ -219,7 +220,8 @@ impl Listing {
         self.sharing = self.unknown.len();
     }
 
-    /// Makes the sleeping sources continue behind the page, if the next item may be one of theirs. Returns whether it did.
+    /// Makes the sleeping sources continue after the page, if the next item may come from one of them. Returns whether the sources were
+    /// woken.
     fn wake(&mut self) -> bool {
         let next = self.heads.peek().map(|Reverse((key, _))| key);
         let is_reached = |(first, _): &mut (Ranked, _)| next.is_none_or(|next| *first < *next);

@@ -29,7 +29,7 @@ pub(crate) struct Waiting<W> {
     deadline: Monotonic,
     pub(crate) kind: Kind,
     pub(crate) waiter: W,
-    /// How long it had waited for the disk before.
+    /// How long the request had already waited for the disk.
     disk_read: Option<Duration>,
 }
 

@@ -38,7 +38,7 @@ pub struct Routes<'a> {
     pub contacts: BTreeMap<NodeNumber, Contact>,
     /// The shards with an open replica here.
     pub open: BTreeSet<ShardId>,
-    /// The state of the shards in `open`, summed over all workers.
+    /// How many of the shards in `open` can be read and written, summed over all workers.
     pub reach: Reach,
     /// The number of replicas here that are closed.
     pub closed: usize,

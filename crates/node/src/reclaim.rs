@@ -14,10 +14,10 @@ use crate::eviction::KEY_OVERHEAD_BYTES;
 
 /// Time between two looks at all stores.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// A failed compaction is repeated at least at every so many looks.
+/// A failed compaction is retried after at most this many checks.
 const RETRY_LOOKS_MAX: u32 = 8;
 
-/// A look begins no further rewrite after so many bytes.
+/// One check starts no further rewrite once it has started rewrites of this many bytes.
 const LOOK_BYTES: u64 = 256 << 20;
 
 /// A store is written again when more than this fraction of its data was removed.
@@ -80,7 +80,7 @@ impl Garbage {
 pub(crate) struct RewriteBudget {
     /// The free space that rewrites may fill until their old files are removed.
     space: u64,
-    /// Bytes that may still be queued. Ordinary compactions wait behind them.
+    /// The bytes of rewrites that may still be queued. Ordinary compactions have to wait for queued rewrites.
     work: u64,
 }
 

@@ -35,7 +35,7 @@ impl<'a, W> WorkerView<'a, W> {
         open_shards(self.0).find_map(|(_, replica)| replica.restoring().cloned())
     }
 
-    /// Whether it leads the first shard of a cluster that has ever been a mirror, or has had one.
+    /// Whether this worker leads the first shard of a cluster that has ever been a mirror, or has had a mirror.
     #[must_use]
     pub fn runs_mirror(&self) -> bool {
         replica_of(self.0, ShardId(0)).is_some_and(|first| first.leads() && first.knows_mirror())
@@ -47,7 +47,7 @@ impl<'a, W> WorkerView<'a, W> {
         open_shards(self.0).map(|(_, replica)| replica.knows_mirror()).max()
     }
 
-    /// The room of all nodes for which it is known. Only the first worker knows that of others.
+    /// The free capacity of each node for which it is known. Only the first worker knows the figures of other nodes.
     #[must_use]
     pub fn rooms(&self) -> std::collections::BTreeMap<NodeNumber, ringfort_cluster::NodeRoom> {
         self.0.rooms()
@@ -59,7 +59,7 @@ impl<'a, W> WorkerView<'a, W> {
         open_shards(self.0).map(|(_, replica)| replica.history_bytes()).sum()
     }
 
-    /// How often it has asked a shard to trim its history.
+    /// How often this worker has asked a shard to trim its history.
     #[must_use]
     pub fn history_trims(&self) -> u64 {
         crate::worker::trims(self.0)

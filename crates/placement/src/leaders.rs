@@ -25,7 +25,7 @@ pub struct LeaderTransfer {
     pub shard: ShardId,
     /// The node that leads the shard.
     pub from: NodeId,
-    /// The node that should lead it.
+    /// The node that should become the leader.
     pub to: NodeId,
     /// The replica on that node.
     pub replica: ReplicaId,

@@ -91,11 +91,11 @@ pub enum MemberState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: NodeId,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: Zone,
-    /// Its weight.
+    /// The node's weight in the placement of replicas.
     pub capacity: Capacity,
-    /// Whether it can receive replicas.
+    /// Whether the node can receive replicas.
     pub state: MemberState,
 }
 

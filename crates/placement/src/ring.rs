@@ -82,7 +82,7 @@ impl<'a> Ring<'a> {
         self.walk(from).into_iter().map(|position| &members[position].id).collect()
     }
 
-    /// As [`Self::preferences`], but positions among the members instead of ids.
+    /// Returns the order of [`Self::preferences`], as positions among the members instead of ids.
     pub(crate) fn walk(&self, from: Token) -> Vec<usize> {
         let members = self.members.as_slice().len();
         let mut seen = vec![false; members];

@@ -25,7 +25,7 @@ use crate::step::{NextStep, Step, next_step};
 pub enum Fit {
     /// The node lacks room. It receives nothing, and loses its learner.
     Lacks,
-    /// Its room is not known. It stands in for no other node.
+    /// The node's free capacity is not known. Such a node does not stand in for another node.
     Unknown,
     /// The shard fits, and the node has this many bytes of room.
     Room(u64),

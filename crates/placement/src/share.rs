@@ -28,7 +28,7 @@ const LEVEL_BITS: u32 = 20;
 /// The number of replicas that a node should hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share {
-    /// In units of 2^-32 replicas.
+    /// The number of replicas, in units of 2^-32.
     mean: u64,
 }
 

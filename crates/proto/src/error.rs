@@ -16,11 +16,11 @@ pub struct DecodeError {
 /// Why a field is malformed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// It is absent, or of a kind that this version does not know.
+    /// The field is absent, or has a kind that this version does not know.
     Missing,
-    /// It is not a valid key.
+    /// The field is not a valid key.
     Key(KeyError),
-    /// Its value is not allowed.
+    /// The field's value is not allowed.
     Invalid(&'static str),
 }
 

@@ -77,7 +77,7 @@ impl TryFrom<peer::Request> for ForwardedRequest {
     }
 }
 
-/// A [`Follow`] as a message has it.
+/// The form in which a protobuf message carries a [`Follow`].
 #[derive(Message)]
 struct WireFollow {
     #[prost(uint32, tag = 1)]

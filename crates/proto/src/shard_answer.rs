@@ -11,7 +11,7 @@ use ringfort_request::{
 };
 use ringfort_types::Version;
 
-/// An answer as a message has it.
+/// The form in which a protobuf message carries an answer.
 pub(crate) enum Encoded {
     Message(Vec<u8>),
     Results(BatchResults),

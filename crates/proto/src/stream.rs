@@ -54,14 +54,14 @@ pub enum StreamMessage {
     Item {
         /// The position before it. A reader that is elsewhere has missed an item.
         after: Option<Key>,
-        /// Its keys.
+        /// The keys of the item.
         page: Page,
     },
     /// The producer is still reading the next item.
     Busy,
     /// The producer has ended before its last item.
     End {
-        /// The position behind its items, if it knows the stream.
+        /// The position after the producer's items, if the producer knows the stream.
         position: Option<Key>,
         refusal: Refusal,
     },

@@ -101,7 +101,7 @@ pub struct Status {
     pub applied: Index,
     /// Whether the group is quiesced.
     pub quiesced: bool,
-    /// Whether it lost entries or hard state and therefore must not vote.
+    /// Whether the replica lost entries or hard state, and therefore must not vote.
     pub lost: bool,
     /// Bytes received of an incoming snapshot.
     pub staged: Option<u64>,

@@ -206,7 +206,7 @@ pub struct CommandOperation {
 }
 
 impl CommandOperation {
-    /// Whether it may read the key's value, and not only its head.
+    /// Whether the operation may read the key's value, and not only the value's head.
     pub(crate) fn reads_value(&self) -> bool {
         matches!(self.action, Action::Get | Action::Increment { .. } | Action::SetTtl(_))
             || self.condition.value().is_some()

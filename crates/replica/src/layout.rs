@@ -84,7 +84,7 @@ pub(crate) fn data_key(namespace: NamespaceId, key: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// The data key of an operation. Under that of a stream or a channel, nothing is stored.
+/// The data key of an operation. Nothing is stored under the data key of a stream or a channel.
 pub(crate) fn data_key_of(operation: &Operation) -> Bytes {
     data_key(operation.namespace(), operation.key().as_bytes())
 }
@@ -273,7 +273,7 @@ pub(crate) fn message_key(generation: u64, id: u64, name: &[u8]) -> Bytes {
     [&[MESSAGE][..], &generation.to_be_bytes(), &id.to_be_bytes(), name].concat().into()
 }
 
-/// The id and the name of the stream, if a key is that of a message.
+/// If `key` is the key of a message, returns the message's id and the name of its stream.
 pub(crate) fn parse_message_key(key: &[u8]) -> Option<(u64, &[u8])> {
     let (id, name) = key.strip_prefix(&[MESSAGE])?.get(8..)?.split_first_chunk()?;
     Some((u64::from_be_bytes(*id), name))

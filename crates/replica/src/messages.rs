@@ -92,7 +92,7 @@ impl Stream {
         layout::message_key(self.generation, id, name)
     }
 
-    /// The ids behind one that may have a message.
+    /// The ids after `id` that may have a message.
     pub(crate) fn ids_after(&self, id: u64) -> std::ops::Range<u64> {
         id.saturating_add(1).max(self.first)..self.last + 1
     }

@@ -54,7 +54,7 @@ impl Recording {
         self.entries.iter().any(|entry| entry.selector.has_streams)
     }
 
-    /// The position behind which all changes of a selector were recorded.
+    /// The position after which all changes that match `selector` were recorded.
     pub(crate) fn since(&self, selector: &Selector) -> Option<u64> {
         self.narrowest(selector).map(|at| self.entries[at].since)
     }

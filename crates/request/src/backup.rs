@@ -7,10 +7,10 @@ use crate::Change;
 /// A read of a shard's changes, and then of the shard's next items. Each read keeps the shard recording its changes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupRead {
-    /// It reads the changes behind this position. `None`: behind the present one, once the shard records everything.
+    /// The read returns the changes after this position. With `None`, it starts at the current position, once the shard records everything.
     #[prost(uint64, optional, tag = 1)]
     pub after: Option<u64>,
-    /// It reads the items behind this one. Empty: from the first. `None`: it reads only changes.
+    /// The read returns the items after this cursor. An empty cursor starts at the first item, and with `None` only changes are read.
     #[prost(bytes = "bytes", optional, tag = 2)]
     pub cursor: Option<Bytes>,
     /// The page ends with the change that reaches this size.
@@ -36,7 +36,7 @@ pub struct BackupPage {
     /// Changes in order, and then items as of the last position.
     #[prost(message, repeated, tag = 1)]
     pub changes: Vec<Change>,
-    /// The position behind which the next read continues.
+    /// The next read continues after this position.
     #[prost(uint64, tag = 2)]
     pub through: u64,
     /// The newest position in the shard's history.

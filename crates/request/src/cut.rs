@@ -100,7 +100,7 @@ pub struct ShardCut {
 }
 
 impl ShardCut {
-    /// Whether it has the change at a position, which this transaction has made, or none.
+    /// Whether the cut includes the change at `position`. `txn` is the transaction that made the change, or empty.
     #[must_use]
     pub fn has(&self, position: u64, txn: &str) -> bool {
         position <= self.position

@@ -192,13 +192,15 @@ impl Change {
 /// A read of a shard's history. It keeps the shard recording.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HistoryRead {
-    /// What it reads. One selector, unless it is a feed.
+    /// The keys or channels to read. There is exactly one selector, unless `is_feed` is true.
     #[prost(message, repeated, tag = 1)]
     pub selectors: Vec<Selector>,
-    /// It reads for many watchers, and gets what happens to be recorded. Otherwise the shard makes sure that nothing is missing.
+    /// Whether the read serves many watchers, and returns whatever is being recorded. If false, the shard ensures that no change is
+    /// missing.
     #[prost(bool, tag = 2)]
     pub is_feed: bool,
-    /// It reads behind this position. `None`: behind the present one, once the shard records the selector.
+    /// The read returns the changes after this position. With `None`, it starts at the current position, once the shard records the
+    /// selector.
     #[prost(uint64, optional, tag = 3)]
     pub after: Option<u64>,
     /// The page ends at this size. With 0 it has no change.

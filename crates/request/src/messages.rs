@@ -30,7 +30,7 @@ pub struct StreamRead {
 /// What a [`StreamRead`] asks for.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum StreamPart {
-    /// The messages behind this id.
+    /// The messages after this id.
     #[prost(uint64, tag = 3)]
     After(u64),
     /// Whether this group has something to claim, in [`Messages::more`].
@@ -151,7 +151,7 @@ pub struct Messages {
     /// There is something to claim, or something left to delete.
     #[prost(bool, tag = 5)]
     pub more: bool,
-    /// For each receipt, whether it was that of a pending delivery. For a delete, whether there was something.
+    /// For an acknowledgement, whether each receipt matched a pending delivery. For a delete, whether there was something to delete.
     #[prost(bool, repeated, tag = 6)]
     pub found: Vec<bool>,
     /// Pending messages that a claim has found expired or deleted.
@@ -166,7 +166,7 @@ pub struct Messages {
     /// The groups, if the state was asked for.
     #[prost(message, repeated, tag = 10)]
     pub groups: Vec<GroupInfo>,
-    /// It differs from that of each earlier stream of this name. 0: the stream does not exist.
+    /// A number that distinguishes this stream from every earlier stream with the same name. 0 means that the stream does not exist.
     #[prost(uint64, tag = 11)]
     pub generation: u64,
 }

@@ -6,7 +6,7 @@ use ringfort_types::limits::{KEY_BYTES_MAX, VERSION_MAX};
 
 use crate::{Cause, Change, ChangeKind, LOAD_CHANGES_MAX, MARKS_STREAM, Refusal, ShardCut};
 
-/// The label of a shard whose state is that of no cut.
+/// The label of a shard that is between two cuts, so that its state matches neither.
 pub const BETWEEN_CUTS: u64 = u64::MAX;
 /// No mirror takes a version this high, so a shard has at least 2^40 left.
 pub const MIRRORED_VERSION_LIMIT: u64 = VERSION_MAX + 1 - (1 << 40);
@@ -43,16 +43,16 @@ pub struct MirrorShard {
     /// The shard's time when it got its role or its last cut.
     #[prost(uint64, tag = 5)]
     pub stamp_ms: u64,
-    /// It has all that the primary had acknowledged at this time of the wall clock.
+    /// The shard has every write that the primary had acknowledged at this Unix time, in milliseconds.
     #[prost(uint64, tag = 6)]
     pub as_of_unix_ms: u64,
-    /// What it has of the source's history. `None`: nothing. It stays after a promotion.
+    /// How far the shard has followed the source's history, or `None` if not at all. The value is kept after a promotion.
     #[prost(message, optional, tag = 7)]
     pub position: Option<ShardCut>,
     /// The label of the last cut that it has applied, or [`BETWEEN_CUTS`].
     #[prost(uint64, tag = 8)]
     pub label: u64,
-    /// Where its copy continues. `None`: it has all items.
+    /// The cursor at which the shard's initial copy continues. `None` means that the shard has all items.
     #[prost(bytes = "bytes", optional, tag = 9)]
     pub cursor: Option<Bytes>,
     /// The cut whose changes are staged.
@@ -70,7 +70,7 @@ pub struct MirrorShard {
     /// The end of its own history when it was last promoted.
     #[prost(uint64, tag = 14)]
     pub opened_at: u64,
-    /// Its revision after the last promotion that may have lost appends. No stream shows a lower generation.
+    /// The shard's revision after the last promotion that may have lost appends. No stream shows a lower generation.
     #[prost(uint64, tag = 15)]
     pub generation_min: u64,
 }
@@ -97,7 +97,7 @@ pub struct StoredRecord {
 /// A read of a shard's part in a mirror. Its answer is a [`MirrorAnswer`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MirrorRead {
-    /// It waits until a fenced shard has no lock, and no key that had expired at the fence.
+    /// Whether the read waits until a fenced shard has no lock, and no key that had expired at the fence.
     #[prost(bool, tag = 1)]
     pub settled: bool,
 }
@@ -119,7 +119,7 @@ pub struct MirrorAnswer {
     pub age_ms: u64,
 }
 
-/// One step. It has no effect unless its serial is that of the shard, and no step of a later epoch came before.
+/// One step of a mirror in a shard. The step takes effect only if its serial equals the shard's, and no step of a later epoch came before.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MirrorStep {
     /// As in [`MirrorShard`]. For a record: the epoch of the one that it replaces.

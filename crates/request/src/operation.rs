@@ -54,7 +54,7 @@ pub enum Operation {
         /// The name of the stream.
         key: Key,
         value: Bytes,
-        /// How long it is kept. `None`: until the stream is deleted.
+        /// How long the message is kept. With `None`, the message is kept until the stream is deleted.
         ttl: Option<Duration>,
     },
     /// Claims, acknowledges or deletes. It is never a part of a batch, and its result is a [`Done::Consumed`].
@@ -80,7 +80,7 @@ impl Operation {
     /// The namespace of the names of streams.
     pub const STREAMS: NamespaceId = NamespaceId(u32::MAX);
 
-    /// The namespace of its key. Its shard is that of the same name in the default one.
+    /// The namespace of the operation's key. A name belongs to the same shard in every namespace.
     #[inline]
     #[must_use]
     pub fn namespace(&self) -> NamespaceId {
@@ -207,7 +207,7 @@ impl Operation {
         !matches!(self, Self::Get { .. } | Self::Check { .. })
     }
 
-    /// Whether its result tells something about the value, so that it needs the permission to read.
+    /// Whether the operation's result reveals something about the value, so that the operation needs the permission to read.
     #[must_use]
     pub fn reveals_value(&self) -> bool {
         matches!(self, Self::Get { .. } | Self::Increment { .. })

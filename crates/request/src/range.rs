@@ -52,7 +52,7 @@ pub fn successor(key: &Key) -> Option<Bytes> {
     if key.len() < KEY_BYTES_MAX { Some([key, &[0]].concat().into()) } else { end_of_prefix(key) }
 }
 
-/// The first key behind all that have a prefix. `None`: there is none.
+/// The first key after all keys that start with `prefix`, or `None` if there is no such key.
 #[must_use]
 pub fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;

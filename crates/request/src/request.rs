@@ -135,7 +135,7 @@ impl Request {
         }
     }
 
-    /// Whether it only helps locks to end. Their number is bounded, and overload must not refuse them.
+    /// Whether the request only helps to release locks. The number of such requests is bounded, and overload must not refuse them.
     #[must_use]
     pub fn is_release(&self) -> bool {
         matches!(self, Self::Txn(txn) if txn.step.is_release())

@@ -11,7 +11,7 @@ pub const FLOOR_LIMIT: u64 = VERSION_MAX + 1 - (1 << 44);
 /// The most changes of one [`Load`].
 pub const LOAD_CHANGES_MAX: usize = 4096;
 
-/// It closes the keys and streams with a prefix to clients. A shard has at most one.
+/// A claim by which a restore closes the keys and streams with a prefix to clients. A shard has at most one claim.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RestoreClaim {
     /// The prefix of the range that the restore has closed to clients.

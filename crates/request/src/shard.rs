@@ -125,7 +125,8 @@ pub enum ShardAnswer {
 }
 
 impl ShardAnswer {
-    /// Whether it answers a step of a transaction. Like the results of an atomic batch, such an answer was admitted with its request.
+    /// Whether this is the answer to a step of a transaction. Like the results of an atomic batch, such an answer was admitted with its
+    /// request.
     #[must_use]
     pub fn is_of_transaction(&self) -> bool {
         matches!(self, Self::Prepared(_) | Self::Snapshot(_))

@@ -30,7 +30,7 @@ impl Scan {
         List { limit: self.list.limit.min(keys_max), ..self.list.clone() }
     }
 
-    /// Moves the position behind the next item, and ends that item with the last key that is wanted.
+    /// Truncates `page` to the number of keys that are still wanted, and moves the scan's position past the page.
     pub fn advance(&mut self, page: &mut Page) {
         page.items.truncate(usize::try_from(self.keys_max).unwrap_or(usize::MAX));
         self.keys_max -= page.items.len() as u64;

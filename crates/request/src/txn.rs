@@ -124,12 +124,12 @@ pub enum TxnStep {
     },
     /// Succeeds if the home will never commit this attempt, or has forgotten it.
     Inquire(TxnId),
-    /// Removes the records of commits whose locks have all ended. It never goes to another node.
+    /// Removes the records of commits whose locks have all ended. This step is never forwarded to another node.
     Forget(Vec<TxnId>),
 }
 
 impl TxnStep {
-    /// Whether it only helps locks to end. Such a step is not refused under overload, because the load may wait for it.
+    /// Whether the step only helps to release locks. Such a step is not refused under overload, because the load may be waiting for it.
     #[must_use]
     pub fn is_release(&self) -> bool {
         matches!(self, Self::Resolve { .. } | Self::Inquire(_) | Self::Forget(_))
@@ -151,7 +151,7 @@ pub struct Decision {
     pub fingerprint: u128,
     /// The number of the lock in each other shard. `None`: nothing is executed.
     pub locks: Option<Vec<(ShardId, u64)>>,
-    /// Their results or their failure, encoded for the answer that is remembered. Empty: only a remembered answer is wanted.
+    /// The results or the failure of the other shards, encoded for the remembered answer. Empty if only a remembered answer is wanted.
     pub others: Bytes,
     /// The size of the values that they have read. It is not logged.
     pub read_bytes: usize,

@@ -15,7 +15,7 @@ const LEADERLESS_GAP_MAX: Duration = Duration::from_secs(2);
 /// Which replicas can serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Eligible {
-    /// Only the leader.
+    /// Only the leader can serve the request.
     Leader,
     /// Any replica, as for a stale read.
     AnyReplica,

@@ -12,7 +12,7 @@ use super::formation::{FormationState, Grant};
 use super::formation_record::{FormationRecord, NodeInfo, NodeName, RecordError};
 use super::settings::{BalancerSettings, ClusterSettings, ReadsBy, millis};
 
-/// The newest format: that of a node whose cluster was recovered.
+/// The newest format of the file, which a node uses once its cluster was recovered.
 pub const IDENTITY_FORMAT: u32 = 5;
 /// The format of a node that joined an existing cluster.
 const JOINED_FORMAT: u32 = 4;

@@ -44,7 +44,7 @@ pub struct Gossip {
 /// The latest gossip of another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// When it arrived, from the node itself or as a rumor.
+    /// The time at which the status arrived, from the node itself or as a rumor.
     pub at: Monotonic,
     /// The epoch of the node's map.
     pub epoch: Epoch,
@@ -89,7 +89,7 @@ struct Peer {
     status: Option<PeerStatus>,
     /// The epoch up to which it was sent records last, and when.
     sent: Option<(Epoch, Monotonic)>,
-    /// The own epoch when records were requested from it last, and when that was.
+    /// This node's epoch when it last requested records from the peer, and the time of that request.
     requested: Option<(Epoch, Monotonic)>,
 }
 

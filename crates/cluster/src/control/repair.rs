@@ -37,7 +37,7 @@ struct Absence {
     down: Duration,
     /// How long the node has run since then.
     back: Duration,
-    /// How often it has returned after it was down for too long.
+    /// How often the node has returned after being down for too long.
     returns: u32,
 }
 

@@ -68,7 +68,8 @@ pub(crate) struct Detector {
 struct Other {
     /// The node's entry in the list of members, and the time since which the entry is unchanged.
     seen: Option<(Member<Process>, Duration)>,
-    /// When its latest frame arrived. `None`: none has since the start, or since it was suspected for its silence.
+    /// The time at which the node's latest frame arrived. `None` if no frame has arrived since the start, or since its silence made it
+    /// suspect.
     heard: Option<Duration>,
     /// The newest status that was accepted.
     version: Option<StatusVersion>,

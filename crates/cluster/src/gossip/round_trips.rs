@@ -29,7 +29,7 @@ pub struct RoundTrips {
     open: Option<(NodeNumber, u32, Monotonic)>,
     latest: BTreeMap<NodeNumber, VecDeque<Duration>>,
     announced: BTreeMap<NodeNumber, Vec<(NodeNumber, Duration)>>,
-    /// Their probes still count for their zones, which receive snapshots as soon as they return.
+    /// The nodes that are down. Their probes still count for their zones, which receive snapshots as soon as they return.
     down: BTreeSet<NodeNumber>,
 }
 

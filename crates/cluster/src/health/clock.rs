@@ -27,7 +27,7 @@ impl Clocks {
         self.readings.insert(from, (unix_ms, now));
     }
 
-    /// How far the own clock is ahead of more than half of the others, in milliseconds. 0: it is not, or not for long.
+    /// How far this node's clock is ahead of most other clocks, in milliseconds. 0 if there is no such offset, or it has not lasted long.
     pub(super) fn offset_ms(&mut self, now: Monotonic, own_unix_ms: u64) -> i64 {
         self.readings.retain(|_, (_, at)| now.since(*at) < READING_KEPT);
         let offset = |(unix_ms, at): &(u64, Monotonic)| {
@@ -51,7 +51,7 @@ impl Clocks {
 mod tests {
     use super::*;
 
-    /// The offset after some seconds, if the other clocks are this far ahead of the own one.
+    /// This node's offset after `seconds`, if the other clocks are `others_ms` ahead of this node's clock.
     fn offset(others_ms: &[i64], seconds: u64) -> i64 {
         const UNIX_MS: u64 = 1_800_000_000_000;
         let mut clocks = Clocks::default();

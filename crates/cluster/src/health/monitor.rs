@@ -84,7 +84,7 @@ impl Monitor {
         self.clocks.handle_reading(now, from, unix_ms);
     }
 
-    /// Updates the own health. `unix_ms` is this node's wall clock, if it is known.
+    /// Updates this node's health. `unix_ms` is this node's wall clock, if it is known.
     pub(crate) fn handle_tick(&mut self, now: Monotonic, unix_ms: Option<u64>) {
         let period = now.since(self.period_began);
         if period >= PERIOD {

@@ -8,7 +8,7 @@ use ringfort_types::format_duration;
 /// The health and the load of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// How long its work has recently waited for the disk or the processor.
+    /// How long the node's work has recently waited for the disk or the processor.
     pub delay: Duration,
     /// Writes to its log are slow, or have stalled.
     pub has_slow_disk: bool,
@@ -16,7 +16,7 @@ pub struct Health {
     pub has_slow_processor: bool,
     /// Whether the node's disk has no space for more data.
     pub has_full_disk: bool,
-    /// How far its wall clock is ahead of those of most nodes, in milliseconds. 0: it agrees with them.
+    /// How far the node's wall clock is ahead of the clocks of most nodes, in milliseconds. 0 means that the clocks agree.
     pub clock_offset_ms: i64,
     /// The rate of client requests that the node received.
     pub requests_per_second: u64,

@@ -88,7 +88,7 @@ pub(crate) fn file_header(group: GroupId, generation: Generation) -> [u8; FILE_H
     bytes
 }
 
-/// Checks the header of a file: it must be that of this group and generation.
+/// Checks that the header of a file names this group and generation.
 pub(crate) fn check_file_header(
     bytes: &[u8],
     group: GroupId,

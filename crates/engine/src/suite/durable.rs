@@ -9,7 +9,7 @@ use super::{Case, Harness, Model, Step};
 use crate::store::{CompletedFlush, EngineError, Generation, Retention, StorageEngine};
 
 const GROUP: GroupId = GroupId(3);
-/// Of a group that does not exist any more.
+/// The retention of a group that no longer exists.
 const NOTHING: Retention = Retention::Only(Generation(0));
 
 pub(super) const CASES: &[Case] = &[

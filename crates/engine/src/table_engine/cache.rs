@@ -28,7 +28,7 @@ pub(crate) struct ContentId(pub(super) u64);
 /// What is in memory of a key.
 #[derive(Clone, Copy)]
 pub(super) enum Cached<'a> {
-    /// Its value, or that it does not exist.
+    /// The key's value is in memory, or the fact that the key does not exist.
     Whole(&'a Record),
     Head(ValueHead),
 }

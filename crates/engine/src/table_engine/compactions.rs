@@ -19,7 +19,7 @@ use crate::tables::{Backlog, TableError, TablesId};
 pub(super) struct Compactions {
     under_way: Option<Extent>,
     request: Option<Request>,
-    /// As of the end of the last flush or compaction.
+    /// The backlog at the end of the last flush or compaction.
     backlog: Backlog,
     failure: Option<TableError>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Compactions {
 /// Which files a compaction merges.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Extent {
-    /// Those that the tables choose.
+    /// The compaction merges the files that the tables choose.
     Step,
     All,
 }

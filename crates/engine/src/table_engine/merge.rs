@@ -13,9 +13,9 @@ use crate::tables::{Rows, TableError};
 
 /// A row of a merge.
 pub(super) enum Row<'a> {
-    /// From a buffer.
+    /// A record from a buffer.
     Buffered(&'a Record),
-    /// From the tables: key and value.
+    /// A key and its value from the tables.
     Stored(Bytes, Bytes),
 }
 
@@ -41,12 +41,12 @@ pub(super) struct Merge<'a> {
     /// Newest first.
     buffers: Vec<Peekable<Changes<'a>>>,
     rows: Option<&'a mut Peekable<Rows>>,
-    /// Only its order counts.
+    /// A range that is used only for its direction, which is the order of the merge.
     order: Range<'static>,
 }
 
 impl<'a> Merge<'a> {
-    /// Merges buffers, newest first, from a bound on. `rows` must be behind that bound, too.
+    /// Merges buffers, newest first, starting at the bound `from`. `rows` must start at that bound, too.
     pub(super) fn new(
         buffers: impl Iterator<Item = &'a Buffer>,
         from: Bound<&[u8]>,
@@ -60,7 +60,7 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// The same in the order of a range, from its first key on. The caller stops at its other bound.
+    /// Merges buffers, newest first, in the order of `range` and from its first key on. The caller stops at the range's other bound.
     pub(super) fn walk(
         buffers: impl Iterator<Item = &'a Buffer>,
         range: Range<'_>,

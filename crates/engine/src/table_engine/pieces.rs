@@ -25,7 +25,7 @@ const SKIPPED_MAX: usize = 16 << 10;
 const ROW_OVERHEAD: usize = size_of::<Row>() + 16;
 /// Memory of a piece beside its rows and bounds, in bytes.
 const PIECE_OVERHEAD: usize = 256;
-/// A piece of so many rows is the share of one shard in a page. Its values would be read again in a moment.
+/// A piece of at most this many rows is the share of one shard in a page. Its values would be read again in a moment.
 const SHORT_ROWS_MAX: usize = 32;
 /// One piece keeps at most this part of the memory of all in values.
 const VALUES_SHARE: usize = 512;
@@ -64,7 +64,7 @@ impl Origin {
 /// All rows of the tables from the origin of a range up to a key.
 #[derive(Default)]
 pub(crate) struct Piece {
-    /// In the order of the range.
+    /// The rows, in the order of the range.
     rows: Vec<Row>,
     /// The whole values of the first rows, one after the other, and how many they are.
     values: (Vec<u8>, usize),
@@ -79,7 +79,7 @@ pub(crate) struct Piece {
     pub(super) skip_cost: u64,
     /// The number of sorted runs in which the read had to find its start.
     pub(super) runs: u64,
-    /// Bytes that were read for it.
+    /// The number of bytes that were read for this piece.
     pub(super) read_bytes: usize,
 }
 
@@ -162,7 +162,7 @@ impl Piece {
         Some((*head, value))
     }
 
-    /// Its range without the origin.
+    /// The piece's range, without the bound at its origin.
     fn rest(&self) -> Range<'_> {
         match self.reverse {
             false => Range::new(&[], self.far.as_deref()),
@@ -172,7 +172,7 @@ impl Piece {
         }
     }
 
-    /// Whether it reaches a key that is not before its origin.
+    /// Whether the piece extends as far as `key`, which must not be before the piece's origin.
     fn covers(&self, key: &[u8]) -> bool {
         match &self.last {
             Some(last) => !self.rest().precedes(last, key),
@@ -192,7 +192,7 @@ impl Piece {
         }
     }
 
-    /// Whether it has examined more than another one that serves the same range.
+    /// Whether this piece has examined more of the range than `other`, which serves the same range.
     pub(super) fn reaches_beyond(&self, other: &Self) -> bool {
         let Some(other) = &other.last else { return false };
         self.last.as_ref().is_none_or(|last| self.rest().precedes(other, last))

@@ -27,7 +27,7 @@ pub(super) fn skip_cost(value_len: usize) -> u64 {
 /// The costs for the stores that have any. Scans take no mutable reference to the engine.
 #[derive(Default)]
 pub(super) struct Skips {
-    /// In the buffers that lie over these tables.
+    /// The cost of skipping in the buffers of each store, with the version of the tables that lie under the buffers.
     buffered: RefCell<BTreeMap<GroupId, (TablesVersion, u64)>>,
     /// In the tables, since the last compaction that this has caused.
     stored: BTreeMap<GroupId, u64>,

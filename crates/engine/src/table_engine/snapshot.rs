@@ -14,7 +14,7 @@ use crate::store::StoreSize;
 use crate::stream::{Encoder, StreamHeader};
 use crate::tables::{Rows, TableError};
 
-/// A key with its value behind it, and the length of the key.
+/// The length of a key, and a buffer with the key followed by its value.
 type Joined = (usize, Vec<u8>);
 
 enum Stage {

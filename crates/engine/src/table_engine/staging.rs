@@ -26,7 +26,7 @@ const FIRST_STAGED: Generation = Generation(1 << 48);
 
 /// If the snapshots of all stores need more memory than this many parts, smaller parts are written.
 const PARTS_MAX: usize = 8;
-/// How much smaller.
+/// The factor by which parts get smaller when the snapshots of all stores need too much memory.
 const SMALLER: usize = 8;
 
 /// A snapshot that is being received.

@@ -30,7 +30,7 @@ pub(crate) struct BatchHeader {
     pub(crate) flags: u16,
     /// The segment that contains the batch.
     pub(crate) segment: SegmentId,
-    /// Its offset in the segment. Everything before was durable when the batch was written.
+    /// The batch's offset in the segment. Everything before the offset was durable when the batch was written.
     pub(crate) offset: u64,
     /// Number of the batch, without gaps along the chain of segments.
     pub(crate) sequence: u64,
@@ -167,7 +167,7 @@ fn parse_header(
 pub(crate) enum BatchRead {
     /// Header and records are intact.
     Valid(BatchHeader),
-    /// The header is valid, but something behind it is missing or damaged.
+    /// The header is valid, but something after the header is missing or damaged.
     Damaged(BatchHeader),
     /// A batch or record in a format that this executable does not know.
     Newer(u16),

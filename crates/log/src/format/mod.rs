@@ -48,7 +48,7 @@ pub(crate) const ALIGNMENT: u64 = 512;
 pub(crate) struct SegmentId(pub(crate) u64);
 
 impl SegmentId {
-    /// Its file name: `log-<16 hexadecimal digits>.seg`.
+    /// The name of the segment's file: `log-<16 hexadecimal digits>.seg`.
     pub(crate) fn file(self) -> FileName {
         FileName::new(&format!("log-{:016x}.seg", self.0))
     }

@@ -83,19 +83,19 @@ pub(crate) enum Body {
     /// The group's state without payloads. It has no sequence number of its own, but repeats the
     /// last one.
     State(Box<StateRecord>),
-    /// The last record of each batch. Its sequence number is that of the batch.
+    /// The last record of each batch. Its sequence number is the number of the batch.
     Directory(Vec<DirectoryEntry>),
 }
 
 /// A record whose first checksum is valid.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    /// Its offset in the segment.
+    /// The record's offset in the segment.
     pub(crate) offset: u64,
-    /// Its length, payload included.
+    /// The record's length, including the payload.
     pub(crate) length: usize,
     pub(crate) group: GroupId,
-    /// Its number among the group's records, without gaps.
+    /// The record's number among the records of its group. The numbers have no gaps.
     pub(crate) sequence: u64,
     pub(crate) body: Body,
 }

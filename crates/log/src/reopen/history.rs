@@ -26,9 +26,9 @@ pub(super) type Files = BTreeMap<SegmentId, u64>;
 pub(super) struct Link {
     pub(super) id: SegmentId,
     pub(super) length: u64,
-    /// Where its part of the log ends.
+    /// The offset at which this segment's part of the log ends.
     pub(super) end: u64,
-    /// Its first header, if that is valid.
+    /// The segment's first batch header, if that header is valid.
     first: Option<BatchHeader>,
 }
 

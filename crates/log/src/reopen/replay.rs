@@ -50,7 +50,7 @@ pub(super) struct ReplayedGroup {
 /// What a group had before some of its records are missing.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
-    /// The number of the last record before them.
+    /// The sequence number of the last record before the missing records.
     sequence: u64,
     commit: Index,
 }

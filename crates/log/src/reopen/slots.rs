@@ -20,9 +20,9 @@ pub(super) struct Slot {
     pub(super) term: Term,
     /// `None` if the entry is lost, or stored further on in the log.
     pub(super) payload: Option<Payload>,
-    /// The segment that stores it.
+    /// The segment that stores the entry.
     pub(super) stored_in: SegmentId,
-    /// Sequence number of the record that first wrote it.
+    /// The sequence number of the record that first wrote the entry.
     pub(super) sequence: u64,
 }
 

@@ -43,7 +43,7 @@ pub(super) enum Action {
     Survey(Monotonic),
     /// Ask the host for a measurement.
     Measure,
-    /// Ask each worker for so many bytes of candidates. All use the same time, so that deadlines can be compared.
+    /// Ask each worker for candidates of `need` bytes in total. All workers use the time `at`, so that deadlines can be compared.
     Search { at: Monotonic, need: u64 },
     /// Give each worker its orders, and tell the host if keys were chosen. The pass has ended.
     Order(Vec<Orders>, Option<Shortage>),

@@ -28,7 +28,7 @@ const WAITS_MAX: usize = 4096;
 pub enum Wait {
     /// This node's copy of the catalog has every change that was made before.
     Confirmed,
-    /// The same, and the other nodes that run show these changes too. A router may pass the next request to any of them.
+    /// Like [`Wait::Confirmed`], but the other running nodes must show the changes too. A router may pass the next request to any node.
     Visible,
     /// The feature level allows accounts.
     AccountsLevel,

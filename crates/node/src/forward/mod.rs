@@ -422,7 +422,7 @@ impl<W> Forwarder<W> {
     }
 }
 
-/// Whether a timer is still that of its request.
+/// Whether the timer for `due` is still the current timer of request `id`.
 fn is_due<W>(table: &Table<Entry<W>>, due: Monotonic, id: u64) -> bool {
     table.get(id).is_some_and(|request| request.due == due)
 }

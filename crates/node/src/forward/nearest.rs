@@ -52,7 +52,7 @@ impl<W> Forwarder<W> {
         max_staleness.is_some() || !self.distances.is_empty()
     }
 
-    /// The replica to ask next. Of equally near ones it is the leader, which is never behind.
+    /// The replica to ask next. Among equally near replicas the leader is chosen, because the leader never lags.
     pub(super) fn nearest(
         &self,
         now: Monotonic,

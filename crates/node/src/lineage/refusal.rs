@@ -13,7 +13,7 @@ pub const REFUSAL_FILE: &str = "REFUSED";
 pub enum Cause {
     /// Another copy of it has gone on as the node.
     Copy,
-    /// Its node has founded a cluster alone, and is expected as a member of this other one.
+    /// The directory's node has founded a cluster alone, but is expected as a member of this other cluster.
     SecondCluster(ClusterId),
 }
 

@@ -194,7 +194,7 @@ fn hosts(catalog: &CatalogCopy, survivors: &BTreeSet<NodeNumber>) -> Vec<NodeNum
     if all().any(|number| stays(&number)) { all().filter(stays).collect() } else { all().collect() }
 }
 
-/// Gives each group that begins anew its replica: where its source is, or else on the `hosts` in turn.
+/// Places the replica of each new group: on the node of the group's source copy, or else on the `hosts` in turn.
 fn place_new_replicas(
     groups: &mut BTreeMap<GroupId, GroupPlan>,
     hosts: &[NodeNumber],

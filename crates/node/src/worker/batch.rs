@@ -219,7 +219,8 @@ impl<W> Worker<W> {
     }
 }
 
-/// The refusal of a write that follows a refused one of its key. That of a mirror stays as it is, because its text names the primary.
+/// The refusal of a write that follows a refused write of the same key. A mirror's refusal is kept unchanged, because its text names the
+/// primary.
 fn refused_after(earlier: &Refusal) -> Refusal {
     match earlier.code {
         Code::NotPrimary => earlier.clone(),

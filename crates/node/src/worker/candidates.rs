@@ -16,10 +16,11 @@ const KEYS_MAX: usize = 4096;
 const PAGE_KEYS: usize = 8;
 /// With an engine on disk, only this many values are read. The other keys are assumed to have their average size.
 const SAMPLES: usize = 16;
-/// After so many searches in a row without a result, the next one waits for the disk. The cache may be too small for what it reads.
+/// After this many searches in a row without a result, the next search waits for the disk. The cache may be too small for what a search
+/// reads.
 const FETCHES_MAX: u32 = 4;
 
-/// Scans of a shard in a row that find only deleted records. The next search continues behind them.
+/// The maximum number of scans of a shard in a row that find only deleted records. The next search continues after those records.
 const EMPTY_SCANS_MAX: usize = 16;
 
 /// A failure of a shard's store.

@@ -35,7 +35,7 @@ pub(crate) struct Eviction {
     /// The other nodes that have announced any state.
     announced: BTreeSet<NodeNumber>,
     wanted_here: Wanted,
-    /// The same for each node that has a replica of a waiting put's shard.
+    /// Like `wanted_here`, for each node that has a replica of a waiting put's shard.
     wanted_of: BTreeMap<NodeNumber, Wanted>,
     wanted_elsewhere: Wanted,
     /// Searches for candidates in a row that had to wait for the disk.

@@ -27,7 +27,7 @@ use crate::pending::Kind;
 /// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
 const FETCHES_MAX: u32 = 8;
 
-/// With so many reads under way, puts without a condition wait too. Only the requests that wait here limit the reads.
+/// With this many reads under way, puts without a condition wait too. Only the requests that wait here limit the reads.
 const BLIND_READS_MAX: u64 = 1024;
 
 struct Waiting<W> {

@@ -10,7 +10,7 @@ use super::Worker;
 use crate::checkpoint::{Checkpoints, next_generation};
 use crate::reclaim::ReclaimSchedule;
 
-/// On a full disk, a store is flushed when it has shrunk by one part in so many.
+/// On a full disk, a store is flushed once it has shrunk by its size divided by this number.
 const SHRUNK_SHARE: u64 = 32;
 
 /// What a submission records besides entries and hard states. It takes effect once the submission is durable.

@@ -24,7 +24,7 @@ pub(super) struct Forwarding<W> {
 struct Attempt {
     node: NodeNumber,
     sent: Monotonic,
-    /// What its answer has reported. `None`: there is none yet.
+    /// The stages that the answer to the attempt has reported. `None` until the answer arrives.
     stages: Option<Stages>,
 }
 

@@ -31,7 +31,7 @@ use crate::pending::Kind;
 /// Shards in which all listings together read ahead. More would push each other's records out of the cache.
 const AHEAD_SHARDS_MAX: usize = 128;
 
-/// Looking up so many first keys costs as much as reading one record.
+/// Looking up this many first keys costs as much as reading one record.
 const FIRST_KEYS_PER_UNIT: usize = 2;
 
 /// A listing that this worker answers.
@@ -204,7 +204,7 @@ impl<W> Worker<W> {
         self.listings.queue = queue;
     }
 
-    /// Reads ahead in up to so many shards of a listing, and returns their number.
+    /// Reads ahead in up to `shards_max` shards of a listing, and returns the number of these shards.
     fn read_ahead(&mut self, listing: &mut Listing, shards_max: usize) -> usize {
         let engine = self.replicas.engine.as_mut();
         if !engine.blocks() {

@@ -18,7 +18,7 @@ use crate::reclaim::Garbage;
 pub(super) enum Quiet {
     No,
     Yes,
-    /// The same, and its state was reported to the node's member of the catalog.
+    /// The group is quiet, and its state was reported to the node's member of the catalog.
     Reported,
 }
 

@@ -19,7 +19,8 @@ use crate::pending::Kind;
 const BOUND_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The leader is probed again if the bound is larger than this.
 const BOUND_RENEW: Duration = Duration::from_millis(50);
-/// The same for a quiesced group: coalesced heartbeats renew it, and a probe would wake the group.
+/// For a quiesced group, the leader is probed only above this bound: coalesced heartbeats renew the bound, and a probe would wake the
+/// group.
 const BOUND_RENEW_QUIESCED: Duration = Duration::from_secs(1);
 
 /// A tenth of a read's limit, and at most this, is left for the time until its answer is sent.

@@ -66,7 +66,7 @@ impl Submissions {
         }
     }
 
-    /// Submits writes. Those of one group become durable in their order.
+    /// Submits writes to the log. The writes of one group become durable in order.
     pub(super) fn submit(&mut self, all: Writes) {
         let large = all.writes.iter().filter(|write| write_bytes(write) > self.bulk_bytes);
         let large: Vec<_> = large.map(group_of).collect();

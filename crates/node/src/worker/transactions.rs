@@ -21,7 +21,7 @@ pub(crate) struct Arrived {
     pub(crate) ticket: Ticket,
     pub(crate) context: Context,
     pub(crate) txn: TxnRequest,
-    /// The home answers by itself: it has an answer for its identity, or is not that of a primary.
+    /// Whether the home shard answers by itself, because it remembers an answer for this identity or does not belong to a primary cluster.
     pub(crate) is_remembered: bool,
 }
 

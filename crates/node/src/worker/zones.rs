@@ -45,7 +45,7 @@ fn silence_max<W>(worker: &Worker<W>) -> Duration {
     worker.replicas.settings.raft.election_timeout / 2
 }
 
-/// A node that was silent has to be calm anew.
+/// Notes a frame from a node. If the node had been silent, its period of calm starts again.
 #[inline]
 pub(super) fn handle_frame<W>(worker: &mut Worker<W>, now: Monotonic, from: NodeNumber) {
     let Some(heard) = worker.leaders.zones.heard.get_mut(&from) else { return };

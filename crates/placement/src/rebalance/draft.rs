@@ -31,7 +31,7 @@ pub(super) struct DraftNode {
     share: Share,
     /// The number of replicas that it holds in the draft.
     pub(super) count: u64,
-    /// It can take replicas, and had none before.
+    /// Whether the node can take replicas, and had no replica before.
     pub(super) is_newcomer: bool,
 }
 

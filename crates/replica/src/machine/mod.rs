@@ -85,7 +85,7 @@ pub enum Reply {
     },
     /// A restore has closed a key, and nothing changed.
     Restoring,
-    /// The shard is not that of a primary, and nothing changed. With the address of the primary, or empty.
+    /// The shard does not belong to a primary cluster, and nothing changed. Holds the address of the primary, or an empty string.
     NotPrimary(Box<str>),
     /// The shard has too many locks, or too many commands that wait for one.
     TooManyLocks,
@@ -198,7 +198,7 @@ pub struct Machine {
     next_forget: Option<ShardTime>,
     /// No key expires before this time. `None`: no key has a deadline.
     next_due: Option<ShardTime>,
-    /// No expiry record is before this key. Scans start here, behind the records that were deleted.
+    /// No expiry record is before this key. Scans start here, which skips the records that were deleted.
     due_floor: Bytes,
     removed: Removed,
     pub(crate) locks: Locks,

@@ -21,7 +21,7 @@ use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head};
 /// Where a recovered group begins.
 #[derive(Clone, Debug)]
 pub struct NewHistory {
-    /// The position of the new state. It is behind all entries of the old group.
+    /// The position of the new state, which comes after all entries of the old group.
     pub position: Applied,
     /// The members of the new group.
     pub configuration: Configuration,

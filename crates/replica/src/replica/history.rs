@@ -15,10 +15,10 @@ use crate::read::ListQuery;
 use crate::recording::Record;
 use crate::{fetch, history, layout};
 
-/// One read looks at so many records at most, and ends with the one that reaches this size.
+/// One read examines at most this many records, and ends with the record that reaches the size limit.
 const RECORDS_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
-/// After so many fetches a trim waits for the disk, because a busy cache keeps nothing until its next attempt.
+/// After this many fetches a trim waits for the disk, because a busy cache keeps nothing until the trim's next attempt.
 const FETCHES_MAX: u8 = 8;
 /// Longer than the time between two reads of a feed.
 pub(super) const SLACK: Duration = Duration::from_secs(15);
@@ -110,7 +110,7 @@ impl Replica {
         Ok(Attempted::Answer(page))
     }
 
-    /// Adds the changes behind the position of a page. Returns false if the next one has to be fetched.
+    /// Adds the changes after the page's position to the page. Returns false if the next change has to be fetched.
     pub(super) fn add_changes(
         &self,
         engine: &mut dyn StorageEngine,
@@ -162,7 +162,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// Adds the items that follow those of the reader. Returns false if the next one has to be fetched.
+    /// Adds the items that follow the items which the reader already has. Returns false if the next item has to be fetched.
     fn add_items(
         &self,
         engine: &mut dyn StorageEngine,

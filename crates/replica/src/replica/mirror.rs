@@ -9,20 +9,20 @@ use super::Replica;
 use super::follow::Attempted;
 
 impl Replica {
-    /// The shard's part in a mirror, unless it is that of a primary.
+    /// The shard's mirror state, or `None` if the shard belongs to a primary cluster.
     #[inline]
     #[must_use]
     pub fn not_primary(&self) -> Option<&MirrorShard> {
         (!self.machine.is_primary()).then_some(&self.machine.intake.mirror)
     }
 
-    /// Whether its cluster has ever been a mirror, or has had one.
+    /// Whether this replica's cluster has ever been a mirror, or has had a mirror.
     #[must_use]
     pub fn knows_mirror(&self) -> bool {
         self.machine.intake.mirror.serial > 0 || self.machine.intake.record.epoch > 0
     }
 
-    /// How far its state may be behind the primary's. `None`: its copy is not complete, or the wall clock is not known.
+    /// How far this replica may lag behind the primary cluster. `None` if the copy is not complete, or the wall clock is not known.
     #[inline]
     #[must_use]
     pub fn lag(&self, now: Monotonic, unix_ms: Option<u64>) -> Option<Duration> {

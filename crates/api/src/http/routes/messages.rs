@@ -255,7 +255,7 @@ fn items<B: Keys>(
 /// `{"items":[…]…}`.
 struct ItemsDocument {
     items: std::vec::IntoIter<Message>,
-    /// The members behind the list.
+    /// The end of the JSON document: the members that follow the `items` array.
     rest: String,
     base64: bool,
     /// What follows the value that was written last.

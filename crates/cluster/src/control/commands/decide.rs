@@ -25,7 +25,7 @@ use super::{
 /// Messages name at most this many shards.
 const SHARDS_NAMED_MAX: usize = 5;
 
-/// No node joins while so many others have joined and do not run: each start without a data directory is a new node.
+/// No node joins while this many other nodes have joined and do not run: each start without a data directory is a new node.
 const SILENT_JOINING_MAX: usize = 16;
 /// The lowest limit for moves, in bytes per second. Below it a single chunk takes minutes.
 const MOVE_BYTES_MIN: u64 = 64 << 10;

@@ -11,7 +11,7 @@ use super::super::sites::Timing;
 use super::decide::{Decision, Situation, conflict, done, invalid};
 use super::{CommandRefusal, SettingsChange};
 
-/// The longest lease, which is fixed at the formation, must last for so many heartbeats.
+/// The longest lease, which is fixed at the formation, must last for at least this many heartbeats.
 const HEARTBEATS_PER_LEASE_MIN: u32 = 3;
 
 impl Situation<'_> {

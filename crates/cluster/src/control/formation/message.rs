@@ -62,7 +62,7 @@ pub enum RequestKind {
     Propose(FormationRecord),
     /// This formation was decided.
     Decided(FormationRecord),
-    /// The sender has no cluster, and asks to join that of the receiver.
+    /// The sender has no cluster, and asks to join the receiver's cluster.
     Join(JoinRequest),
 }
 

@@ -14,7 +14,7 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(4);
 /// Interval between two resolutions while all members are connected.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// An address at which a connected member has answered is asked only in every so many rounds. Another node may be there now.
+/// An address at which a connected member has answered is asked again only once in this many rounds. Another node may be there now.
 const RECHECK_ROUNDS: usize = 16;
 /// How long an address that a member has passed on is contacted.
 const PASSED_ON_FOR: Duration = Duration::from_secs(15);

@@ -24,7 +24,7 @@ const REST_AFTER: Duration = Duration::from_secs(1);
 /// Another node may be silent for this long while its item is awaited. Also if it is busy, it has only half of the item's time: it may
 /// be cut off from a new leader that this node can reach.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Keys that have waited this long behind those of other sources are read again.
+/// Keys that have waited this long for the keys of other sources to be delivered are read again.
 const AGE_MAX: Duration = Duration::from_secs(1);
 /// The reader waits this much longer than its producers, because their refusals have the cause.
 const GRACE: Duration = Duration::from_millis(50);

@@ -29,7 +29,7 @@ pub(super) struct Source {
 #[derive(Debug)]
 struct Received {
     keys: VecDeque<Item>,
-    /// It counts whole until the last key is taken, because the keys share a buffer.
+    /// The cost of the item. The full cost counts until the last key is taken, because the keys share a buffer.
     cost: u64,
     is_last: bool,
     at: Monotonic,
@@ -57,7 +57,7 @@ impl Source {
         }
     }
 
-    /// The position behind the items that have arrived.
+    /// The position after the items that have arrived.
     pub(super) fn position(&self) -> Option<&Key> {
         self.scan.list.after.as_ref()
     }

@@ -59,7 +59,7 @@ impl Plan {
         Self { parts, positions, is_write, identity, fingerprint, bytes }
     }
 
-    /// Puts results from the order of the parts into that of the request.
+    /// Builds the response, with the results reordered from the order of the parts into the order of the request.
     pub(super) fn answer(&self, results: BatchResults) -> RequestResult {
         if results.len() != self.positions.len() {
             return Err(Refusal::unknown(

@@ -3,7 +3,7 @@
 use ringfort_request::{HistoryRead, Selector};
 use ringfort_types::Monotonic;
 
-/// Beyond so many selectors, the closest two are joined.
+/// When a filter has more selectors than this, the closest two are joined.
 const FILTER_MAX: usize = 16;
 
 /// Nothing is missing that was acknowledged at this time. `None`: no such time is known. The age of a record does not tell: a transaction is
@@ -54,7 +54,7 @@ impl Feed {
         }
     }
 
-    /// Takes a watcher that has got this far by itself. From now on, its progress is that of the feed.
+    /// Admits a watcher that has caught up through its own reads. From now on, the watcher advances with the feed.
     pub(super) fn admit(&mut self, confirmed: Confirmed) {
         if self.is_widened {
             self.confirmed = self.confirmed.min(confirmed);

@@ -58,7 +58,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a read is repeated.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Filters are built anew this often, if watchers have left.
+/// The interval at which filters are rebuilt, if watchers have left.
 const NARROW_EVERY: Duration = Duration::from_secs(60);
 /// The most pairs of a watcher and a shard.
 const COVERED_MAX: usize = 1 << 21;
@@ -83,7 +83,7 @@ pub struct WatchStats {
     pub bytes: u64,
     /// Changes that watchers have got.
     pub changes: u64,
-    /// Reads of watchers that copied the state or were behind.
+    /// The number of reads that watchers made themselves, to copy the state or to catch up.
     pub own_reads: u64,
     /// Watches that have ended because their history was gone.
     pub gone: u64,

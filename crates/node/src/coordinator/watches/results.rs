@@ -129,7 +129,8 @@ impl Hub {
         }
     }
 
-    /// Has the watchers leave a feed that has missed something behind a position: all, or those that a lapse or a restore concerns.
+    /// Detaches watchers from a feed that has missed changes after `position`: all watchers, or only the ones that a lapse or a restore
+    /// concerns.
     fn handle_gap(
         &mut self,
         shard: usize,

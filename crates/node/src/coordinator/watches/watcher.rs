@@ -114,7 +114,7 @@ impl Watcher {
         }
     }
 
-    /// Begins behind these positions, or else at the present ones.
+    /// Starts the watcher after `positions`. A shard without a given position starts at its current position.
     pub(super) fn begin(&mut self, now: Monotonic, positions: &[u64]) {
         for (number, shard) in self.shards.clone().enumerate() {
             let (after, copied) = (positions.get(number).copied(), self.copies.then(Bytes::new));
@@ -130,7 +130,8 @@ impl Watcher {
         matches!(self.phase, Phase::Opening(_))
     }
 
-    /// Whether it would read. It takes changes only while its host waits for them, so that a slow client holds none.
+    /// Whether the watcher should start a read. A watcher takes changes only while its host waits for them, so a slow client holds no
+    /// changes.
     pub(super) fn wants_read(&self) -> bool {
         let may = if self.is_opening() {
             self.reads < CHECKS_MAX
@@ -245,7 +246,7 @@ impl Watcher {
         self.queue.push_back(queued);
     }
 
-    /// Whether it takes the record at a position from a feed.
+    /// Whether the watcher takes the record at `position` from the shard's feed.
     pub(super) fn follows(&self, shard: usize, position: u64, guards: NodeGuards) -> bool {
         match self.lanes.get(&shard) {
             None => self.marked.is_none() && self.end.is_none() && self.shards.contains(&shard),
@@ -286,7 +287,7 @@ impl Watcher {
         }
     }
 
-    /// Leaves a feed that has a gap behind this position. Its next read finds out whether that concerns it.
+    /// Leaves a feed that has a gap after `position`. The watcher's next read finds out whether the gap concerns the watcher.
     pub(super) fn handle_gap(
         &mut self,
         shard: usize,

@@ -21,7 +21,7 @@ pub fn room_of(space: &Space, memory: Memory) -> NodeRoom {
     NodeRoom::new(memory, disk)
 }
 
-/// About how much room a replica with this data and so many bytes of remembered answers and history takes.
+/// Estimates the space that a replica needs for `data`, and for `other_bytes` of remembered answers and history.
 pub(crate) fn room_for(data: StoreSize, other_bytes: u64) -> u64 {
     let overhead = data.keys.saturating_mul(RECORD_OVERHEAD_BYTES);
     data.bytes.saturating_add(overhead).saturating_add(other_bytes)

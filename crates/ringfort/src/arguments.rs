@@ -80,11 +80,11 @@ pub(crate) enum Command {
     /// Read and write keys
     #[command(subcommand, after_help = KV_EXAMPLES)]
     Kv(KvCommand),
-    /// Send a message to those who listen to a channel
+    /// Publish a message to the subscribers of a channel
     Publish(messages::PublishArguments),
-    /// Print the messages of channels as they come
+    /// Subscribe to channels, and print their messages as they arrive
     Subscribe(messages::SubscribeArguments),
-    /// Add to, read and work off durable streams of messages
+    /// Append to, read and consume durable streams of messages
     #[command(subcommand, after_help = messages::STREAM_EXAMPLES)]
     Stream(messages::StreamCommand),
     /// Run a command while holding a lock
@@ -101,13 +101,13 @@ pub(crate) enum Command {
     /// Make, list, verify, restore and schedule backups
     #[command(subcommand, after_help = backup::EXAMPLES)]
     Backup(backup::BackupCommand),
-    /// Follow another cluster, and take its place
+    /// Mirror another cluster for disaster recovery, and switch or fail over
     #[command(subcommand, after_help = mirror::EXAMPLES)]
     Mirror(mirror::MirrorCommand),
-    /// Ask every node, and list what is wrong or soon will be, with evidence and remedy
+    /// Check every node, and list current and upcoming problems with evidence and remedies
     #[command(after_help = doctor::DOCTOR_EXAMPLES)]
     Doctor(DoctorArguments),
-    /// Show the slowest and the failed requests of the last ten minutes, and the stage to blame
+    /// Show the slowest and the failed requests of the last ten minutes, with their slowest stage
     #[command(after_help = doctor::REQUESTS_EXAMPLES)]
     Requests(RequestsArguments),
     /// Administer authentication, users and roles
@@ -124,7 +124,7 @@ pub(crate) enum Command {
     /// Print shell completions
     #[command(after_help = "Example:\n  source <(ringfort completions bash)")]
     Completions {
-        /// The shell they are for
+        /// The shell to print completions for
         #[arg(value_enum)]
         shell: ShellName,
     },
@@ -153,7 +153,7 @@ Examples:
 /// Settings, wherever they come from.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SettingArguments {
-    /// Set one setting, over environment and file; repeatable
+    /// Set one setting, overriding the environment and the file; repeatable
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub(crate) set: Vec<String>,
 }
@@ -165,13 +165,13 @@ pub(crate) struct ServerArguments {
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) settings: SettingArguments,
-    /// Join the cluster in the place of this dead node; the same as --set cluster.replace=ID
+    /// Join the cluster as the replacement for this dead node; the same as --set cluster.replace=ID
     #[arg(long, value_name = "ID", value_parser = node_id)]
     pub(crate) replace: Option<NodeId>,
     /// The same as --set node.zone=ZONE, but ignored if it is empty: for platforms that may not know the zone
     #[arg(long, value_name = "ZONE")]
     pub(crate) zone: Option<String>,
-    /// Stop when standard input ends: how a parent process that dies takes its nodes along
+    /// Stop when standard input closes, so that the node exits with its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
 }
@@ -222,7 +222,7 @@ pub(crate) struct DevArguments {
     /// Nodes, 1 to 10 [default: 1, or one for each zone]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10))]
     pub(crate) nodes: Option<u16>,
-    /// Put the nodes into so many zones in turn: a, b and so on
+    /// Spread the nodes over this many zones, named a, b and so on
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10))]
     pub(crate) zones: Option<u16>,
     /// Client port of the first node
@@ -242,7 +242,7 @@ pub(crate) struct DevArguments {
 }
 
 const HEALTH_EXAMPLES: &str = "\
-Exits with 0 if the node is ready, and with 3 if it is not or does not answer; then it says why.
+Exits with 0 if the node is ready. Otherwise, prints the reason and exits with 3.
 
 Examples:
   ringfort health --endpoint http://127.0.0.1:7400
@@ -281,7 +281,7 @@ pub(crate) struct CheckArguments {
     /// The configuration file
     #[arg(value_parser = paths::parser())]
     pub(crate) file: PathBuf,
-    /// Check it for a router [default: if a setting of the section `router` is given]
+    /// Check the file as a router's configuration [default: if a setting of the section `router` is given]
     #[arg(long)]
     pub(crate) router: bool,
     #[command(flatten)]
@@ -361,7 +361,7 @@ pub(crate) struct PutArguments {
     /// The value; - reads it from standard input
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: OsString,
-    /// Let it expire after this time: 250ms, 30s, 1h30m, 7d; keep: leave its deadline as it is
+    /// Expire the key after this time: 250ms, 30s, 1h30m, 7d; keep: do not change its expiry time
     #[arg(long, value_name = "TIME", value_parser = in_place::time_or("keep"))]
     pub(crate) ttl: Option<in_place::TimeOrWord>,
     /// Only if the key is at this version; 0: only if it is absent
@@ -381,7 +381,7 @@ pub(crate) struct GetArguments {
     /// Allow any replica to answer, with data that may be stale
     #[arg(long)]
     pub(crate) stale: bool,
-    /// The same for the nearest replica that is at most this far behind, such as 2s
+    /// Allow the nearest replica to answer if its data is at most this stale, such as 2s
     #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) max_staleness: Option<std::time::Duration>,
     #[command(flatten)]
@@ -400,10 +400,10 @@ pub(crate) struct DelArguments {
     /// Remove the keys with this prefix, not atomically
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
-    /// Remove the keys from this one on
+    /// Remove the keys from this key on (inclusive)
     #[arg(long, value_name = "KEY")]
     pub(crate) start: Option<OsString>,
-    /// Remove the keys before this one
+    /// Remove the keys before this key (exclusive)
     #[arg(long, value_name = "KEY")]
     pub(crate) end: Option<OsString>,
     /// Remove all keys
@@ -450,7 +450,7 @@ pub(crate) struct CountArguments {
 pub(crate) struct ScanArguments {
     #[command(flatten)]
     pub(crate) range: RangeArguments,
-    /// Show keys that have this text behind the prefix as one line, up to it
+    /// Group keys into folders, which end at the first occurrence of this text after the prefix
     #[arg(long, value_name = "TEXT")]
     pub(crate) delimiter: Option<OsString>,
     /// List the last key first

@@ -98,7 +98,7 @@ pub(crate) enum KeyCommand {
 /// The arguments of a command for one user or role.
 #[derive(Debug, Args)]
 pub(crate) struct Named<T: Args> {
-    /// Its name
+    /// The name of the user or role
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
     #[command(flatten)]
@@ -128,13 +128,13 @@ pub(crate) struct UserArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RoleArguments {
-    /// Allow to get and list the keys with this prefix ('' for all keys); repeatable
+    /// Allow reading and listing the keys with this prefix ('' for all keys); repeatable
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read: Vec<OsString>,
-    /// Allow to put and delete the keys with this prefix; repeatable
+    /// Allow writing and deleting the keys with this prefix; repeatable
     #[arg(long, value_name = "PREFIX")]
     pub(crate) write: Vec<OsString>,
-    /// Allow both; repeatable
+    /// Allow reading and writing the keys with this prefix; repeatable
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read_write: Vec<OsString>,
     /// Allow a verb that does not concern keys; repeatable

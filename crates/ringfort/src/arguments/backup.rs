@@ -33,11 +33,11 @@ ends. Exit code 4: it was interrupted, and the range stays closed until --resume
 pub(crate) enum BackupCommand {
     /// Copy all keys, streams, users and settings as of one moment
     Create(CreateArguments),
-    /// Show the backups in a target; needs no cluster
+    /// List the backups in a target; needs no cluster
     List(ListArguments),
-    /// Read every byte of the backups in a target; needs no cluster
+    /// Check the backups in a target by reading every byte; needs no cluster
     Verify(VerifyArguments),
-    /// Write a backup, or a prefix of it, into the cluster
+    /// Restore a backup, or the keys with one prefix, into the cluster
     #[command(after_help = RESTORE_HELP)]
     Restore(RestoreArguments),
     /// Show or change when the nodes make backups to their backup.target
@@ -49,7 +49,7 @@ pub(crate) struct CreateArguments {
     /// A new file, a directory, - or s3://bucket/path
     #[arg(value_parser = place())]
     pub(crate) target: Place,
-    /// Go on until stopped, and store all changes too, for `restore --at`
+    /// Run until stopped, and also store every change, for point-in-time recovery with `restore --at`
     #[arg(long)]
     pub(crate) continuous: bool,
     /// The time between two restore points
@@ -58,7 +58,7 @@ pub(crate) struct CreateArguments {
     /// The time between two full backups
     #[arg(long, default_value = "1d", value_name = "TIME", value_parser = interval, requires = "continuous")]
     pub(crate) full_every: Duration,
-    /// Verify the new backup, and then delete all but N of this cluster's that were made with --keep or by the schedule
+    /// Verify the new backup, and then keep only N of the backups of this cluster that were made with --keep or by the schedule
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) keep: Option<u16>,
     #[command(flatten)]
@@ -100,16 +100,16 @@ pub(crate) struct RestoreArguments {
     /// Only keys and streams with this prefix [default: all]
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<OsString>,
-    /// Put this in place of the prefix
+    /// Restore the keys under this prefix, which replaces --prefix in their names
     #[arg(long, value_name = "PREFIX")]
     pub(crate) into: Option<OsString>,
-    /// The newest point at or before this time: 2026-01-31T09:30:00Z, or 15m for so long ago [default: the newest]
+    /// Use the newest restore point at or before this time: 2026-01-31T09:30:00Z, or 15m for 15 minutes ago [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     pub(crate) at: Option<u64>,
-    /// The cluster whose backup is meant, if the source has several
+    /// The cluster whose backup to restore, if the source has backups of several clusters
     #[arg(long, value_name = "ID")]
     pub(crate) cluster: Option<String>,
-    /// Delete what the range has now; asks first
+    /// Delete the existing keys and streams of the range; asks for confirmation
     #[arg(long)]
     pub(crate) replace: bool,
     /// Also restore users, roles and settings
@@ -118,7 +118,7 @@ pub(crate) struct RestoreArguments {
     /// Continue an interrupted restore, with its point and options
     #[arg(long)]
     pub(crate) resume: bool,
-    /// Delete what an interrupted restore has written, and open its range; asks first
+    /// Delete what an interrupted restore has written, and reopen its range; asks for confirmation
     #[arg(long, conflicts_with = "resume")]
     pub(crate) abandon: bool,
     #[command(flatten)]
@@ -132,13 +132,13 @@ pub(crate) struct ScheduleArguments {
     /// The time between two full backups, such as 6h or 1d
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) every: Option<Duration>,
-    /// The time of day of one of them, in UTC
+    /// The time of day of one full backup, in UTC; the others follow at the interval of --every
     #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
     pub(crate) start: Option<u64>,
-    /// How many full backups stay
+    /// How many full backups to keep
     #[arg(long, value_name = "N")]
     pub(crate) keep: Option<u32>,
-    /// Store all changes too, for `restore --at`; =false ends that
+    /// Also store every change, for point-in-time recovery with `restore --at`; =false turns this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) continuous: Option<bool>,
     /// Turn the schedule on; each of the flags above does too
@@ -165,7 +165,7 @@ pub(crate) struct FileArguments {
 pub(crate) struct TransferArguments {
     #[command(flatten)]
     pub(crate) files: FileArguments,
-    /// The most bytes of keys and values in a second, such as 20MiB [default: no limit]
+    /// The maximum bytes of keys and values per second, such as 20MiB [default: no limit]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     pub(crate) rate: Option<u64>,
     #[command(flatten)]

@@ -32,7 +32,7 @@ pub(crate) enum CertsCommand {
     Issue(IssueArguments),
     /// Show the names, issuer and validity of certificates
     Show(ShowArguments),
-    /// Add certificates to the revocation list ca.crl; without any, create the list or sign it again
+    /// Add certificates to the revocation list ca.crl; with no certificate, create the list or sign it again
     Revoke(RevokeArguments),
 }
 

@@ -21,17 +21,17 @@ const SET_HELP: &str = "\
 Settings:
   replication_factor=5       copies of each key
   balancer=paused            replicas stay where they are, also those of nodes that join or are
-                             drained; only lost ones are created anew. `on` continues
-  move_rate=50MiB            data that each node sends per second at most while replicas move;
+                             drained; only lost replicas are rebuilt. `on` resumes moves
+  move_rate=50MiB            the maximum data per second that each node sends while replicas move;
                              `auto`: the cluster decides
-  moves_max=8                replicas that each node receives at the same time at most
+  moves_max=8                the maximum number of replicas that each node receives at once
   repair_after=30m           how long a node may be down before other nodes rebuild its replicas;
-                             `off`: for ever
+                             `off`: never rebuild them
   leader_zones=a,b           the zones in which leaders should be, the best first; empty: any
   heartbeat=100ms            the interval between the heartbeats of a leader
   election_timeout=2s        how long followers wait for a leader; at least five heartbeats
 
-Without a setting, it shows the present values.
+Without a setting, the command shows the current values.
 
 Examples:
   ringfort cluster set replication_factor=5
@@ -40,7 +40,7 @@ Examples:
 const SET_NODE_HELP: &str = "\
 The cluster keeps the zone and the capacity with which a node joined, until this command changes
 them. Replicas then move as after a join. Change node.zone and node.capacity in the node's
-configuration as well: it warns while they differ.
+configuration as well, because the node warns while the values differ.
 
 Example:
   ringfort cluster set-node b --zone rack-2 --capacity 2";
@@ -85,7 +85,7 @@ With survivors a and b on different machines:
 const LIFT_REFUSAL_HELP: &str = "\
 A node refuses to start on an outdated copy of its data directory, and on that of a second cluster
 that it has founded by accident. Usually the newest directory, or an empty one with `--replace ID`,
-is the better cure. The command says what may be lost, and asks. It needs no endpoint and no
+is the better fix. The command says what may be lost, and asks. It needs no endpoint and no
 credentials.
 
 Example:
@@ -99,7 +99,7 @@ pub(crate) enum ClusterCommand {
     Nodes(ClusterArguments),
     /// List the shards, their tokens and replicas
     Shards {
-        /// Only those of this node
+        /// Only the shards with a replica on this node
         #[arg(long, value_name = "ID")]
         node: Option<String>,
         #[command(flatten)]
@@ -114,7 +114,7 @@ pub(crate) enum ClusterCommand {
     },
     /// List the oldest locks of transactions
     Locks(ClusterArguments),
-    /// Form a cluster of nodes that wait for it: those with cluster.bootstrap_expect = 0 that know each other
+    /// Form a cluster from waiting nodes that have cluster.bootstrap_expect = 0 and know each other
     #[command(after_help = INIT_HELP)]
     Init(ChangeArguments),
     /// Change settings of the cluster, or show them
@@ -132,7 +132,7 @@ pub(crate) enum ClusterCommand {
     /// Remove a drained or dead node from the cluster
     #[command(after_help = REMOVE_HELP)]
     Remove(RemoveArguments),
-    /// Continue with the surviving nodes after most nodes are lost for good; works offline, and may lose writes
+    /// Continue with the surviving nodes after most nodes are permanently lost; works offline, and may lose writes
     #[command(after_help = RECOVER_HELP)]
     Recover(RecoverArguments),
     /// Let a refused data directory start again; works offline, and may lose writes
@@ -142,7 +142,7 @@ pub(crate) enum ClusterCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Raise the feature level, which closes the way back to the earlier version
+    /// Raise the feature level; afterwards you cannot roll back to the earlier version
     #[command(after_help = FINISH_HELP)]
     Finish(ChangeArguments),
 }
@@ -179,10 +179,10 @@ pub(crate) struct ClusterArguments {
 /// The arguments of commands that change a cluster.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArguments {
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
-    /// Say what would be done, and do nothing
+    /// Show what would be done, without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -230,7 +230,7 @@ pub(crate) struct DrainArguments {
     /// The node's id
     #[arg(value_parser = node_id)]
     pub(crate) node: NodeId,
-    /// End the drain: the node takes data again
+    /// Cancel the drain, so that the node receives data again
     #[arg(long, conflicts_with = "wait")]
     pub(crate) cancel: bool,
     #[command(flatten)]
@@ -264,7 +264,7 @@ pub(crate) struct RecoverArguments {
     /// Take part in a recovery that was made on another machine: the file recovery.plan from a data directory there
     #[arg(long, value_name = "FILE", value_parser = paths::parser(), requires = "data_dirs", conflicts_with = "reports")]
     pub(crate) plan: Option<PathBuf>,
-    /// What becomes of a shard whose only copies have damaged tables; without this the recovery refuses
+    /// What to do with a shard whose only copies have damaged tables; without this flag, such a recovery is refused
     #[arg(long, value_name = "CHOICE", requires = "data_dirs", conflicts_with_all = ["write_report", "plan"])]
     pub(crate) if_damaged: Option<DamageChoice>,
     #[command(flatten)]
@@ -282,15 +282,15 @@ pub(crate) struct LiftRefusalArguments {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum DamageChoice {
-    /// It serves until the damage is read, and gets no other replicas
+    /// The shard serves until a read reaches the damage, and gets no other replicas
     Keep,
-    /// It begins without keys
+    /// The shard starts empty
     Empty,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArguments {
-    /// Show the progress until it is done; exits 3 if --timeout passes first. There is no limit without --timeout, and the cluster goes on
+    /// Show the progress until the change is done; exits 3 if --timeout passes first. There is no limit without --timeout, and the change continues
     /// if this command is interrupted
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) wait: bool,

@@ -73,7 +73,7 @@ pub(crate) struct ImportArguments {
     /// Only check the file; needs no cluster
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Requests at once, 1 to 64
+    /// Concurrent requests, 1 to 64
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) parallel: u8,
     #[command(flatten)]
@@ -84,7 +84,7 @@ pub(crate) struct ImportArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RetryArguments {
-    /// How long a request is repeated while the cluster is overloaded or unavailable
+    /// How long a request is retried while the cluster is overloaded or unavailable
     #[arg(long, default_value = "1m", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) retry_for: Duration,
 }

@@ -8,7 +8,7 @@ use super::Connection;
 use crate::paths;
 
 pub(super) const DOCTOR_EXAMPLES: &str = "\
-Exits with 0 if it finds nothing, with 1 if it finds something, and with 3 if no endpoint answers.
+Exits with 0 if there are no findings, with 1 if there are findings, and with 3 if no endpoint answers.
 
 Examples:
   ringfort doctor --endpoint db1:7400 --endpoint db2:7400
@@ -30,13 +30,13 @@ pub(crate) struct DoctorArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RequestsArguments {
-    /// Show the slowest requests and the failed ones; this is the default
+    /// Show the slowest requests and the failed requests; this is the default
     #[arg(long)]
     pub(crate) slow: bool,
-    /// Show only the failed ones
+    /// Show only the failed requests
     #[arg(long, conflicts_with = "slow")]
     pub(crate) failed: bool,
-    /// How many of each are shown, at most 100
+    /// How many requests each list shows, at most 100
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) limit: u8,
     #[command(flatten)]

@@ -35,7 +35,7 @@ pub(super) fn time_or(word: &'static str) -> impl Fn(&str) -> Result<TimeOrWord,
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
 pub(crate) struct IncrArguments {
-    /// The key; an absent one counts as 0
+    /// The key; an absent key counts as 0
     pub(crate) key: OsString,
     /// The amount; it may be negative
     #[arg(long, default_value_t = 1, value_name = "N")]

@@ -25,7 +25,7 @@ pub(crate) struct LockArguments {
     /// The command and its arguments, after --
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
-    /// How long the lock outlives a holder that dies: 1s to 1d
+    /// How long the lock stays held after its holder dies: 1s to 1d
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) ttl: Duration,
     /// Wait at most this long for a lock that is held [default: no limit]

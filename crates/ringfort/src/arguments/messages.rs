@@ -10,7 +10,7 @@ use super::Connection;
 pub(super) const WATCH_HELP: &str = "\
 Each change prints one line: put, delete or expire, the key, the version, and the value. `current`
 follows the state. `reset` says that changes were missed, and that the state follows. With -o json,
-each line has a token for --from. It reconnects by itself.
+each line has a token for --from. The command reconnects automatically.
 
 Examples:
   ringfort kv watch --prefix config/ --from state
@@ -25,18 +25,18 @@ Examples:
 const CONSUME_HELP: &str = "\
 The command runs once for each message, which is its standard input. It gets RINGFORT_MESSAGE_ID and
 RINGFORT_MESSAGE_DELIVERIES. If it exits with 0, the message is acknowledged. Otherwise the group gets
-the message again after its lease. After SIGTERM or SIGINT it waits for the present command; Ctrl-C
+the message again after its lease. After SIGTERM or SIGINT the consumer waits for the running command; Ctrl-C
 reaches that command too.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Following {
-    /// All names that begin with this, instead of one
+    /// Use all names with this prefix, instead of a single name
     #[arg(long, conflicts_with = "name", required_unless_present = "name")]
     pub(crate) prefix: Option<OsString>,
-    /// Where to begin: now, a token, or state (existing keys first; a channel has none)
+    /// Where to begin: now, a token, or state (existing keys first; a channel has no state)
     #[arg(long, default_value = "now", allow_hyphen_values = true)]
     pub(crate) from: String,
-    /// End after so many changes
+    /// Exit after this many changes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) count: Option<u64>,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub(crate) enum StreamCommand {
         /// The message; -: standard input
         #[arg(allow_negative_numbers = true)]
         value: OsString,
-        /// How long it is kept [default: until the stream is deleted]
+        /// How long the message is kept [default: until the stream is deleted]
         #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
         ttl: Option<Duration>,
     },
@@ -100,10 +100,10 @@ pub(crate) enum StreamCommand {
     Read {
         #[command(flatten)]
         stream: Named,
-        /// Begin behind this id
+        /// Start after this message id
         #[arg(long, value_name = "ID", default_value_t = 0)]
         after: u64,
-        /// End after so many messages
+        /// Exit after this many messages
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
         /// Wait for further messages
@@ -132,16 +132,16 @@ pub(crate) struct ConsumeArguments {
     /// The command and its arguments, after --
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
-    /// The consumers of a group share its messages
+    /// The consumer group; each message goes to one consumer of the group
     #[arg(long, default_value = "default")]
     pub(crate) group: String,
     /// How long the command may take before another consumer gets the message
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) lease: Duration,
-    /// End after so many deliveries, whether the command has succeeded or not
+    /// Exit after this many deliveries, whether or not the command succeeded
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// End when there is nothing to claim
+    /// Exit when there is no message to claim
     #[arg(long)]
     pub(crate) no_wait: bool,
 }

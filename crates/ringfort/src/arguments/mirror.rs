@@ -16,17 +16,17 @@ Examples, with --endpoint for the second cluster:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MirrorCommand {
-    /// Make this empty cluster a mirror of another one, or let a mirror go on
+    /// Make this empty cluster a mirror of another cluster, or resume a stopped mirror
     Start(StartArguments),
     /// Show the role of this cluster, and its lag
     Status(Connection),
-    /// Exchange the roles of a primary and its mirror, without loss; at either of them
+    /// Exchange the roles of a primary and its mirror, without losing writes; run it on either cluster
     Switchover(SwitchoverArguments),
-    /// Make this mirror the primary, after the loss of the old one
+    /// Fail over: make this mirror the primary after the old primary is lost
     Promote(PromoteArguments),
-    /// Save the writes that this old primary has lost, and make it a mirror of the new one
+    /// Save the writes that this old primary has lost, and make it a mirror of the new primary
     Rejoin(RejoinArguments),
-    /// Delete the data of this mirror, and copy its source anew
+    /// Delete the data of this mirror, and copy the primary again
     Resync(ResyncArguments),
     /// Stop this mirror. On a primary: cancel a switchover, or else forget the mirror
     Stop(ChangeArguments),
@@ -53,7 +53,7 @@ pub(crate) struct StartArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct SwitchoverArguments {
-    /// The cluster that becomes the primary, as the present one reaches it. If it is the primary already, nothing changes
+    /// The cluster that becomes the primary, as the current primary reaches it. If that cluster is already the primary, nothing changes
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub(crate) to: Vec<String>,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub(crate) struct SwitchoverArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct PromoteArguments {
-    /// Accept that the last writes of the old primary may be lost; without it, the command only says which
+    /// Accept that the last writes of the old primary may be lost; without this flag, the command only shows what may be lost
     #[arg(long)]
     pub(crate) accept_loss: bool,
     #[command(flatten)]
@@ -82,7 +82,7 @@ pub(crate) struct RejoinArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ResyncArguments {
-    /// Copy also from a source that was recovered, and may lack what this mirror has
+    /// Copy even if the primary was recovered, and may therefore lack writes that this mirror has
     #[arg(long)]
     pub(crate) accept_loss: bool,
     #[command(flatten)]

@@ -63,8 +63,23 @@ export function ago(unixMs: number): string {
   return `${span(Math.max(1000, Date.now() - unixMs))} ago`;
 }
 
+/** The time of day in UTC. The dashboard shows every time in UTC, as the nodes' messages do. */
 export function clock(unixMs: number): string {
-  return new Date(unixMs).toLocaleTimeString("en-GB");
+  return new Date(unixMs).toISOString().slice(11, 19);
+}
+
+export function dateTime(unixMs: number): string {
+  return `${new Date(unixMs).toISOString().slice(0, 10)} ${clock(unixMs)} UTC`;
+}
+
+/** A node's state and its duration, followed by the reason, which may end with a remedy. */
+export function stateNote(state: string, reason: string, forMs?: number): string {
+  return forMs === undefined ? reason : `${state} for ${span(Math.max(1000, forMs))}: ${reason}`;
+}
+
+/** The reason for a node's state without the remedy at its end. */
+export function withoutRemedy(reason: string): string {
+  return reason.replace(/: (start|open) .*$/, "");
 }
 
 /** A text of a server as a sentence. It may begin with a name, whose letter case must stay. */

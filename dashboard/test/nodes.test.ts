@@ -23,6 +23,7 @@ test("the last backup is shown, and the schedule is changed", async () => {
   await tab.finish("Save");
   await tab.sees("succeeded");
   await tab.sees("Its name is");
+  await tab.sees(/^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC$/);
   await tab.inspect("backups");
   const { schedule } = await cluster.call("GET", "/v1/backup/schedule");
   const expected = { enabled: true, every_ms: 43_200_000, start_ms: 12_600_000, keep: 3 };
@@ -52,7 +53,7 @@ test("settings and nodes change only after their dry run", async () => {
   await tab.click("Review");
   await tab.finish("Confirm");
   await tab.sees("Zone rack-4");
-  await tab.sees("Its loss stops nothing.");
+  await tab.sees("Losing this zone stops nothing.");
 });
 
 test("a node is drained with its progress shown, and removed", async () => {
@@ -87,9 +88,12 @@ test("a lost node degrades the cluster, and the doctor has the remedy", async ()
   await tab.sees("The cluster is degraded");
   await tab.sees("c: the node is down");
   await tab.sees("ringfort cluster remove c");
+  const finding = tab.page.getByRole("listitem").filter({ hasText: "c: the node is down" });
+  assert.doesNotMatch(await finding.getByText("Evidence:").innerText(), /start it/);
   await tab.inspect("degraded Overview");
   await tab.go("Nodes");
   await tab.page.getByRole("article", { name: "c" }).getByText("down", { exact: true }).waitFor();
+  await tab.sees(/^Down for \d[\w ]*: .*add a node\.$/);
   await tab.inspect("degraded Nodes");
   await tab.go("Shards");
   await tab.sees("lacks copies");

@@ -9,7 +9,16 @@ import {
   showKey,
   toPercent,
 } from "../src/bytes";
-import { exactSpan, parseDuration, size, span } from "../src/format";
+import {
+  clock,
+  dateTime,
+  exactSpan,
+  parseDuration,
+  size,
+  span,
+  stateNote,
+  withoutRemedy,
+} from "../src/format";
 import { indented } from "../src/json";
 
 test("every key is shown so that it can be typed again, and put into a link", () => {
@@ -50,4 +59,26 @@ test("durations and hex are read as people type them, or refused", () => {
   assert.equal(parseHex("00 fF\n41"), "\0\xffA");
   assert.throws(() => parseHex("0"), /pairs/);
   assert.deepEqual([size(0), size(8 << 20), span(3_599_900)], ["0 B", "8 MiB", "1h"]);
+});
+
+test("times are in UTC, whatever the time zone of the browser", () => {
+  process.env.TZ = "Asia/Tokyo";
+  const time = Date.parse("2026-01-31T23:30:05Z");
+  assert.equal(new Date(time).getHours(), 8);
+  assert.deepEqual([clock(time), dateTime(time)], ["23:30:05", "2026-01-31 23:30:05 UTC"]);
+});
+
+test("the duration of a state stands beside the state, not after the remedy", () => {
+  const reason = "it answers no probes: start it again, or add a node";
+  assert.equal(stateNote("down", reason, 39_000), `down for 39s: ${reason}`);
+  assert.equal(stateNote("down", reason), reason);
+});
+
+test("the evidence for a lost node leaves the remedy to the finding", () => {
+  const cases = [
+    ["a says: it answers no probes; it holds no data", ": start it again, or remove it"],
+    ["a says: it runs, but this node cannot connect to it at c:7401", ": open that port"],
+    ["a says: it has missed a probe", ""],
+  ] as const;
+  for (const [facts, remedy] of cases) assert.equal(withoutRemedy(facts + remedy), facts);
 });

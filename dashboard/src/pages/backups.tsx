@@ -8,7 +8,7 @@ import { Findings } from "../components/findings";
 import { Check, Field, type Fields } from "../components/forms";
 import { Badge, Card, Facts, PageHead } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
-import { ago, exactSpan, parseDuration, span } from "../format";
+import { ago, dateTime, exactSpan, parseDuration, span } from "../format";
 
 const DEFAULT: Schedule = {
   enabled: true,
@@ -57,12 +57,12 @@ function Latest({ backups }: { backups?: Backups }): JSX.Element {
             big
             of={{
               Age: span(Math.max(0, Date.now() - good.unix_ms)),
-              Time: new Date(good.unix_ms).toLocaleString("en-GB"),
+              Time: dateTime(good.unix_ms),
             }}
           />
           <p class="dim">
             Its name is <code>{good.name}</code>. <code>ringfort backup verify</code> checks it, and{" "}
-            <code>ringfort backup restore</code> brings it back.
+            <code>ringfort backup restore</code> restores it.
           </p>
         </>
       ) : (
@@ -125,11 +125,11 @@ function ScheduleCard({ overview, reload }: { overview: Overview; reload(): void
         name="keep"
         type="number"
         initial={shown.keep}
-        hint="Older ones are deleted after the next backup."
+        hint="Older backups are deleted after the next backup."
         required
       />
       <Check
-        label="Also store the changes between them"
+        label="Also store the changes between backups"
         name="continuous"
         initial={shown.continuous}
       />

@@ -16,7 +16,8 @@ export function OutagePage(props: { error: Error; readiness?: Readiness }): JSX.
         <Failure error={props.error} />
       )}
       <p class="dim">
-        Until that is mended, nothing else is available here. The dashboard returns by itself.
+        No other page is available until this problem is fixed. The dashboard then returns
+        automatically.
       </p>
       {hasToken() && (
         <div class="actions">

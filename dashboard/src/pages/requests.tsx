@@ -49,7 +49,7 @@ export function RequestsPage(): JSX.Element {
   return (
     <>
       <PageHead title="Slow requests" actions={choice}>
-        From the last ten minutes. Open one to see where its time went.
+        From the last ten minutes. Open a request to see where its time went.
       </PageHead>
       <Loaded from={usePolled("requests", read, (data) => data.pause)}>
         {({ slowest, failed }) => {
@@ -104,7 +104,7 @@ function Request({ request }: { request: RequestRecord }): JSX.Element {
         <Stages request={request} />
         <Facts
           of={{
-            Time: clock(request.began_unix_us / 1000),
+            Time: `${clock(request.began_unix_us / 1000)} UTC`,
             "Received by": request.node,
             Shard: request.shard,
             User: request.user && <bdi>{request.user}</bdi>,

@@ -106,7 +106,7 @@ function Feed(props: Props): JSX.Element {
           rows={seen}
           id={(change) => change.number}
           columns={[
-            { title: "Time", cell: (change) => clock(change.time) },
+            { title: "Time (UTC)", cell: (change) => clock(change.time) },
             { title: "Change", cell: (change) => <Badge state={change.type} /> },
             { title: "Key", cell: opener },
             { title: "Version", kind: "number", cell: (change) => change.version },

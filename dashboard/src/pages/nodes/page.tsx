@@ -4,7 +4,7 @@ import type { Node, Overview, Room, Zone } from "../../api/documents";
 import { Field } from "../../components/forms";
 import { Badge, Facts, PageHead, Swatch } from "../../components/layout";
 import { Loaded, Prose } from "../../components/states";
-import { ago, compact, count, latency, number, sentence, size } from "../../format";
+import { compact, count, latency, number, sentence, size, stateNote } from "../../format";
 import { ClusterChange, changed } from "./change";
 import { SettingsCard } from "./settings";
 import { Tasks } from "./tasks";
@@ -66,7 +66,7 @@ function ZoneFacts({ zone }: { zone: Zone | undefined }): JSX.Element | null {
   return (
     <p>
       <small>
-        Its loss stops {stops || "nothing"}.
+        Losing this zone stops {stops || "nothing"}.
         {trips.length > 0 && ` Round trips: ${trips.join(", ")}.`}
       </small>
     </p>
@@ -88,8 +88,8 @@ function NodeCard(props: NodeProps): JSX.Element {
   const rate = condition?.requests_per_second;
   const notes = condition?.problems.map((problem) => problem.detail) ?? [];
   if (condition && node.state !== "active") {
-    const since = condition.since_unix_ms ? ` (${ago(condition.since_unix_ms)})` : "";
-    notes.unshift(condition.reason + since);
+    const forMs = condition.since_unix_ms ? Date.now() - condition.since_unix_ms : undefined;
+    notes.unshift(stateNote(node.state, condition.reason, forMs));
   }
   const position = nodes.filter((other) => other.id < node.id).length;
   return (
@@ -116,8 +116,8 @@ function NodeCard(props: NodeProps): JSX.Element {
           Requests: rate === undefined ? "–" : `${compact(rate)}/s`,
           Replicas: number(node.replicas),
           Leaders: number(node.leaders),
-          "Disk room": room(resources?.disk),
-          "Memory room": room(resources?.memory),
+          "Free disk": room(resources?.disk),
+          "Free memory": room(resources?.memory),
           Capacity: node.capacity,
           Version: node.version || "–",
           Engine: engines[node.id] ?? "–",
@@ -152,7 +152,7 @@ function NodeActions({ node, overview, onDone }: NodeProps): JSX.Element {
           name="weight"
           type="number"
           initial={node.capacity}
-          hint="Its weight when replicas are placed."
+          hint="The weight of this node when replicas are placed."
           required
         />
       </ClusterChange>

@@ -72,11 +72,14 @@ export function Charts(): JSX.Element {
   return (
     <Loaded from={samples}>
       {(data) => (
-        <div class="charts">
-          {CHARTS.map((chart) => (
-            <ChartCard key={chart.figure} chart={chart} samples={data} />
-          ))}
-        </div>
+        <>
+          <div class="charts">
+            {CHARTS.map((chart) => (
+              <ChartCard key={chart.figure} chart={chart} samples={data} />
+            ))}
+          </div>
+          <p class="dim">Times are in UTC.</p>
+        </>
       )}
     </Loaded>
   );
@@ -89,7 +92,7 @@ function ChartCard({ chart, samples }: { chart: Chart; samples: Timed }): JSX.El
   const values = series.lines.map((line) => line[at] ?? undefined);
   const known = values.filter((value) => value !== undefined);
   const names = Object.keys(samples.nodes);
-  const time = pointed === undefined ? "" : `, ${clock((series.times[at] ?? 0) * 1000)}`;
+  const time = pointed === undefined ? "" : `, ${clock((series.times[at] ?? 0) * 1000)} UTC`;
   return (
     <section class="card chart">
       <div class="head">

@@ -60,7 +60,7 @@ function State({ overview }: { overview: Overview }): JSX.Element {
   const { state, summary, findings, totals, cluster } = overview;
   const names = cluster.nodes.map((node) => node.id);
   const backup = cluster.backups?.last_good;
-  const verdict = findings.length === 0 ? " The doctor finds nothing." : "";
+  const verdict = findings.length === 0 ? " The doctor found no problems." : "";
   return (
     <>
       <section class="card summary">

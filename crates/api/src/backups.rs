@@ -179,10 +179,8 @@ impl BackupsView {
         if let Some(run) =
             self.run.as_ref().filter(|run| run.failures > 0 && self.active().is_some())
         {
-            warnings.push(format!(
-                "the scheduled backup has failed, and is tried again: {}",
-                run.reason
-            ));
+            warnings
+                .push(format!("the scheduled backup failed, and will be retried: {}", run.reason));
         }
         if self.due_ms(now_ms).is_some_and(|due| due > 0 && now_ms > due + MINUTE) {
             warnings.push("no node has begun the backup that is due: set backup.target on the nodes, or run `ringfort backup schedule --off`".into());
@@ -271,7 +269,7 @@ mod tests {
             );
             assert_eq!(
                 view.warnings(NOON),
-                ["the scheduled backup has failed, and is tried again: full"]
+                ["the scheduled backup failed, and will be retried: full"]
             );
         }
     }

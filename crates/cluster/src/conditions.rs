@@ -157,7 +157,7 @@ impl Conditions<'_> {
         };
         if let Some(stopped) = stopped {
             return format!(
-                "{stopped} majority: start the nodes that are down, or see `ringfort cluster recover --help` if they are lost for good"
+                "{stopped} majority: start the nodes that are down, or see `ringfort cluster recover --help` if they are permanently lost"
             );
         }
         if !map.shards().iter().any(|shard| holds(&shard)) {
@@ -172,7 +172,7 @@ impl Conditions<'_> {
                 && !other.is_given_up
         };
         if map.members().filter(is_usable).count() < map.settings().replication_factor.get() {
-            return "no other node can take its replicas: start it again, or add a node".into();
+            return "there is no spare node for its replicas: start it again, or add a node".into();
         }
         if map.in_lost_zones(|node| down.contains(&node)).contains(&member.number) {
             return format!(

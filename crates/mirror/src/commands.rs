@@ -106,7 +106,7 @@ fn check_pair(own: &Description, other: &Description) -> Result<(), Refusal> {
     }
     if own.shards != other.shards {
         return Err(conflict(format!(
-            "this cluster has {} shards, and the other one {}: form the mirror anew with the same cluster.shards",
+            "this cluster has {} shards, and the other one {}: create the mirror cluster again with the same cluster.shards",
             own.shards, other.shards
         )));
     }
@@ -267,7 +267,7 @@ _ => "this mirror goes on where it was",
             _ => return Err(self.wrong_state("it has no complete copy, so it cannot be promoted. Let the copy end, or restore a backup")),
         };
         let mut effect = format!(
-            "this cluster becomes the primary. What {} has acknowledged in the last {lag} may be lost. Stop that cluster first, or keep clients away from it: it goes on accepting writes until it reaches this one",
+            "this cluster becomes the primary. Writes that {} acknowledged in the last {lag} may be lost. The old primary accepts writes until it reaches this cluster, so stop it or keep clients away from it",
             record.peer_url()
         );
         if record.is_restoring {
@@ -315,7 +315,7 @@ _ => "this mirror goes on where it was",
             State::Clearing | State::Copying | State::Following | State::HandedOver
         ) {
             return Err(self.wrong_state(
-                "only a mirror copies anew. An old primary needs `ringfort mirror rejoin`",
+                "only a mirror can be resynced. An old primary needs `ringfort mirror rejoin`",
             ));
         }
         // A further mirror goes on with the cluster that has taken the place of its source.

@@ -361,7 +361,7 @@ impl<'a, H: Host> Runner<'a, H> {
     }
 }
 
-const NEEDS_ROOM: &str = ". A mirror needs room for its data and for all changes since its last cut: if this lasts, give it more, or run `ringfort mirror resync`";
+const NEEDS_ROOM: &str = ". A mirror needs space for its data and for all changes since its last cut: if this persists, give it more space, or run `ringfort mirror resync`";
 pub(crate) const NOT_EMPTY: &str = "this cluster has keys or streams, which a copy would delete: start a mirror on an empty cluster. An old primary needs `ringfort mirror rejoin`";
 
 pub(crate) async fn all_are_empty<H: Host>(shards: &Shards<'_, H>) -> Result<bool, Refusal> {
@@ -377,6 +377,6 @@ pub(crate) async fn all_are_empty<H: Host>(shards: &Shards<'_, H>) -> Result<boo
 fn another_history() -> Refusal {
     Refusal::new(
         Code::HistoryGone,
-        "the other cluster was promoted or has copied anew since this one followed it",
+        "the other cluster was promoted or resynced after this cluster last followed it",
     )
 }

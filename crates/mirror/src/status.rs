@@ -114,11 +114,11 @@ fn problem(record: &Record, lag_ms: u64) -> Option<String> {
             "this mirror stays at its last cut, {lag} ago, because its source was replaced by another cluster; run `ringfort mirror promote --accept-loss` to keep what it has. If that cluster has taken over by a switchover or a promotion, run `ringfort mirror resync` instead"
         ),
         (Halt::Broken, _) if record.is_promotable() => format!(
-            "this mirror stays at its last cut, {lag} ago: {why}; run `ringfort mirror resync` to copy anew, or `ringfort mirror promote` to keep what it has"
+            "this mirror stays at its last cut, {lag} ago: {why}; run `ringfort mirror resync` to copy the primary again (with --accept-loss if the primary was recovered), or `ringfort mirror promote --accept-loss` to keep the data of this mirror"
         ),
         (Halt::Broken, _) => format!("the copy has failed: {why}; run `ringfort mirror resync`"),
         (Halt::Stopped, _) => {
-            "this mirror was stopped: run `ringfort mirror start` to let it go on".into()
+            "this mirror was stopped: run `ringfort mirror start` to resume it".into()
         }
         (_, State::Superseded) => format!(
             "this cluster is fenced, because {} was promoted: run `ringfort mirror rejoin --save-lost FILE` here",
@@ -136,7 +136,7 @@ fn problem(record: &Record, lag_ms: u64) -> Option<String> {
         (_, State::Following) if record.is_restoring && why.is_empty() => "a restore has closed a range of the source, and stale reads here see a part of it: let it end there".into(),
         (_, State::Serving) if !why.is_empty() && !sentences::names(why, &Cause::MirrorReplaced) => {
             format!(
-                "{why}. If the other cluster is gone for good, run `ringfort mirror stop` here"
+                "{why}. If the other cluster is permanently lost, run `ringfort mirror stop` here. Do not run it if that cluster may return, because its lost writes could then no longer be identified"
             )
         }
         _ => return Some(why.clone()).filter(|why| !why.is_empty()),

@@ -147,7 +147,7 @@ impl Routes<'_> {
                 own.info.peer
             ),
             _ if lacks_majority && all_are(Contact::Lost) => format!(
-                "; this node has no contact with {names}: start the nodes that are down, or see `ringfort cluster recover --help` if they are lost for good"
+                "; this node has no contact with {names}: start the nodes that are down, or see `ringfort cluster recover --help` if they are permanently lost"
             ),
             _ => format!("; this node has no contact with {names}"),
         }

@@ -192,7 +192,7 @@ impl Thread {
         let endpoint = shown_endpoint(&self.options.endpoint);
         let cause = cause.replace(&self.options.endpoint, &endpoint);
         format!(
-            "traces are lost, because the collector at {endpoint} does not take them ({cause:.300}): start it, or correct tracing.endpoint, tracing.protocol or the credentials in OTEL_EXPORTER_OTLP_HEADERS"
+            "traces are lost, because the collector at {endpoint} does not accept them ({cause:.300}): start the collector, or correct tracing.endpoint, tracing.protocol or the credentials in OTEL_EXPORTER_OTLP_HEADERS"
         )
     }
 }

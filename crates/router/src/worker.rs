@@ -53,7 +53,7 @@ impl Worker {
         reached(Stop::Closing).await;
         let finished = async { while serving.join_next().await.is_some() {} };
         if tokio::time::timeout(self.shared.options.stop_timeout, finished).await.is_err() {
-            tracing::warn!("server.stop_timeout has passed: requests in flight are given up");
+            tracing::warn!("server.stop_timeout has passed: requests in flight are abandoned");
         }
     }
 

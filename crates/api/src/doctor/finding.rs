@@ -56,10 +56,8 @@ impl Finding {
         let is_remedy = |(_, rest): &(&str, &str)| {
             IMPERATIVES.split(' ').any(|verb| rest.split(' ').next() == Some(verb))
         };
-        let unknown = (
-            sentence,
-            "correct what it names; the log and \"Troubleshooting\" in the manual have more",
-        );
+        let unknown =
+            (sentence, "correct what it names; see the log, and \"Troubleshooting\" in the manual");
         let (summary, remedy) = parts.find(is_remedy).unwrap_or(unknown);
         Self::new(severity, check, summary).remedy(remedy)
     }

@@ -20,7 +20,7 @@ pub(super) const CALLS_MAX: usize = 8;
 const BATCH_BYTES: u64 = 512 << 10;
 /// What a call takes besides one key with its value, and the range.
 pub(super) const CALL_BYTES: u64 = 256;
-const REMEDY: &str = "Continue it with `ringfort backup restore SOURCE --resume`, or give it up with `ringfort backup restore --abandon`";
+const REMEDY: &str = "Continue it with `ringfort backup restore SOURCE --resume`, or abandon it with `ringfort backup restore --abandon`";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub(super) enum Stage {
@@ -118,7 +118,7 @@ impl<'a> Claims<'a> {
         let has_range = !restore.prefix.is_empty() || restore.into.is_some();
         if plan.stage() == Stage::Abandoning {
             Err(Error::Cluster(format!(
-                "{which} is being given up: complete that with `ringfort backup restore --abandon`"
+                "{which} is being abandoned: complete that with `ringfort backup restore --abandon`"
             )))
         } else if !restore.resumes {
             Err(Error::Cluster(format!(

@@ -122,7 +122,7 @@ impl Target {
         };
         if wants_many && target.file.is_some() {
             return Err(Error::Usage(format!(
-                "{place} is one file, and this needs a directory or a path in a bucket"
+                "{place} is a single file, but must be a directory or an S3 path"
             )));
         }
         Ok(target)

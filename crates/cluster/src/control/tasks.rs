@@ -357,7 +357,7 @@ fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, 
         return (
             format!("node {names} {verb} not answer"),
             format!(
-                "start it again; if it is lost for good, run `ringfort cluster remove {first}`"
+                "start it again; if it is permanently lost, run `ringfort cluster remove {first}`"
             ),
         );
     }

@@ -88,7 +88,7 @@ impl Ledger {
                 new.lineage.forget(unix_ms);
                 ledger.is_changed = true;
                 let finding = format!(
-                    "{LINEAGE_FILE} is damaged and is written anew; no data is affected, but this start cannot be told from that of an old copy"
+                    "{LINEAGE_FILE} is damaged and is being rewritten; no data is affected, but this start cannot be told from that of an old copy"
                 );
                 return Ok((ledger, Some(finding)));
             }
@@ -172,7 +172,7 @@ impl Ledger {
         let warning = |id| {
             format!(
                 "a copy of the data directory of {id} was refused within the last day, and has ended: it lacks what {id} has acknowledged. \
-                 Run {id} only on its newest directory. If that is lost, start {id} on an empty one with `--replace {id}`"
+                 Run {id} only on its newest directory. If that is lost, start {id} on an empty directory with `--replace {id}`"
             )
         };
         names.filter(|name| is_recent(name.incarnation)).map(|name| warning(&name.id)).collect()

@@ -56,8 +56,8 @@ impl StoredRefusal {
         let lift = format!("`ringfort cluster lift-refusal --data-dir {directory}`");
         match self.cause {
             Cause::Copy => format!(
-                "{directory} is refused as an outdated copy: {evidence}. Its data is kept. Run {id} on its newest directory. If that is lost, \
-                 start {id} on an empty one with cluster.seeds and `--replace {id}`. To use this copy although acknowledged writes may be \
+                "{directory} is refused as an outdated copy: {evidence}. Its data is kept. Run {id} on its newest directory. If that directory is lost, \
+                 start {id} on an empty directory with cluster.seeds and `--replace {id}`. To use this copy although acknowledged writes may be \
                  lost, run {lift}"
             ),
             Cause::SecondCluster(_) => format!(

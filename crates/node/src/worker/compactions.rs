@@ -26,7 +26,7 @@ pub(super) fn backlog_refusal(
         return Some((Code::Overloaded, detail.into()));
     };
     let detail = format!(
-        "the shard has too many files, and they cannot be merged ({error}); deletes and reads go on"
+        "the shard has too many files, and they cannot be merged ({error}); deletes and reads still work"
     );
     Some((Code::StorageFull, detail.into()))
 }

@@ -366,7 +366,7 @@ impl<W> Worker<W> {
             self.stats.refused += late.len() as u64;
             (
                 Code::Overloaded,
-                "a node is full, and the eviction of keys has not made room in time; repeat the request a little later",
+                "a node is full, and the eviction of keys has not freed enough space in time; retry the request shortly",
             )
         } else {
             self.stats.timeouts += late.len() as u64;

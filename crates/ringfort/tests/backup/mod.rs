@@ -136,7 +136,7 @@ fn a_replaced_prefix_has_new_versions_and_ends_its_watchers() {
     shell
         .run("backup restore b --prefix app/ --replace")
         .exits(2)
-        .says("in place of the 5 keys and messages");
+        .says("replacing the 5 keys and messages");
     shell
         .run("backup restore b --prefix typo/ --replace --yes")
         .exits(1)

@@ -48,7 +48,7 @@ fn a_damaged_backup_or_a_wrong_key_writes_nothing() {
         .exits(2)
         .says("keys have 1 to 4096");
     shell.run("backup create plain").exits(2).says("replaces no file");
-    shell.run("backup create plain --continuous").exits(2).says("needs a directory");
+    shell.run("backup create plain --continuous").exits(2).says("must be a directory");
     shell.run("backup create nowhere/file").exits(3).says("cannot be written");
     assert_eq!(
         (shell.items("").len(), std::fs::read(path("plain")).unwrap() == whole),

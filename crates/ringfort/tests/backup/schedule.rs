@@ -28,7 +28,7 @@ fn a_target_turns_backups_on_and_another_node_takes_over() {
         shell
             .ok("cluster status")
             .text()
-            .contains("backups: every 1d from 02:00 UTC, 7 kept; the last good one is")
+            .contains("backups: every 1d from 02:00 UTC, 7 kept; the last good backup is")
     });
     assert!(metric(&shell, "ringfort_backup_last_good_timestamp_seconds") > 0);
 
@@ -70,7 +70,7 @@ fn a_failure_is_in_status_metrics_and_doctor_until_it_is_remedied() {
     until("the failure", || metric(&shell, "ringfort_backup_failures") > 0);
     for text in [shell.ok("cluster status").text(), shell.run("doctor").exits(1).text()] {
         assert!(
-            text.contains("the scheduled backup has failed") && text.contains("the key file"),
+            text.contains("the scheduled backup failed") && text.contains("the key file"),
             "{text}"
         );
     }

@@ -79,9 +79,7 @@ impl Deployment {
 #[ignore = "needs Prometheus"]
 fn a_healthy_cluster_has_no_finding_and_a_killed_node_is_named() {
     let mut deployment = Deployment::start(|_, options| options);
-    deployment
-        .await_output("doctor", &["nothing is wrong; answers of: n0, n1, n2, router"])
-        .exits(0);
+    deployment.await_output("doctor", &["no problems found; checked: n0, n1, n2, router"]).exits(0);
     let victim = deployment.cluster.leads_most().unwrap();
     let id = node_id(victim);
     deployment.cluster.kill(victim).unwrap();

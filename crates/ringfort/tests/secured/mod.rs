@@ -117,7 +117,7 @@ fn grants_on_keys_are_enough_for_kv_and_bench_until_the_user_is_removed() {
         }
         secured.run(login, "kv get other").exits(3).says("auth whoami");
     }
-    secured.run(ROOT, "auth user remove app --yes").exits(0).says("in force on a");
+    secured.run(ROOT, "auth user remove app --yes").exits(0).says("active on a");
     for login in &logins {
         secured.run(login, "kv get app/k").exits(3);
     }

@@ -75,7 +75,7 @@ pub(crate) async fn add_to(host: &Host, report: &mut ClusterReport) -> Result<()
     if let Some(prefix) = restoring(host).await? {
         let prefix = prefix.escape_ascii().to_string();
         report.warnings.push(format!(
-            "a restore has closed the keys and streams with the prefix \"{prefix:.100}\": wait for it. If its process has ended, run `ringfort backup restore` with --resume or --abandon"
+            "a restore has closed the keys and streams with the prefix \"{prefix:.100}\": wait until the restore ends. If the restore was interrupted, run `ringfort backup restore` with --resume or --abandon"
         ));
     }
     Ok(())

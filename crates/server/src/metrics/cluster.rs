@@ -84,7 +84,7 @@ impl ClusterMetrics {
             ),
             (
                 "ringfort_backup_overdue",
-                "1 if backups are scheduled and the last good one is too old, otherwise 0",
+                "1 if backups are scheduled and the last good backup is too old, otherwise 0",
                 backups.is_overdue(ringfort_backup::now_ms()).into(),
             ),
             (

@@ -78,7 +78,7 @@ impl Starting {
         let progress;
         let (replayed, joined) = match *self.phases.borrow() {
             Phase::Forming => {
-                let mut sentences = vec!["the cluster is not formed yet".to_owned()];
+                let mut sentences = vec!["this node has not joined a cluster yet".to_owned()];
                 let status = self.status.borrow();
                 sentences.extend(status.seed_problems.first().cloned());
                 sentences.extend(Some(status.waiting_for.clone()).filter(|text| !text.is_empty()));

@@ -167,7 +167,7 @@ impl WorkerStart {
         drop(phases.wait_for(|phase| *phase >= Phase::Stopping).await);
         let finished = async { while serving.join_next().await.is_some() {} };
         if tokio::time::timeout(self.stop_timeout, finished).await.is_err() {
-            tracing::warn!("server.stop_timeout has passed: requests in flight are given up");
+            tracing::warn!("server.stop_timeout has passed: requests in flight are abandoned");
         }
         // Connections of other workers may still wait for shards of this one.
         let _ = self.done.send(());

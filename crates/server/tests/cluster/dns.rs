@@ -137,7 +137,7 @@ fn nodes_that_joined_through_dns_return_with_the_addresses_of_each_other() -> Re
     let mut cluster = Cluster::prepare(1, 3, |_, options| with_seeds(options, &dns, SRV_SEED))?;
     publish(&dns, &peer_ports(&cluster))?;
     cluster.spawn(0)?;
-    await_shown(&cluster, "/readyz", "not formed yet", true)?;
+    await_shown(&cluster, "/readyz", "not joined a cluster yet", true)?;
     ensure!(init(&cluster, "30000")?.status == 200);
     for _ in 0..3 {
         cluster

@@ -63,9 +63,9 @@ fn a_removed_node_says_so_and_joins_again_when_it_is_emptied() -> Result<()> {
             change(&cluster, 0, "DELETE", "/v1/cluster/nodes/n1?dry_run=true", "")?;
         Ok((status < 300).then_some(answer))
     })?;
-    ensure!(planned["detail"] == "node n1 will be removed; it holds nothing", "{planned}");
+    ensure!(planned["detail"] == "node n1 will be removed; it holds no replicas", "{planned}");
     let (_, done) = change(&cluster, 0, "DELETE", "/v1/cluster/nodes/n1", "")?;
-    ensure!(done["detail"] == "node n1 is removed; it held nothing", "{done}");
+    ensure!(done["detail"] == "node n1 is removed; it held no replicas", "{done}");
     cluster.spawn(node)?;
     let removed = "this node was removed from its cluster";
     for target in ["/readyz", "/v1/kv/key", "/v1/kv/key?consistency=stale", "/v1/cluster"] {

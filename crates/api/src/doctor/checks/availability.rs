@@ -10,7 +10,7 @@ use crate::doctor::survey::Survey;
 
 /// More shards than these are counted, not named.
 const NAMED_MAX: usize = 8;
-const RECOVER: &str = "if they are lost for good, see `ringfort cluster recover --help`";
+const RECOVER: &str = "if they are permanently lost, see `ringfort cluster recover --help`";
 
 /// The endpoints show no cluster, or several.
 pub(super) fn views(survey: &Survey) -> Vec<Finding> {
@@ -59,14 +59,14 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
     let leaderless = such(&|shard| shard.state == "no_leader").map(|(count, named, _)| {
         Finding::new(Critical, "shards_without_leader", format!("{count} have no leader, and their keys get 503"))
             .evidence(named + &away(cluster))
-            .remedy(format!("an election takes a few seconds; if this lasts, start the nodes that are down; {RECOVER}"))
+            .remedy(format!("an election takes a few seconds; if this persists, start the nodes that are down; {RECOVER}"))
     });
     let short = such(&|shard| shard.state != "closed" && cluster.lacks_copies(shard)).map(|(count, named, _)| {
         Finding::new(Warning, "under_replicated", format!("{count} lack copies, and may not survive another failure"))
             .evidence(named + &away(cluster))
             .remedy(match away(cluster).is_empty() {
-                true => "stop no node until the copies are made; `ringfort cluster status` shows the progress, and what it waits for",
-                false => "bring back or replace the nodes that are down, and stop no other; `ringfort cluster status` shows the repair",
+                true => "do not stop any node until the copies are made; `ringfort cluster status` shows the progress, and what it waits for",
+                false => "bring back or replace the nodes that are down, and do not stop any other node; `ringfort cluster status` shows the repair",
             })
     });
     let fragile = cluster.fragility().map(|sentence| {
@@ -105,7 +105,7 @@ pub(super) fn zones(cluster: &ClusterReport) -> Vec<Finding> {
             "add a node in a third zone, or move one there; node.zone names it, and `ringfort cluster set-node NODE --zone ZONE` corrects it"
         }
         _ => {
-            "give each zone enough nodes and room for its share of the copies; `ringfort cluster status` shows the moves"
+            "give each zone enough nodes and free space for its share of the copies; `ringfort cluster status` shows the moves"
         }
     };
     let of_zone = |zone: &&str| {

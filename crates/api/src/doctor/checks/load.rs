@@ -28,7 +28,7 @@ pub(super) fn findings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
         let name = key.name.bytes().map(|name| format!("the key \"{}\"", escape(&name, false)));
         let name = name.unwrap_or_else(|| format!("the key with the hash {:016x}", key.hash.0));
         let finding = Finding::new(Warning, "hot_key", format!("{name} in shard {} is hot", key.shard))
-            .remedy("one leader serves a key, so more nodes do not help: cache it, read it with consistency=stale, or split it into several keys");
+            .remedy("one leader serves a key, so more nodes do not help: cache the key, read it with consistency=stale, or split it into several keys");
         findings.push(load.at_leader(finding, key.shard, key.per_second));
     }
     for (shard, rate) in &traffic.shards {

@@ -13,7 +13,9 @@ pub(super) fn old(survey: &Survey) -> Option<Finding> {
     let (shard, home) = (lock.shard, lock.home);
     let state = survey.cluster.as_ref().and_then(|cluster| cluster.shards.get(home as usize));
     let remedy = match state.and_then(|home| home.leader.as_ref()) {
-        None => format!("start the nodes of shard {home}: the lock ends when that has a leader"),
+        None => format!(
+            "start the nodes of shard {home}: the lock is released when that shard has a leader"
+        ),
         Some(node) => format!(
             "check that the leader of shard {shard} reaches node {node}. `ringfort cluster locks` shows whether the transaction waits for an older lock"
         ),

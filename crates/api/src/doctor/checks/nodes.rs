@@ -9,7 +9,7 @@ use crate::doctor::finding::Severity::{Critical, Notice, Warning};
 use crate::doctor::survey::{Missing, Survey};
 use crate::text::{date, human_size};
 
-const FREE_DISK: &str = "free space on it, enlarge it, delete keys, or add a node";
+const FREE_DISK: &str = "free space on the disk, enlarge the disk, delete keys, or add a node";
 
 /// The remedy for a node with this engine.
 fn free_memory(engine: Option<&str>) -> &'static str {
@@ -30,18 +30,18 @@ pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
         let NodeView { id, peer, .. } = node;
         let remedy = if survey.report_of(id).is_some() {
             format!(
-                "it runs: open the way to {peer}, or correct its listen.advertise_peer and its certificates; its log has more"
+                "node {id} is running, but is not reachable. Allow connections to {peer}, or correct its listen.advertise_peer and its certificates. Its log has details"
             )
         } else if cluster.quorum == Some(false) {
             // A removal and a replacement need the majority.
             format!(
-                "look at its process, its log and the network to {peer}, and start it; if it is lost for good, see `ringfort cluster recover --help`"
+                "start node {id}. If it is already running, check its log and the network to {peer}. If it is permanently lost, see `ringfort cluster recover --help`"
             )
         } else if node.replicas == 0 {
             format!("it holds no data: run `ringfort cluster remove {id}`, or start it again")
         } else {
             format!(
-                "look at its process, its log and the network to {peer}, and start it; if it is lost for good, replace it (cluster.replace), or run `ringfort cluster remove {id}`"
+                "start node {id}. If it is already running, check its log and the network to {peer}. If it is permanently lost, start a new node with `--replace {id}`, or run `ringfort cluster remove {id}`"
             )
         };
         let severity = if node.state == "down" && node.replicas > 0 { Critical } else { Warning };
@@ -79,12 +79,13 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
                     )
                 }
                 "slow_processor" => {
-                    "its workers ran more than 100 ms late, again and again".to_owned()
+                    "its worker threads repeatedly ran more than 100 ms late".to_owned()
                 }
                 "clock_offset" => {
-                    "it has compared its clock with those of the others for 5 s".to_owned()
+                    "the node compared its clock with the clocks of the other nodes for 5 s"
+                        .to_owned()
                 }
-                _ => "the node has announced it".to_owned(),
+                _ => "the node reported this problem".to_owned(),
             };
             Finding::of_sentence(Warning, &problem.kind, &problem.detail)
                 .on(node)
@@ -97,7 +98,7 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
 pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for DiagnosticsReport { node, resources, trace_warning, settings, .. } in &survey.reports {
-        let own = "the process says so itself";
+        let own = "the process reports that its export of traces failed";
         let setting = |key: &str| settings.get(key)?.as_str();
         // A node that evicts is meant to be almost full.
         let matters = |room: &Room| room.full || setting("storage.when_full") != Some("evict");
@@ -126,7 +127,7 @@ fn room(what: &str, room: Room, remedy: &str) -> Option<Finding> {
         Finding::new(
             Critical,
             &format!("full_{what}"),
-            format!("its {what} is full, and puts that need it are refused"),
+            format!("its {what} is full, so puts that need this node are refused"),
         )
     } else if room.free_bytes < room.reserve_bytes.saturating_mul(2) {
         Finding::new(Warning, &format!("low_{what}"), format!("its {what} is almost full"))
@@ -134,7 +135,7 @@ fn room(what: &str, room: Room, remedy: &str) -> Option<Finding> {
         return None;
     };
     let (free, reserve) = (human_size(room.free_bytes), human_size(room.reserve_bytes));
-    Some(finding.evidence(format!("{free} are free, and puts must leave {reserve}")).remedy(remedy))
+    Some(finding.evidence(format!("{free} are free; a put is refused if it would leave less than the reserve of {reserve}")).remedy(remedy))
 }
 
 /// Processes that run and cannot serve. Without a majority, that is no news.
@@ -147,15 +148,15 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
         .map(|(name, checks)| {
             let fails = |check: &str| checks.iter().any(|failed| failed.starts_with(check));
             let (severity, remedy) = if fails("stays:") {
-                (Notice, "it is stopping: wait until it has ended, or is back")
+                (Notice, "the process is stopping: wait until it has exited or restarted")
             } else if fails("joined:") {
-                (Critical, "do what the evidence says: it is no member of a cluster")
+                (Critical, "the node is not a member of a cluster: follow the advice in the evidence")
             } else if fails("replayed:") {
-                (Warning, "wait until it has read its log")
+                (Warning, "wait until the node has replayed its log")
             } else if fails("nodes:") {
-                (Critical, "start the nodes, or correct router.nodes, the certificates or the network; its log has more")
+                (Critical, "start the nodes, or correct router.nodes, the certificates or the network; the router's log has details")
             } else {
-                (Critical, "start the nodes that it misses, or repair the network to them")
+                (Critical, "start the nodes that this node cannot reach, or repair the network to them")
             };
             Finding::new(severity, "not_ready", "it runs, but cannot serve").on(name).evidence(checks.join("; ")).remedy(remedy)
         })
@@ -179,9 +180,9 @@ pub(super) fn missing(survey: &Survey) -> Vec<Finding> {
         Some(Code::RouteNotFound) => Finding::new(Notice, "not_examined", "its version gives no diagnostics")
             .remedy("upgrade it; if it is a router, no node can be asked through it until then"),
         _ if survey.is_of_node => Finding::new(Warning, "unreachable", "it has not answered the other node, so it was not examined")
-            .remedy("if this lasts, look at its process and its log"),
+            .remedy("if this persists, check its process and its log"),
         _ => Finding::new(Warning, "unreachable", "it does not answer this command, so it was not examined")
-            .remedy("if its address cannot be reached from here, as within a container, give a router of this version as --endpoint; otherwise look at its process"),
+            .remedy("if its address cannot be reached from here, as within a container, give a router of this version as --endpoint; otherwise check its process"),
     }
     };
     survey
@@ -214,7 +215,7 @@ pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
             return None;
         }
         if let Some(lagging) = Lagging::parse(warning) {
-            let remedy = "stop no other node until it has caught up; limits.snapshot_bytes_per_second sets the pace";
+            let remedy = "do not stop any other node until this node has caught up; limits.snapshot_bytes_per_second limits the speed";
             return Some(
                 Finding::new(Warning, "lagging", "its replicas are far behind")
                     .on(lagging.node)

@@ -36,7 +36,7 @@ pub(super) fn versions(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
     let mixed = differences(all).map(|evidence| {
         Finding::new(Warning, "mixed_versions", "the processes run different versions")
             .evidence(evidence)
-            .remedy("finish the upgrade, one process after the other")
+            .remedy("finish the upgrade, one process at a time")
     });
     let held =
         cluster.upgrade.as_ref().filter(|upgrade| !upgrade.held_by.is_empty()).map(|upgrade| {
@@ -46,7 +46,7 @@ pub(super) fn versions(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
                     upgrade.feature_level,
                     upgrade.held_by.join(", ")
                 ))
-                .remedy("once you will not go back, run `ringfort cluster upgrade finish`")
+                .remedy("when you are sure that you will not roll back, run `ringfort cluster upgrade finish`")
         });
     mixed.into_iter().chain(held).collect()
 }
@@ -58,12 +58,21 @@ pub(super) fn settings(survey: &Survey) -> Vec<Finding> {
     compared
         .filter_map(|key| {
             let concerns_requests = OF_REQUESTS.contains(&key.as_str());
-            let reports = survey.reports.iter().filter(|report| report.role == "node" || concerns_requests);
-            let values = reports.filter_map(|report| Some((shown(key, report.settings.get(key)?), &*report.node)));
-            let severity = if concerns_requests || key.starts_with("security.") { Warning } else { Notice };
-            let finding = Finding::new(severity, "settings_differ", format!("the setting {key} differs"))
-                .evidence(differences(values)?)
-                .remedy("give it one value everywhere, and restart the processes that change, one after the other");
+            let reports =
+                survey.reports.iter().filter(|report| report.role == "node" || concerns_requests);
+            let values = reports
+                .filter_map(|report| Some((shown(key, report.settings.get(key)?), &*report.node)));
+            let severity =
+                if concerns_requests || key.starts_with("security.") { Warning } else { Notice };
+            let finding = Finding::new(
+                severity,
+                "settings_differ",
+                format!("the setting {key} differs"),
+            )
+            .evidence(differences(values)?)
+            .remedy(
+                "use the same value everywhere, and restart the affected processes one at a time",
+            );
             Some(finding)
         })
         .collect()

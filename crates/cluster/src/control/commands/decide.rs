@@ -290,7 +290,7 @@ impl Situation<'_> {
             .filter(|same| Some(same.number) != replaced.map(|replaced| replaced.number))
         {
             return Err(conflict(format!(
-                "the node id {id} belongs to the node at {}, which has another data directory. If that one is lost for good, start this node with `--replace {id}`, or run `ringfort cluster remove {id}`; otherwise give it another node.id",
+                "the node id {id} belongs to the node at {}, which has another data directory. If that node is permanently lost, start this node with `--replace {id}`, or run `ringfort cluster remove {id}`; otherwise give it another node.id",
                 same.recorded
             )));
         }
@@ -381,7 +381,9 @@ impl Situation<'_> {
         }
         let updates = self.update_state(member.number, NodeState::DRAINING).into_iter().collect();
         let held = self.held(member.number).count();
-        let done = done(format!("the {held} replicas on node {id} move to other nodes"));
+        let done = done(format!(
+            "the {held} replicas on node {id} (counting any replica of the catalog) move to other nodes"
+        ));
         Ok(Decision::Write { updates, done })
     }
 
@@ -469,7 +471,7 @@ impl Situation<'_> {
         let lost = report.without_quorum;
         if !lost.is_empty() {
             return Err(conflict(format!(
-                "{} would have lost most of its replicas for good: start node {id} again, or other nodes that are down. If they are lost, see `ringfort cluster recover --help`",
+                "{} would permanently lose most of its replicas: start node {id} again, or other nodes that are down. If they are lost, see `ringfort cluster recover --help`",
                 name_groups(&lost)
             )));
         }
@@ -533,12 +535,14 @@ impl Situation<'_> {
         if let Some(bytes) = change.bytes_per_second {
             if (1..MOVE_BYTES_MIN).contains(&bytes) {
                 return Err(invalid(format!(
-                    "the limit for moves is 0 (none) or at least {MOVE_BYTES_MIN} bytes per second; got {bytes}"
+                    "move_rate must be auto (0 in the API) or at least {MOVE_BYTES_MIN} bytes per second; got {bytes}"
                 )));
             }
             new.balancer.bytes_per_second = bytes;
             texts.push(match bytes {
-                0 => "nodes move data as fast as they are configured to".into(),
+                0 => {
+                    "move_rate is auto: each node uses its limits.snapshot_bytes_per_second".into()
+                }
                 _ => format!("each node sends at most {bytes} bytes per second"),
             });
         }

@@ -75,7 +75,7 @@ impl PendingCommands {
     /// Ends the commands whose deadline has passed, with their results.
     pub(in super::super) fn expire(&mut self, now: Monotonic) -> Vec<(CommandId, CommandResult)> {
         let late = self.commands.extract_if(.., |_, pending| pending.deadline <= now);
-        let reason = "the leader of the catalog did not answer in time: a majority of the nodes that hold the catalog must run. The change may still be made; `ringfort cluster status` shows it. If the majority is lost for good, see `ringfort cluster recover --help`";
+        let reason = "the leader of the catalog did not answer in time: a majority of the nodes that hold the catalog must run. The change may still be made; `ringfort cluster status` shows it. If the majority is permanently lost, see `ringfort cluster recover --help`";
         late.map(|(id, _)| (id, Err(CommandRefusal::new(CommandRefusalKind::Unavailable, reason))))
             .collect()
     }

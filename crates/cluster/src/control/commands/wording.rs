@@ -10,7 +10,7 @@ pub(super) const LEVEL_RISES: &str =
 pub(super) fn removal(id: &NodeId, shards: usize, has_spare: bool, is_dry_run: bool) -> String {
     let (is, held) = if is_dry_run { ("will be", "holds") } else { ("is", "held") };
     if shards == 0 {
-        return format!("node {id} {is} removed; it {held} nothing");
+        return format!("node {id} {is} removed; it {held} no replicas");
     }
     let then = match (has_spare, is_dry_run) {
         (true, true) => "will be copied to other nodes",
@@ -18,7 +18,7 @@ pub(super) fn removal(id: &NodeId, shards: usize, has_spare: bool, is_dry_run: b
         (false, true) => "will have one copy less until a node is added",
         (false, false) => "have one copy less until a node is added",
     };
-    format!("node {id} {is} removed for good, and the {shards} shards that it {held} {then}")
+    format!("node {id} {is} removed permanently, and the {shards} shards that it {held} {then}")
 }
 
 /// Any other change that has not been made, by the description of its result.

@@ -151,7 +151,7 @@ impl Formation {
 /// Describes a node that has the id of a founder and another data directory.
 pub(super) fn other_incarnation(cluster_id: ClusterId, node: &NodeInfo) -> String {
     format!(
-        "Node {id} at {peer} has another data directory than the one that cluster {cluster_id} knows: its disk was wiped or replaced, or a second node has node.id = {id}. Start the node with its original data directory. If that is lost for good, start with `--replace {id}`.",
+        "Node {id} at {peer} has another data directory than the one that cluster {cluster_id} knows: its disk was wiped or replaced, or a second node has node.id = {id}. Start the node with its original data directory. If that directory is permanently lost, start with `--replace {id}`.",
         id = node.name.id,
         peer = node.peer
     )

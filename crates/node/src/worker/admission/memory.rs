@@ -163,7 +163,7 @@ impl MemoryAdmission {
         let [limit, used, reserve] = [limit, used, reserve].map(|bytes| bytes >> 20);
         match full {
             FullMemory::Unmeasured => {
-                "values arrive faster than the memory that they need is measured; repeat the request a little later".into()
+                "values arrive faster than the memory that they need is measured; retry the request shortly".into()
             }
             FullMemory::Own => format!(
                 "the memory of node {name} is full: {used} of {limit} MiB are in use, and {reserve} MiB are kept free for deletes and \

@@ -8,7 +8,7 @@ use super::memory::FullMemory;
 use crate::pending::Kind;
 use crate::worker::Worker;
 
-const REMEDY: &str = "free space there, or delete keys; deletes and reads go on";
+const REMEDY: &str = "free space there, or delete keys; deletes and reads still work";
 /// The remedy if no majority of the logs takes entries.
 const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are down; until then deletes fail too, and reads may";
 
@@ -23,7 +23,7 @@ impl<W> Worker<W> {
         let own = self.node_name(self.config.node);
         match full {
             Full::OwnDisk => format!(
-                "the disk is full on node {own}: only its reserve is left, or the log gets no more room; {REMEDY}"
+                "the disk is full on node {own}: only the reserved space is left, or the log cannot grow; {REMEDY}"
             ),
             Full::QuorumOfDisks => {
                 format!(

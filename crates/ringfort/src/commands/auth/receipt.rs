@@ -31,11 +31,11 @@ fn text(done: &str, receipt: &Receipt) -> String {
         text += " (no change)";
     }
     if !receipt.enforced.is_empty() {
-        text += &format!("; in force on {}", output::list(&receipt.enforced));
+        text += &format!("; active on {}", output::list(&receipt.enforced));
     }
     if !receipt.unreachable.is_empty() {
         text += &format!(
-            "\nnot reached: {}. Within {} each of these nodes enforces this too, or refuses all requests",
+            "\nnot reached: {}. Within {} each of these nodes will either apply the change or refuse all requests",
             output::list(&receipt.unreachable),
             ringfort_types::format_duration(std::time::Duration::from_millis(
                 receipt.unreachable_within_ms

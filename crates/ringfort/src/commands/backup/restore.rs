@@ -14,7 +14,7 @@ use crate::commands::progress::keys;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
-const STOPPED: &str = "stopped, and the range may stay closed. Continue with `ringfort backup restore SOURCE --resume`, or give up with `ringfort backup restore --abandon`";
+const STOPPED: &str = "stopped, and the range may stay closed. Continue with `ringfort backup restore SOURCE --resume`, or abandon the restore with `ringfort backup restore --abandon`";
 
 pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
     let RestoreArguments { transfer, change, .. } = arguments;
@@ -97,7 +97,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
 fn describe(prepared: &Prepared<'_>, arguments: &RestoreArguments) -> (String, serde_json::Value) {
     let Prepared { verified, replaced, .. } = prepared;
     let deletes = if arguments.replace {
-        format!(", in place of the {} keys and messages that are there", output::grouped(*replaced))
+        format!(", replacing the {} keys and messages that exist there", output::grouped(*replaced))
     } else {
         String::new()
     };
@@ -139,7 +139,7 @@ async fn abandon(
     let mut decision = Ok(Decision::Go);
     let is_confirmed = |prefix: &Bytes| {
         decision = confirm::decide(
-            &format!("give up the restore of {}, and delete what it has written", range(prefix)),
+            &format!("abandon the restore of {}, and delete what it has written", range(prefix)),
             &arguments.change,
         );
         matches!(decision, Ok(Decision::Go))
@@ -164,7 +164,10 @@ async fn abandon(
             };
             (
                 "abandoned",
-                format!("gave up the restore of {}, and opened its range{earlier}", range(&prefix)),
+                format!(
+                    "abandoned the restore of {}, and opened its range{earlier}",
+                    range(&prefix)
+                ),
             )
         }
     };

@@ -93,7 +93,7 @@ fn advice(route: &Route, cluster: &Cluster) -> String {
         out.iter().map(|(replica, why)| format!("{} ({why})", replica.node)).collect();
     let is_down = |(_, why): &(_, String)| why == "down";
     let help = if out.iter().any(is_down) {
-        "Start the nodes that are down. If they are lost for good, see"
+        "Start the nodes that are down. If they are permanently lost, see"
     } else {
         "To continue with what is left, see"
     };

@@ -54,7 +54,7 @@ fn name(task: &ClusterTask) -> String {
             None => format!("removal of {node}"),
         },
         "replicate" => "new replication factor".into(),
-        "repair" if task.node.is_some() => format!("rebuilding of {node}"),
+        "repair" if task.node.is_some() => format!("rebuilding the replicas of {node}"),
         "repair" => "repair".into(),
         "balance" => "balancing".into(),
         other => other.into(),

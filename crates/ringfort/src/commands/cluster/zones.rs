@@ -13,7 +13,7 @@ pub(super) fn text(ClusterOverview { cluster, zones, .. }: &ClusterOverview) -> 
         return String::new();
     }
     let mut table =
-        output::unbroken_table(["ZONE", "NODES", "LEADERS", "ITS LOSS STOPS", "ROUND TRIPS"]);
+        output::unbroken_table(["ZONE", "NODES", "LEADERS", "UNAVAILABLE IF LOST", "ROUND TRIPS"]);
     for zone in zones {
         let nodes = || cluster.nodes.iter().filter(|node| node.zone == zone.zone);
         let shards = format!("{} of {} shards", zone.loss_stops_shards, cluster.shards.len());

@@ -47,7 +47,7 @@ async fn examine(arguments: &DoctorArguments) -> Result<Exit, Failure> {
 
 fn text(survey: &Survey, findings: &[Finding]) -> String {
     let found = match findings.len() {
-        0 => "nothing is wrong".to_owned(),
+        0 => "no problems found".to_owned(),
         1 => "1 finding".to_owned(),
         count => format!("{count} findings"),
     };
@@ -55,7 +55,7 @@ fn text(survey: &Survey, findings: &[Finding]) -> String {
     let backups = backups(survey)
         .map(|record| summary(record, ringfort_backup::now_ms()) + "\n")
         .unwrap_or_default();
-    format!("{all}{backups}{found}; answers of: {}\n", output::list(&survey.answered()))
+    format!("{all}{backups}{found}; checked: {}\n", output::list(&survey.answered()))
 }
 
 fn backups(survey: &Survey) -> Option<&ringfort_api::BackupsView> {

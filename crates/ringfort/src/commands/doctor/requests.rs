@@ -64,7 +64,7 @@ fn text(all: &RequestsView, findings: &[Finding], only_failed: bool) -> String {
     if !findings.is_empty() {
         let lines: String =
             findings.iter().map(|finding| format!("  {}\n", headline(finding))).collect();
-        parts.push(format!("wrong at present (`ringfort doctor` has the remedies):\n{lines}"));
+        parts.push(format!("current problems (`ringfort doctor` has the remedies):\n{lines}"));
     }
     parts.join("\n")
 }
@@ -90,7 +90,7 @@ fn described(request: &RequestRecord, findings: &[Finding]) -> String {
             time(request.duration_us)
         )),
         request.failure.as_ref().map(|failure| format!("{:11}failure: {failure}", "")),
-        Some(format!("{:11}blame:   {}", "", blame(request, findings))),
+        Some(format!("{:11}slowest: {}", "", blame(request, findings))),
         Some(format!("{:11}stages:  {}", "", stages.join(", "))),
     ];
     lines.iter().flatten().map(|line| printable(line) + "\n").collect()

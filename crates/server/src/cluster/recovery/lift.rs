@@ -43,7 +43,7 @@ impl RefusedDirectory {
         let id = self.node();
         match self.cause {
             Cause::Copy => format!(
-                "make this outdated copy the node {id}, and have its other copies refused. Writes that {id} has acknowledged since the copy was \
+                "turn this outdated copy into node {id}, and make the cluster refuse all other copies of that node. Writes that {id} has acknowledged since the copy was \
                  taken may be lost, unless all other nodes run until it has caught up. An empty directory with `--replace {id}` has no such risk"
             ),
             Cause::SecondCluster(other) => format!(

@@ -165,7 +165,7 @@ impl<'a> Claims<'a> {
         let (stage, plan) = (plan.stage(), Some(Bytes::from(plan.encode_to_vec())));
         if stage == Stage::Loading && self.states.iter().any(|state| state.claim.is_none()) {
             self.is_closed = false;
-            return Err(Error::Cluster("a shard has lost the claim of the restore: give it up with --abandon, and begin again".into()));
+            return Err(Error::Cluster("a shard has lost the claim of the restore: abandon the restore with --abandon, and start again".into()));
         }
         self.states[0] = self.set(0, plan.clone(), 0).await?;
         let is_meant = |state: &RestoreState| {

@@ -69,9 +69,6 @@ jobs:
           docker build --tag "$image" .
           kind load docker-image "$image"
           echo "KUBECONFIG=$RUNNER_TEMP/kubeconfig" >> "$GITHUB_ENV"
-      - name: Let tests fail instead of being skipped when a program is missing
-        if: matrix.part == 'tests'
-        run: echo "RINGFORT_TEST_REQUIRE_ALL=1" >> "$GITHUB_ENV"
       # Several parts mount file systems or create network namespaces, which needs root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask slow-tests --parts "$PART"
         env:

@@ -250,6 +250,8 @@ fn counters_and_times_to_live_change_in_place() {
     target.run(&["kv", "put", "n", "text", "--ttl", "keep"]).exits(0);
     assert!(ttl_ms().is_some());
     assert!(target.run(&["kv", "incr", "n"]).exits(3).stderr.contains("not a 64-bit decimal"));
+    let refused = target.run(&["kv", "incr", "n", "-o", "json"]).exits(3);
+    assert!(refused.stderr.contains(r#""cause":"not_a_number""#), "{refused:?}");
     target.run(&["kv", "expire", "n", "0s"]).exits(2);
     target.run(&["kv", "expire", "n", "none"]).exits(0);
     assert_eq!(ttl_ms(), None);

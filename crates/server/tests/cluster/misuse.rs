@@ -78,10 +78,13 @@ fn a_node_of_another_cluster_that_has_this_ones_addresses_says_that_it_is_refuse
     let mut other = Cluster::start(3, 3, |_, options| options)?;
     other.kill(1)?;
     let place = other.node(1).peer_port();
+    // A node that hears of an existing cluster while it forms one would ask to join that cluster instead.
+    [0, 2].into_iter().try_for_each(|node| other.node_mut(node).pause())?;
     let one = Cluster::start(3, 3, |node, options| match node {
         1 => options.peer_port(place),
         _ => options,
     })?;
+    [0, 2].into_iter().try_for_each(|node| other.node_mut(node).resume())?;
     for node in [0, 2] {
         await_said(other.node(node), &["n1", "wrong_cluster"])?;
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::{Server, ServerOptions, wait_until};
+use crate::wait::POLL_PAUSE;
+use crate::{Server, ServerOptions, wait_until_every};
 
 /// The longest wait until all running nodes agree, for debug builds on a busy machine.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(60);
@@ -296,7 +297,7 @@ impl Cluster {
     /// The nodes do not agree before the deadline. The message contains the last difference.
     pub fn await_agreement(&self) -> Result<Leaders> {
         let mut difference = String::new();
-        let agreed = wait_until("all maps to agree", AGREEMENT_DEADLINE, || {
+        let agreed = wait_until_every(POLL_PAUSE, "all maps to agree", AGREEMENT_DEADLINE, || {
             Ok(match self.agreed()? {
                 Ok(leaders) => Some(leaders),
                 Err(found) => {
@@ -314,7 +315,7 @@ impl Cluster {
     /// It does not rise in time.
     pub fn await_feature_level(&self) -> Result<()> {
         self.live().into_iter().try_for_each(|node| {
-            wait_until("the newest feature level", AGREEMENT_DEADLINE, || {
+            wait_until_every(POLL_PAUSE, "the newest feature level", AGREEMENT_DEADLINE, || {
                 let Ok(document) = self.document(node, "/v1/cluster") else { return Ok(None) };
                 let upgrade = &document["upgrade"];
                 Ok((upgrade["feature_level"] == upgrade["newest_feature_level"]).then_some(()))

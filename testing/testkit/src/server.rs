@@ -12,7 +12,10 @@ use tempfile::TempDir;
 use crate::http::HttpClient;
 use crate::process::{Process, Signal};
 use crate::tls::ClientTls;
-use crate::{Random, Shim, ShimOptions, ShimStats, binary, free_ports, wait_until};
+use crate::wait::POLL_PAUSE;
+use crate::{
+    Random, Shim, ShimOptions, ShimStats, binary, free_ports, wait_until, wait_until_every,
+};
 
 /// Debug builds replay slowly, and the machine may be busy.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
@@ -290,7 +293,7 @@ impl Server {
     pub fn await_ready(&mut self) -> Result<()> {
         let mut client = self.client().with_timeout(Duration::from_secs(5));
         let what = format!("the server on port {} to be ready", self.port());
-        let result = wait_until(&what, READY_DEADLINE, || {
+        let result = wait_until_every(POLL_PAUSE, &what, READY_DEADLINE, || {
             if let Some(status) = self.process()?.poll()? {
                 bail!("the server ended with {status} before it was ready");
             }

@@ -6,6 +6,8 @@ use anyhow::{Result, anyhow, bail};
 
 /// The pause between two checks of a condition.
 const PAUSE: Duration = Duration::from_millis(3);
+/// The pause between two requests that only ask a server for its state. Debug builds would spend most of a test on answering.
+pub(crate) const POLL_PAUSE: Duration = Duration::from_millis(25);
 /// The pause before another attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_testkit::http::{HttpClient, Request, Response};
-use ringfort_testkit::{Cluster, Process, Random, ServerOptions, wait_until};
+use ringfort_testkit::{Cluster, Process, Random, ServerOptions, wait_until_every};
 use serde_json::{Value, json};
 
 use crate::support::{Ran, command_in, executable, finish};
@@ -33,7 +33,9 @@ pub(crate) fn single() -> Cluster {
 
 #[track_caller]
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait_until(what, Duration::from_secs(90), || Ok(holds().then_some(()))).unwrap();
+    // Most conditions run a command, so they are checked less often than usual.
+    let (pause, deadline) = (Duration::from_millis(25), Duration::from_secs(90));
+    wait_until_every(pause, what, deadline, || Ok(holds().then_some(()))).unwrap();
 }
 
 /// Runs commands in a directory, against some ports.

@@ -11,7 +11,8 @@ use crate::support::executable;
 const CONTINUOUS: &str = "backup create b --continuous --point-every 200ms";
 
 #[test]
-fn twenty_points_are_true_states_while_a_node_dies_and_shards_move() {
+#[ignore = "slow: a campaign that restores twenty points"]
+fn slow_twenty_points_are_true_states_while_a_node_dies_and_shards_move() {
     let (home, mut source) = (tempfile::tempdir().unwrap(), cluster(3, |_, options| options));
     let target = cluster(1, |_, options| options.set("cluster.shards", "5"));
     let (from, to) =

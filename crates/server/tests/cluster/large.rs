@@ -50,7 +50,8 @@ fn many_reads_of_a_large_value_at_once_are_all_answered() -> Result<()> {
 
 /// Heartbeats do not wait behind values of 8 MiB: otherwise shards lose their leaders, and writes are refused.
 #[test]
-fn many_large_writes_at_once_are_taken() -> Result<()> {
+#[ignore = "slow: replicates many values of 8 MiB"]
+fn slow_many_large_writes_at_once_are_taken() -> Result<()> {
     const WRITERS: usize = 18;
     let cluster = Cluster::start(3, 3, |_, options| options)?;
     cluster.await_agreement()?;

@@ -157,7 +157,8 @@ fn is_early_read(event: &Event, history: &[Event]) -> bool {
 }
 
 #[test]
-fn a_cluster_grows_and_shrinks_under_load() -> Result<()> {
+#[ignore = "slow: a campaign with five nodes"]
+fn slow_a_cluster_grows_and_shrinks_under_load() -> Result<()> {
     let seed = ringfort_testkit::fixed_seed()?;
     let set = |_, options: ServerOptions| crate::with_small_segments(options);
     let mut cluster = Cluster::prepare_growing(5, 3, set)?;

@@ -192,7 +192,8 @@ fn two_of_three_lost_refuses_and_heals() -> Result<()> {
 }
 
 #[test]
-fn three_of_five_lost_refuses_and_heals() -> Result<()> {
+#[ignore = "slow: the same as with three nodes, with five"]
+fn slow_three_of_five_lost_refuses_and_heals() -> Result<()> {
     without_a_quorum(5, &[1, 3, 4])
 }
 

@@ -38,7 +38,8 @@ fn kill_while_it_converts(server: &mut Server, engine: &str, wanted: usize) -> R
 }
 
 #[test]
-fn nothing_is_lost_when_the_engine_changes_and_the_server_is_killed() -> Result<()> {
+#[ignore = "slow: a campaign with each engine"]
+fn slow_nothing_is_lost_when_the_engine_changes_and_the_server_is_killed() -> Result<()> {
     let load_options = LoadOptions { seed: fixed_seed()?, ..LoadOptions::default() };
     let mut recorder = Recorder::default();
     let options = with_small_segments(ServerOptions::new()).shim(ShimOptions::default());

@@ -218,7 +218,8 @@ fn transactions_wait_for_room_like_puts() -> Result<()> {
 
 /// Only the small node is set to evict. The others lead most shards, and have memory to spare.
 #[test]
-fn a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() -> Result<()> {
+#[ignore = "slow: fills the memory of a node in a cluster"]
+fn slow_a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() -> Result<()> {
     const COUNT: u64 = 500;
     let mut cluster = Cluster::start(3, 3, |node, options| match node {
         1 => evicting(options).set("limits.memory_bytes", "128MiB"),

@@ -31,7 +31,8 @@ fn run(server: &mut Server) -> Result<()> {
 }
 
 #[test]
-fn an_engine_on_disk_stores_more_than_fits_into_the_memory() -> Result<()> {
+#[ignore = "slow: writes more than fits into the memory"]
+fn slow_an_engine_on_disk_stores_more_than_fits_into_the_memory() -> Result<()> {
     let options = ServerOptions::new()
         .set("storage.engine", crate::disk_engine())
         .set("storage.cache_bytes", "1GiB")

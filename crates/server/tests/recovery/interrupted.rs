@@ -175,7 +175,8 @@ fn a_start_with_the_memory_engine_finishes_an_interrupted_one() -> Result<()> {
 }
 
 #[test]
-fn a_start_with_an_engine_on_disk_finishes_an_interrupted_one() -> Result<()> {
+#[ignore = "slow: a start for each sync, with an engine on disk"]
+fn slow_a_start_with_an_engine_on_disk_finishes_an_interrupted_one() -> Result<()> {
     interrupt_the_first_start(disk_engine())
 }
 

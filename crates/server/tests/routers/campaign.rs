@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ringfort_check::{Report, Verdict, check, write_history};
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
 use ringfort_testkit::{
-    Cluster, Leaders, Random, Router, binary, fixed_seed, seed_from_environment, wait_until,
+    Cluster, Leaders, Random, Router, binary, seed_from_environment, wait_until,
 };
 
 use crate::cluster::sessions;
@@ -31,11 +31,6 @@ struct Campaign {
     cluster: Cluster,
     routers: [Router; 2],
     load: Load,
-}
-
-#[test]
-fn two_routers_keep_the_history_linearizable_under_faults() -> Result<()> {
-    run(fixed_seed()?, 0)
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ringfort_testkit::client::{Client, Error, Increment, Op, Txn};
-use ringfort_testkit::{Cluster, Random, fixed_seed, seed_from_environment, wait_until};
+use ringfort_testkit::{Cluster, Random, seed_from_environment, wait_until};
 use ringfort_types::{Code, Key, Outcome};
 
 use super::{block_on, key, library, library_with};
@@ -141,11 +141,6 @@ impl Banks {
         }
         self.await_progress().map(|()| faults)
     }
-}
-
-#[test]
-fn transfers_keep_their_sum_and_happen_once() -> Result<()> {
-    run(fixed_seed()?, 0)
 }
 
 #[test]

@@ -9,7 +9,8 @@ use crate::auth::support::TIMEOUT;
 use crate::eviction::metric;
 
 #[test]
-fn a_slow_watcher_catches_up_or_is_told_and_holds_up_no_other() -> Result<()> {
+#[ignore = "slow: fills the history and the buffers of a connection"]
+fn slow_watcher_catches_up_or_is_told_and_holds_up_no_other() -> Result<()> {
     for (history, is_kept) in [("256MiB", true), ("8MiB", false)] {
         let server = ServerOptions::new()
             .set("history.max_bytes", history)

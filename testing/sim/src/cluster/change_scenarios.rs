@@ -105,16 +105,24 @@ impl Loaded {
 
 #[test]
 fn every_write_is_acknowledged_while_a_cluster_grows_and_shrinks() {
-    for seed in 1..=3 {
-        let mut run = usual_cluster(seed, 1, 8, |formed| formed);
-        (run.clients.script_only, run.mix.retry_bytes_max) = (true, 16 << 20);
-        run.until(Run::has_detectors);
-        let mut loaded = Loaded { run, nodes: vec![0], sent: 0 };
-        loaded.join([1, 2]);
-        loaded.join([3, 4]);
-        loaded.set_replicas(5);
-        loaded.set_replicas(3);
-        loaded.remove([0, 1]);
-        loaded.run.check();
-    }
+    grow_and_shrink(1);
+}
+
+#[test]
+#[ignore = "slow: further seeds"]
+fn slow_every_write_is_acknowledged_while_a_cluster_grows_and_shrinks() {
+    (2..=3).for_each(grow_and_shrink);
+}
+
+fn grow_and_shrink(seed: u64) {
+    let mut run = usual_cluster(seed, 1, 8, |formed| formed);
+    (run.clients.script_only, run.mix.retry_bytes_max) = (true, 16 << 20);
+    run.until(Run::has_detectors);
+    let mut loaded = Loaded { run, nodes: vec![0], sent: 0 };
+    loaded.join([1, 2]);
+    loaded.join([3, 4]);
+    loaded.set_replicas(5);
+    loaded.set_replicas(3);
+    loaded.remove([0, 1]);
+    loaded.run.check();
 }

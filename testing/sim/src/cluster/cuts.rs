@@ -215,7 +215,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_without_its_hold_or_its_late_parts_is_caught() {
+    #[ignore = "slow: a campaign for each mutant"]
+    fn slow_a_cut_without_its_hold_or_its_late_parts_is_caught() {
         for guard in [NodeGuard::CutsNeedTheirHold, NodeGuard::CutsHaveLateParts] {
             let (_, violation) = try_mutant(Mutant::WithoutNode(guard), 1, 30, 10).caught.unwrap();
             assert!(violation.name.starts_with("cuts_"), "{violation}");

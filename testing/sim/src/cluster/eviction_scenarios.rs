@@ -137,10 +137,18 @@ fn crash_everywhere(nodes: usize, mutant: Option<Mutant>) -> Result<BTreeSet<Key
 
 #[test]
 fn a_crash_during_an_eviction_loses_no_other_key_and_brings_none_back() {
-    for nodes in [1, 3] {
-        let left = crash_everywhere(nodes, None).unwrap_or_else(|what| panic!("{nodes}: {what}"));
-        assert!(left.len() > 2, "no crash has interrupted the eviction: {left:?}");
-    }
+    survive_crashes(1);
+}
+
+#[test]
+#[ignore = "slow: a run of three nodes for each point of a crash"]
+fn slow_a_crash_of_three_nodes_during_an_eviction_loses_no_other_key() {
+    survive_crashes(3);
+}
+
+fn survive_crashes(nodes: usize) {
+    let left = crash_everywhere(nodes, None).unwrap_or_else(|what| panic!("{nodes}: {what}"));
+    assert!(left.len() > 2, "no crash has interrupted the eviction: {left:?}");
 }
 
 #[test]

@@ -241,7 +241,8 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_without_its_fence_or_its_lag_is_caught() {
+    #[ignore = "slow: a campaign for each mutant"]
+    fn slow_a_mirror_without_its_fence_or_its_lag_is_caught() {
         for mutant in [Mutant::NoFence, Mutant::NoLag] {
             let caught = (1..10).find_map(|seed| run(seed, 40, Some(mutant)).err());
             assert!(

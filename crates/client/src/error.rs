@@ -162,7 +162,13 @@ impl Error {
     #[doc(hidden)]
     #[must_use]
     pub fn refusal_cause(&self) -> Option<ringfort_request::Cause> {
-        cause_of(self.refusal()?)
+        let Failure::Refused(rejection) = &self.failure else { return None };
+        // The released codes lack `history_gone`, so only the status shows it.
+        let gone = ringfort_request::Code::HistoryGone;
+        match rejection.status == gone.status() {
+            true => ringfort_request::sentences::cause_of(gone, &rejection.refusal.detail),
+            false => cause_of(&rejection.refusal),
+        }
     }
 
     /// The code as the SDKs of all languages name it: that of the refusal, or else `invalid_argument`, `unavailable`, `timeout`, `tls` or

@@ -113,6 +113,7 @@ impl ShardStep {
 
 /// Any answer to a [`ShardRequest`] on its way to the sender, except that to the delete of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "it travels in a box")]
 pub enum ShardAnswer {
     History(HistoryPage),
     Messages(Messages),

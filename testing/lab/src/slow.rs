@@ -31,6 +31,8 @@ enum Part {
     Tests,
     /// New seeds of the simulator
     Campaign,
+    /// The simulator and the tests of retries, restores and switchovers, with random words as the texts of refusals
+    Texts,
     /// The fault campaign, after an upgrade from the last release
     Faults,
     /// upgrade-test, from each release
@@ -73,6 +75,7 @@ fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
         Part::Tests => {
             execute(&mut cargo(root, "test --workspace --no-fail-fast -- --ignored slow_"))
         }
+        Part::Texts => random_texts(root),
         Part::Campaign => campaign(root, seeds),
         Part::Faults => faults::run(root, &faults::Options::upgrading_from(upgrade::LAST_RELEASE)),
         Part::Upgrade => upgrade::run(root, &upgrade::Options::default()),
@@ -108,16 +111,32 @@ fn campaign(root: &Path, seeds: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Shows that no decision depends on the text of a refusal. Only builds that include the simulator have this mutant.
+fn random_texts(root: &Path) -> anyhow::Result<()> {
+    for arguments in [
+        "run --release -p ringfort-sim --bin cluster -- --campaign --counters --seeds 0..20 --seconds 30",
+        "run --release -p ringfort-sim --bin mirrors -- 0 10 30",
+        "test --workspace --tests --no-fail-fast -- retry retries restore_ restores switchover set_back replaced_source mirror::clients mirror::secured",
+    ] {
+        execute(cargo(root, arguments).env("MUTANT_REFUSAL_TEXTS", "1"))?;
+    }
+    Ok(())
+}
+
 /// Tests the tables of RocksDB, and servers with that engine.
 fn rocksdb(root: &Path) -> anyhow::Result<()> {
     // Its own directory: other commands expect the executable without the engine.
     let target = target_directory(root).join("rocksdb");
     for arguments in ["test -p ringfort-tables", "build -p ringfort"] {
         let mut cargo = cargo(root, arguments);
-        execute(cargo.args(["--release", "--features", "rocksdb", "--target-dir"]).arg(&target))?;
+        cargo.args(["--release", "--features", "rocksdb", "--target-dir"]).arg(&target);
+        if arguments.starts_with("test") {
+            cargo.args(["--", "--include-ignored"]);
+        }
+        execute(&mut cargo)?;
     }
     execute(
-        cargo(root, "test -p ringfort-server --test main")
+        cargo(root, "test -p ringfort-server --test main -- --include-ignored")
             .env("RINGFORT_TEST_ROCKSDB", "1")
             .env("RINGFORT_TEST_BINARY", target.join("release/ringfort")),
     )

@@ -10,6 +10,10 @@ pub(super) fn check(manifest: &TextFile, files: &[TextFile]) -> Vec<Finding> {
     let Ok(table) = manifest.text.parse::<Table>() else { return Vec::new() };
     let is_off = |key| table.get("lib").and_then(|lib| lib.get(key)?.as_bool()) == Some(false);
     let sources = manifest.path.replace("Cargo.toml", "src/");
+    // Beside a library, most files may belong to the program, which has its own harness.
+    if files.iter().any(|file| file.path == format!("{sources}main.rs")) {
+        return Vec::new();
+    }
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with(&sources)) {
         for (key, has_test) in

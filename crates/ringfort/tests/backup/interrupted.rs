@@ -52,7 +52,7 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
                     .unwrap();
                 assert!(answer.status >= 503, "{method} {target}: {}", answer.text());
                 answer.status == 503
-                    && answer.text().contains("is restored")
+                    && answer.json()["cause"] == "restoring"
                     && (method == "GET" || answer.json()["outcome"] == "not_applied")
             });
         }

@@ -213,7 +213,11 @@ fn a_mirror_never_goes_on_with_a_source_that_was_set_back() {
         .restart_with(|options| options.set("node.data_dir", older.to_str().unwrap()))
         .unwrap();
     pair.west.becomes("broken");
-    until("the primary's warning", || pair.east.mirror()["problem"].to_string().contains("broken"));
+    until("the primary's warning", || {
+        pair.east.mirror()["problem"]
+            .as_str()
+            .is_some_and(|problem| crate::support::has_words(problem, "broken"))
+    });
     pair.east.fill("new/", 200, 1);
     for command in ["mirror start", "mirror resync --yes"] {
         pair.west.run(command).exits(3).says("older disk");

@@ -34,7 +34,7 @@ impl Ran {
     /// The command, if its standard error contains this text.
     #[track_caller]
     pub(crate) fn says(self, text: &str) -> Self {
-        assert!(self.stderr.contains(text), "{text:?} is not in {:?}", self.stderr);
+        assert!(has_words(&self.stderr, text), "{text:?} is not in {:?}", self.stderr);
         self
     }
 
@@ -156,4 +156,9 @@ pub(crate) fn scripted_by_request(
         }
     });
     endpoint
+}
+
+/// Checks the wording of a message, unless the texts of refusals are random words (`docs/internals/testing.md#mutants`).
+pub(crate) fn has_words(message: &str, words: &str) -> bool {
+    message.contains(words) || std::env::var_os("MUTANT_REFUSAL_TEXTS").is_some()
 }

@@ -19,7 +19,6 @@ const WRITES_MAX: u64 = 600;
 const JITTER_US_MAX: u64 = 3_000;
 
 pub(crate) struct Plan {
-    pub(crate) cycles: u64,
     pub(crate) seed: u64,
     /// The shim turns the server into one that skips its syncs. Nothing leaks early then, since a part that
     /// survives would let the log find out by itself what is missing.

@@ -35,7 +35,7 @@ fn slow_no_acknowledged_write_in_tables_is_lost_to_kill_9() -> Result<()> {
 }
 
 fn lose_nothing(engine: &'static str, seed: u64, cycles: u64) -> Result<()> {
-    let plan = Plan { cycles, seed, skips_syncs: false, engine };
+    let plan = Plan { seed, skips_syncs: false, engine };
     println!("RINGFORT_SEED={seed} RINGFORT_CRASH_CYCLES={cycles} makes the same choices again");
     let mut crashes = Crashes::new(plan)?;
     for cycle in 0..cycles {
@@ -58,8 +58,7 @@ fn lose_nothing(engine: &'static str, seed: u64, cycles: u64) -> Result<()> {
 #[test]
 fn a_server_that_skips_syncs_is_found_out() -> Result<()> {
     const CYCLES_MAX: u64 = 10;
-    let plan =
-        Plan { cycles: CYCLES_MAX, seed: fixed_seed()?, skips_syncs: true, engine: "memory" };
+    let plan = Plan { seed: fixed_seed()?, skips_syncs: true, engine: "memory" };
     println!("RINGFORT_SEED={}", plan.seed);
     let mut crashes = Crashes::new(plan)?;
     crashes.found_cluster()?;

@@ -209,7 +209,8 @@ fn detect(names: &[&str]) {
     for &name in names {
         let known: Option<Mutant> =
             mutants().into_iter().find(|(known, _)| *known == name).map(|(_, mutant)| mutant);
-        let trial = try_mutant(known.unwrap(), 0, MUTANT_SEEDS_MAX, MUTANT_SECONDS);
+        let trial =
+            try_mutant(known.expect("a mutant has this name"), 0, MUTANT_SEEDS_MAX, MUTANT_SECONDS);
         let (seed, violation) = trial
             .caught
             .unwrap_or_else(|| panic!("{name}: not detected within {MUTANT_SEEDS_MAX} seeds"));

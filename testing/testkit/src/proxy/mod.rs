@@ -188,7 +188,7 @@ impl Shared {
                     let is_lost = lock(random).percent(*percent);
                     self.faults.fetch_add(is_lost.into(), SeqCst);
                     is_lost
-                })
+                });
             }
         }
         Ok(())

@@ -22,6 +22,7 @@ jobs:
           - part: tests
             apt: btrfs-progs nginx-light prometheus strace
             conda: minio-server
+          - part: texts
           - part: campaign
           - part: faults
             apt: iproute2 nftables

@@ -79,6 +79,7 @@ fn build() -> Result<PathBuf> {
         .arg("--target-dir")
         .arg(&target);
     // Cargo sets these for this test, and some build scripts run again when they change.
+    command.env_remove("RINGFORT_REVISION");
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"]
             .iter()

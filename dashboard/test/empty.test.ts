@@ -19,7 +19,7 @@ test("each page of an empty cluster says what to do", async () => {
     "No key stands out",
     "There are no keys yet",
     "There are no streams",
-    "Open one to see",
+    "Open a request to see",
     "There is no backup yet",
     "Users and roles take effect",
   ];

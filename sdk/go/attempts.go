@@ -28,6 +28,7 @@ type attempts struct {
 	// The calls that wait for the answer end between these two.
 	earliest, deadline time.Time
 	begun              stamp
+	count              int // of the attempts so far
 
 	// These describe the latest attempt.
 	auth    *authorization
@@ -46,7 +47,7 @@ func (c *Client) newAttempts(ctx context.Context, deadline time.Time) *attempts 
 // run repeats a request that has one result.
 func (a *attempts) run(r *request) (f *failure, inDoubt bool) {
 	for {
-		a.hasDoubt = inDoubt
+		a.hasDoubt, r.hadDoubt = inDoubt, inDoubt
 		if f = a.send(r); f == nil {
 			return nil, false
 		}
@@ -89,6 +90,7 @@ func (a *attempts) runInSession(r *request) (*failure, bool) {
 func (a *attempts) send(r *request) *failure {
 	c := a.client
 	a.beginAttempt()
+	a.count++
 	auth, f := c.credentials.get(a.ctx, a.deadline)
 	switch {
 	case f != nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 )
 
 // Batch sends up to 1,000 operations, and returns a result for each. Operations on one key take effect in order. It takes [Atomic] and
@@ -21,18 +22,25 @@ func (c *Client) Batch(ctx context.Context, ops []Op, options ...Option) ([]Resu
 	case len(ops) == 0:
 		return nil, nil
 	case chosen.kinds&takesAtomic != 0:
-		return c.sendAtomic(ctx, batchTarget, `{"atomic":true,`, ops, chosen)
+		return c.sendAtomic(ctx, "batch", batchTarget, `{"atomic":true,`, ops, chosen)
 	}
 	f := &flight{client: c, idempotencyKey: chosen.idempotencyKey, isOrdered: needsOrder(ops)}
-	deadline, trace := c.deadline(ctx), c.traceOf(ctx)
+	begun, deadline, trace := time.Now(), c.deadline(ctx), c.traceOf(ctx)
 	for _, op := range ops {
 		f.calls = append(f.calls, &call{op: op, deadline: deadline, trace: trace})
 	}
 	c.budget.earn(1)
 	f.runFor(ctx)
-	if !f.wasAnswered {
-		// All calls have the same failure, but only a write has its outcome.
-		return nil, f.calls[max(slices.IndexFunc(ops, Op.writes), 0)].result.Err
+	info := CallInfo{Operation: "batch"}
+	for _, call := range f.calls {
+		info.Attempts = max(info.Attempts, call.attempts)
+	}
+	// Without an answer, all calls have the same failure, but only a write has its outcome.
+	if own := new(Error); !f.wasAnswered && errors.As(f.calls[max(slices.IndexFunc(ops, Op.writes), 0)].result.Err, &own) {
+		info.Err = own.withKey("")
+	}
+	if c.report(info, begun); info.Err != nil {
+		return nil, info.Err
 	}
 	return resultsInOrder(f.calls), nil
 }
@@ -57,7 +65,7 @@ func resultsInOrder(calls []*call) []Result {
 		if key := call.op.key; call.op.writes() && (call.wasReplayed || errors.Is(call.result.Err, ErrUnknownOutcome)) {
 			isOvertaken[key] = true
 		} else if !call.op.writes() && isOvertaken[key] {
-			results[i] = Result{Item: Item{Key: key}, Err: newError(ErrUnavailable, "the get may have seen a later write of its batch")}
+			results[i] = Result{Item: Item{Key: key}, Err: newError(ErrUnavailable, "the get may have seen a later write of its batch").withKey(key)}
 		}
 	}
 	return results

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -19,6 +20,8 @@ type Client struct {
 	timeout     time.Duration
 	credentials *credentials
 	trace       TraceFunc
+	prefix      string
+	hook        func(CallInfo)
 	budget      budget
 	sessions    sessions
 	gets        queue
@@ -28,15 +31,19 @@ type Client struct {
 	cancel  context.CancelCauseFunc
 	closing sync.Mutex // orders enter and Close
 	tasks   sync.WaitGroup
+	// abandoning is held for reading during the first attempt to undo a failed acquisition of a lock. Close waits for those attempts.
+	abandoning sync.RWMutex
 }
 
 // ClientOption is a setting of [New] that a URL cannot hold.
 type ClientOption func(*clientOptions)
 
 type clientOptions struct {
-	tls   *tls.Config
-	token TokenFunc
-	trace TraceFunc
+	tls    *tls.Config
+	token  TokenFunc
+	trace  TraceFunc
+	prefix string
+	hook   func(CallInfo)
 }
 
 // WithTLS sets the TLS configuration, and makes https the default. The files ca, cert and key of the URL take precedence.
@@ -52,6 +59,12 @@ func WithToken(token TokenFunc) ClientOption {
 // WithTrace makes the servers' spans children of the caller's.
 func WithTrace(trace TraceFunc) ClientOption {
 	return func(o *clientOptions) { o.trace = trace }
+}
+
+// WithPrefix puts a prefix before all keys, streams, channels and locks of the client, and removes the prefix from all results.
+// A hash tag in the prefix would put all these keys into one shard.
+func WithPrefix(prefix string) ClientOption {
+	return func(o *clientOptions) { o.prefix = prefix }
 }
 
 // New creates a client. It reads the files that its settings name, and sends no request.
@@ -78,7 +91,7 @@ func New(url string, options ...ClientOption) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{timeout: s.timeout, trace: o.trace, hasPath: s.path != ""}
+	c := &Client{timeout: s.timeout, trace: o.trace, prefix: o.prefix, hook: o.hook, hasPath: s.path != ""}
 	if c.credentials, err = s.credentials(o.token); err != nil {
 		return nil, err
 	}
@@ -95,14 +108,23 @@ func New(url string, options ...ClientOption) (*Client, error) {
 // Close cancels all calls, watches, local copies and consumers, and closes all connections. Locks are lost, and left to expire.
 // The error is always nil.
 func (c *Client) Close() error {
+	c.abandoning.Lock()
 	c.closing.Lock()
 	c.cancel(errClosed)
 	c.closing.Unlock()
+	c.abandoning.Unlock()
 	c.tasks.Wait()
 	for _, endpoint := range c.endpoints {
 		endpoint.transport.CloseIdleConnections()
 	}
 	return nil
+}
+
+// Ping checks that an endpoint answers as Ringfort and accepts the client's credentials. It needs no grant, and reads no key.
+func (c *Client) Ping(ctx context.Context) error {
+	var cluster struct{ Nodes []struct{} }
+	decode := decodeInto(&cluster, func() bool { return cluster.Nodes != nil })
+	return c.execute(ctx, &request{operation: "ping", method: http.MethodGet, target: "/v1/cluster/nodes", decode: decode})
 }
 
 // String returns the endpoints, without credentials.
@@ -116,6 +138,9 @@ func (c *Client) String() string {
 
 // GoString is the same as String.
 func (c *Client) GoString() string { return c.String() }
+
+// unprefixed returns the caller's name for a key, stream or channel in an answer.
+func (c *Client) unprefixed(name string) string { return strings.TrimPrefix(name, c.prefix) }
 
 func (c *Client) endpointOf(turn uint64) *endpoint {
 	return c.endpoints[turn%uint64(len(c.endpoints))]

@@ -25,6 +25,7 @@ type endpoint struct {
 	host      string
 	base      string
 	transport *http.Transport
+	dialer    *dialer
 }
 
 // answer has the status 200.
@@ -39,8 +40,9 @@ func newEndpoint(host, path string, config *tls.Config) *endpoint {
 	if config != nil {
 		scheme = "https://"
 	}
-	return &endpoint{host: host, base: scheme + host + path, transport: &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: timeoutMax}).DialContext,
+	d := newDialer()
+	return &endpoint{host: host, base: scheme + host + path, dialer: d, transport: &http.Transport{
+		DialContext:         d.dial,
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: timeoutMax,
 		TLSNextProto:        map[string]func(string, *tls.Conn) http.RoundTripper{},
@@ -57,7 +59,7 @@ func (e *endpoint) exchange(ctx context.Context, r *request, header http.Header,
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) })
 	defer timer.Stop()
-	response, f := e.roundTrip(ctx, r, header)
+	response, peer, f := e.roundTrip(ctx, r, header)
 	if f != nil {
 		cancel(nil)
 		return answer{}, f
@@ -80,36 +82,41 @@ func (e *endpoint) exchange(ctx context.Context, r *request, header http.Header,
 	defer finish()
 	switch {
 	case err != nil:
-		return answer{}, e.lose(ctx, err, true)
+		return answer{}, e.lose(ctx, err, peer)
 	case len(result.body) > answerBytesMax:
 		return answer{}, malformed(errors.New("it is too long"))
 	case response.StatusCode != http.StatusOK:
+		if response.StatusCode >= http.StatusInternalServerError && e.dialer.avoid(peer) {
+			e.transport.CloseIdleConnections()
+		}
 		return answer{}, refusal(response.StatusCode, response.Header, result.body)
 	}
 	return result, nil
 }
 
-func (e *endpoint) roundTrip(ctx context.Context, r *request, header http.Header) (*http.Response, *failure) {
-	wasSent := false
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { wasSent = true }})
+// roundTrip also returns the address to which the request was sent, or nil without a connection.
+func (e *endpoint) roundTrip(ctx context.Context, r *request, header http.Header) (*http.Response, net.Addr, *failure) {
+	var peer net.Addr
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { peer = got.Conn.RemoteAddr() }})
 	outgoing, err := http.NewRequestWithContext(traced, r.method, e.base+r.targetNow(), bytes.NewReader(r.body))
 	if err != nil {
-		return nil, &failure{err: *invalid("%v", err)}
+		return nil, nil, &failure{err: *invalid("%v", err)}
 	}
 	// With GetBody, net/http silently repeats a request that has an Idempotency-Key. A refusal of that repetition would hide that the
 	// first one may have been applied. Without it, only a GET is repeated, or a request of which no byte was written.
 	outgoing.GetBody, outgoing.Header = nil, header
 	response, err := e.transport.RoundTrip(outgoing)
 	if err != nil {
-		return nil, e.lose(ctx, err, wasSent)
+		return nil, peer, e.lose(ctx, err, peer)
 	}
-	return response, nil
+	return response, peer, nil
 }
 
 // lose drops the idle connections after a failure: they may be dead too, and each would cost a retry.
-func (e *endpoint) lose(ctx context.Context, cause error, wasSent bool) *failure {
-	f := broken(ctx, e.host, cause, wasSent)
+func (e *endpoint) lose(ctx context.Context, cause error, peer net.Addr) *failure {
+	f := broken(ctx, e.host, cause, peer != nil)
 	if f.err.Code != ErrCancelled {
+		e.dialer.avoid(peer)
 		e.transport.CloseIdleConnections()
 	}
 	return f

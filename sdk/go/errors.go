@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Code names the cause of an [Error]. Each code is also a sentinel for [errors.Is].
@@ -21,7 +22,7 @@ const (
 	ErrSessionExpired       Code = "session_expired"        // the servers have refused three sessions in a row
 	ErrConflict             Code = "conflict"               // the state of the key or the cluster forbids the change
 	ErrNotPrimary           Code = "not_primary"            // all endpoints belong to a mirror, which serves only stale reads
-	ErrHistoryGone          Code = "history_gone"           // the changes behind a token are no longer kept
+	ErrHistoryGone          Code = "history_gone"           // the changes behind a token are no longer kept, or a stream was replaced
 	ErrPreconditionFailed   Code = "precondition_failed"    // a condition or a bound does not hold
 	ErrTooLarge             Code = "too_large"              // a key, value or request exceeds its limit
 	ErrUnsupportedMediaType Code = "unsupported_media_type" // the path takes another type of body
@@ -73,7 +74,7 @@ type Error struct {
 	CurrentVersion *uint64
 	// FailedOp and FailedCheck are the position of the part that made a transaction or an atomic batch fail, or nil.
 	FailedOp, FailedCheck *int
-	// Key is the key of that part.
+	// Key is the key of that part, or else the key, stream or channel of a call that has only one. It lacks the client's prefix.
 	Key string
 	// Primary is a URL of the primary, if a mirror has refused the call and knows one. The client goes only to its own endpoints.
 	Primary string
@@ -84,11 +85,14 @@ type Error struct {
 	isOverdue bool
 }
 
-// Error returns the code, the message and the outcome.
+// Error returns the code, the message, the key and the outcome.
 func (e *Error) Error() string {
 	text := "ringfort: " + string(e.Code)
 	if e.Message != "" {
 		text += ": " + e.Message
+	}
+	if key := fmt.Sprintf("%.200q", e.Key); e.Key != "" && !strings.Contains(e.Message, key) {
+		text += " (key " + key + ")"
 	}
 	if e.Outcome == Unknown {
 		text += " (the write may have happened)"
@@ -130,6 +134,12 @@ func (e Error) withOutcome(writes, inDoubt bool) *Error {
 	default:
 		e.Outcome = NotApplied
 	}
+	return &e
+}
+
+// withKey returns a copy that names a key.
+func (e Error) withKey(key string) *Error {
+	e.Key = key
 	return &e
 }
 

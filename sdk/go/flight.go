@@ -11,6 +11,9 @@ import (
 
 const batchTarget = "/v1/batch?encoding=base64"
 
+// refusedInDoubt ends a gathered write whose batch was refused, perhaps for another call. Sent alone, the write could be applied twice.
+var refusedInDoubt = &failure{err: Error{Code: ErrUnavailable, Message: "an answer was lost, and the retry of the batch with this write was refused"}}
+
 // call is an operation that waits for its result.
 type call struct {
 	op       Op
@@ -28,6 +31,7 @@ type call struct {
 	latest      *failure
 	result      Result
 	wasReplayed bool
+	attempts    int
 	goesAlone   bool // it has no result, and its caller sends it again
 }
 
@@ -39,7 +43,7 @@ func (c *call) finish(result Result) {
 }
 
 func (c *call) fail(f *failure) {
-	c.finish(Result{Item: Item{Key: c.op.key}, Err: f.err.withOutcome(c.op.writes(), c.inDoubt)})
+	c.finish(Result{Item: Item{Key: c.op.key}, Err: f.err.withOutcome(c.op.writes(), c.inDoubt).withKey(c.op.key)})
 }
 
 // flight is a batch that is not atomic, from its first attempt to its last result.
@@ -99,7 +103,7 @@ func (f *flight) round(a *attempts, calls []*call) {
 	}
 	var results []wireResult
 	var header http.Header
-	r := &request{method: http.MethodPost, target: batchTarget, body: encodeOps("{", ops), decode: func(a answer) (err error) {
+	r := &request{method: http.MethodPost, target: batchTarget, body: f.client.encodeOps("{", ops), decode: func(a answer) (err error) {
 		header = a.header
 		results, err = decodeResults(a.body, ops)
 		return err
@@ -167,6 +171,11 @@ func (f *flight) beginAttempt(a *attempts) bool {
 	defer f.mu.Unlock()
 	waiting := f.waiting(a)
 	f.isSending, a.hasDoubt = !f.hasShrunk && len(waiting) > 0, slices.ContainsFunc(waiting, func(c *call) bool { return c.inDoubt })
+	if f.isSending {
+		for _, call := range waiting {
+			call.attempts++
+		}
+	}
 	return f.isSending
 }
 
@@ -250,7 +259,11 @@ func (f *flight) conclude(a *attempts, calls []*call, end *failure) (hasExpired 
 func (f *flight) settle(c *call, callsInRound int) {
 	status := c.latest.status
 	isShared := status == http.StatusBadRequest || status == http.StatusForbidden || c.latest.err.Code == ErrTooLarge
-	c.goesAlone = isShared && f.cancel != nil && callsInRound > 1 && !c.inDoubt
+	mayBeForeign := isShared && f.cancel != nil && callsInRound > 1
+	c.goesAlone = mayBeForeign && !c.inDoubt
+	if mayBeForeign && c.inDoubt {
+		c.latest = refusedInDoubt
+	}
 	c.fail(c.latest)
 }
 

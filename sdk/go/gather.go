@@ -20,7 +20,7 @@ const (
 
 // do makes a single call, in a batch with concurrent ones if it can.
 func (c *Client) do(ctx context.Context, op Op) Result {
-	return c.doCall(ctx, op, op.options.idempotencyKey == "" && len(op.encoded) < largeBytes)
+	return c.doCall(ctx, op, op.options.idempotencyKey == "" && c.opBytes(op) < largeBytes)
 }
 
 // doUngathered makes a single call that waits for no other.
@@ -30,23 +30,33 @@ func (c *Client) doUngathered(ctx context.Context, op Op) Result {
 
 func (c *Client) doCall(ctx context.Context, op Op, mayGather bool) Result {
 	if op.err != nil {
-		return Result{Err: op.err.withOutcome(op.writes(), false)}
+		return Result{Err: op.err.withOutcome(op.writes(), false).withKey(op.key)}
 	}
+	begun := time.Now()
+	done := c.finishCall(ctx, op, mayGather)
+	c.report(CallInfo{Operation: string(op.kind), Key: op.key, Attempts: done.attempts, Err: done.result.Err}, begun)
+	return done.result
+}
+
+// finishCall returns a call that is over.
+func (c *Client) finishCall(ctx context.Context, op Op, mayGather bool) *call {
 	c.budget.earn(1)
 	deadline, trace := c.deadline(ctx), c.traceOf(ctx)
+	attempts := 0
 	if mayGather && !trace.isSampled() && time.Until(deadline) >= gatherTimeMin && ctx.Err() == nil {
 		queue, gathered := &c.gets, &call{op: op, deadline: deadline, trace: trace, done: make(chan struct{})}
 		if op.writes() {
 			queue = &c.writes
 		}
 		if queue.await(ctx, gathered); !gathered.goesAlone {
-			return gathered.result
+			return gathered
 		}
+		attempts = gathered.attempts
 	}
-	alone := &call{op: op, deadline: deadline, trace: trace}
+	alone := &call{op: op, deadline: deadline, trace: trace, attempts: attempts}
 	f := &flight{client: c, calls: []*call{alone}, idempotencyKey: op.options.idempotencyKey}
 	f.runFor(ctx)
-	return alone.result
+	return alone
 }
 
 // queue gathers calls into flights. Each call in it has a caller that waits, and leaves with that caller.
@@ -98,7 +108,7 @@ func (q *queue) launch() {
 		f := &flight{client: q.client, cancel: cancel, calls: make([]*call, 0, min(q.calls.Len(), gatherOpsMax))}
 		for size := 0; q.calls.Len() > 0 && len(f.calls) < gatherOpsMax; {
 			next := q.calls.Front().Value.(*call)
-			if size += len(next.op.encoded); size > gatherBytesMax {
+			if size += q.client.opBytes(next.op); size > gatherBytesMax {
 				break
 			}
 			q.calls.Remove(next.place)

@@ -18,7 +18,7 @@ func (c *Client) Get(ctx context.Context, key string, options ...Option) (item I
 		return Item{}, false, refused
 	}
 	op := OpGet(key)
-	if len(query) > 0 && op.err == nil && !changesInPath(key, c.hasPath) {
+	if len(query) > 0 && op.err == nil && !changesInPath(c.prefix+key, c.hasPath) {
 		return c.getStale(ctx, key, query)
 	}
 	result := c.do(ctx, op)
@@ -43,7 +43,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...O
 func (c *Client) PutJSON(ctx context.Context, key string, value any, options ...Option) (version uint64, err error) {
 	encoded, err := json.Marshal(value)
 	if err != nil {
-		return 0, &Error{Code: ErrInvalidArgument, Message: err.Error(), Outcome: NotApplied, cause: err}
+		return 0, &Error{Code: ErrInvalidArgument, Message: err.Error(), Outcome: NotApplied, Key: key, cause: err}
 	}
 	return c.Put(ctx, key, encoded, options...)
 }
@@ -93,7 +93,10 @@ func (c *Client) getStale(ctx context.Context, key string, query url.Values) (It
 		}
 		return err
 	}
-	err := c.execute(ctx, &request{method: http.MethodGet, target: "/v1/kv/" + url.PathEscape(key) + "?" + query.Encode(), decode: decode})
+	err := c.execute(ctx, &request{
+		operation: "get", key: key, mayBeAbsent: true,
+		method: http.MethodGet, target: "/v1/kv/" + url.PathEscape(c.prefix+key) + "?" + query.Encode(), decode: decode,
+	})
 	switch {
 	case err == nil:
 		return found.item(key), true, nil

@@ -18,6 +18,8 @@ const refusalPause = 2 * time.Second
 type LocalCopy struct {
 	watch *Watch
 	done  chan struct{}
+	// onChange is nil until the first state is complete.
+	onChange func(Event)
 	// next collects a new state, which replaces items only when it is complete. It is nil otherwise.
 	next map[string]Item
 
@@ -31,6 +33,15 @@ type LocalCopy struct {
 // LocalCopy copies the keys with a prefix, and keeps the copy current until it is closed. The context limits only the wait for the
 // complete copy.
 func (c *Client) LocalCopy(ctx context.Context, prefix string) (*LocalCopy, error) {
+	return c.LocalCopyFunc(ctx, prefix, nil)
+}
+
+// LocalCopyFunc is [Client.LocalCopy] with a function that gets each later change, once the copy shows that change. The events are
+// [EventPut], [EventDelete] and [EventExpire]. After missed changes, the function gets the differences, with [EventDelete] for each key
+// that is gone.
+//
+// The function runs in the goroutine of the copy, which waits for it. So it may read the copy, but must not close the copy or the client.
+func (c *Client) LocalCopyFunc(ctx context.Context, prefix string, onChange func(Event)) (*LocalCopy, error) {
 	life, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { cancel(reasonOf(ctx)) })
 	defer stop()
@@ -52,6 +63,7 @@ func (c *Client) LocalCopy(ctx context.Context, prefix string) (*LocalCopy, erro
 		watch.cancel()
 		return nil, err
 	}
+	l.onChange = onChange
 	go func() {
 		defer c.tasks.Done()
 		defer close(l.done)
@@ -115,13 +127,37 @@ func (l *LocalCopy) Close() error {
 func (l *LocalCopy) step() error {
 	event, err := l.watch.next()
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	before := l.items
 	hasChanged := err == nil && l.apply(event)
 	if hasChanged || err != nil || l.err != nil {
 		close(l.changed)
 		l.err, l.changed = err, make(chan struct{})
 	}
+	l.mu.Unlock()
+	if hasChanged && l.onChange != nil {
+		l.announce(event, before)
+	}
 	return err
+}
+
+// announce needs no mutex, because only its own goroutine changes the items.
+func (l *LocalCopy) announce(event Event, before map[string]Item) {
+	if event.Type != EventCurrent {
+		event.Value = bytes.Clone(event.Value)
+		l.onChange(event)
+		return
+	}
+	for _, key := range slices.Sorted(maps.Keys(before)) {
+		if _, stays := l.items[key]; !stays {
+			l.onChange(Event{Type: EventDelete, Item: Item{Key: key}})
+		}
+	}
+	for _, item := range l.Items() {
+		// After a restore, a version can have another value.
+		if old := before[item.Key]; old.Version != item.Version || !bytes.Equal(old.Value, item.Value) {
+			l.onChange(Event{Type: EventPut, Item: item})
+		}
+	}
 }
 
 // apply reports whether the visible items have changed.

@@ -40,8 +40,10 @@ type Lock struct {
 	cancel        context.CancelCauseFunc
 	tasks         sync.WaitGroup
 
-	release    sync.Once
-	releaseErr error
+	releasing    sync.Mutex // guards the next three
+	isReleased   bool       // releaseErr is final
+	releaseErr   error
+	mayBeDeleted bool
 
 	mu      sync.Mutex
 	tenure  tenure
@@ -51,7 +53,8 @@ type Lock struct {
 // Lock waits for a lock, and renews it in the background. The context limits only the wait. It needs read and write on the key.
 //
 // It fails with [ErrLockHeld] at the end of the wait, and with [ErrLockRefused] if a node evicts keys. Once the lock was found held,
-// an outage does not end the wait. After an error, the key may be taken for one time to live.
+// an outage does not end the wait. If the call fails or is cancelled after it may have taken the key, the client
+// deletes the key in the background.
 func (c *Client) Lock(ctx context.Context, key string, options LockOptions) (*Lock, error) {
 	return c.lock(ctx, key, "", options)
 }
@@ -81,8 +84,11 @@ func (c *Client) lock(ctx context.Context, key, suffix string, options LockOptio
 	contender := &contender{client: c, key: key, suffix: suffix, ttl: ttl}
 	l, err := contender.acquire(ctx, options.Wait)
 	if err != nil {
-		if ctx.Err() != nil && contender.unsettled != nil {
+		if contender.unsettled != nil {
 			contender.unsettled.abandon(ctx)
+		}
+		if own := new(Error); errors.As(err, &own) {
+			err = own.withKey(key)
 		}
 		return nil, err
 	}
@@ -133,12 +139,15 @@ func (l *Lock) Remaining() time.Duration {
 	return l.remaining()
 }
 
-// Release ends the renewal, and deletes the key if it still belongs to this holder. Further calls return the same result.
+// Release ends the renewal, and deletes the key if it still belongs to this holder. The context must not be that of the lock, which
+// ends first.
 //
-// It fails with [ErrLockLost] if the lock was lost before. After another error, the key may stay until it expires. The context must not
-// be that of the lock, which ends first.
+// It fails with [ErrLockLost] if the lock was lost before. After another error or a cancellation, call it again, or let the key expire.
+// Otherwise further calls return the same result.
 func (l *Lock) Release(ctx context.Context) error {
-	l.release.Do(func() {
+	l.releasing.Lock()
+	defer l.releasing.Unlock()
+	if !l.isReleased {
 		// This notices a deadline that has just passed.
 		l.Remaining()
 		l.cancel(nil)
@@ -146,7 +155,8 @@ func (l *Lock) Release(ctx context.Context) error {
 		if l.releaseErr = context.Cause(l.ctx); l.releaseErr == context.Canceled {
 			l.releaseErr = l.delete(ctx)
 		}
-	})
+		l.isReleased = l.releaseErr == nil || codeOf(l.releaseErr) == ErrLockLost
+	}
 	return l.releaseErr
 }
 
@@ -165,7 +175,7 @@ func (l *Lock) remaining() time.Duration {
 }
 
 func (l *Lock) lose(message string) {
-	l.cancel(&Error{Code: ErrLockLost, Message: message})
+	l.cancel(&Error{Code: ErrLockLost, Message: message, Key: l.holder.key})
 }
 
 func (l *Lock) watchClock() {
@@ -200,7 +210,7 @@ func (l *Lock) renew() {
 			if version, err = l.holder.ownVersion(l.ctx); version != 0 {
 				next.version = version
 			} else if err == nil && l.Remaining() > 0 {
-				l.cancel(errRemoved())
+				l.cancel(l.errRemoved())
 			}
 		}
 		l.mu.Lock()
@@ -217,26 +227,25 @@ func (l *Lock) renew() {
 
 // delete compares the value, because a renewal that was cancelled may still raise the version.
 func (l *Lock) delete(ctx context.Context) error {
-	mayBeDeleted := false
 	for attempt := 1; ; attempt++ {
 		err := l.holder.do(ctx, OpDelete(l.holder.key, IfValue(l.holder.value))).Err
-		mayBeDeleted = mayBeDeleted || errors.Is(err, ErrUnknownOutcome)
+		l.mayBeDeleted = l.mayBeDeleted || errors.Is(err, ErrUnknownOutcome)
 		isOver := l.known().left() <= 0
 		var own *Error
 		switch {
 		case !errors.As(err, &own):
 			return nil
-		case own.Code == ErrPreconditionFailed && (mayBeDeleted || isOver):
+		case own.Code == ErrPreconditionFailed && (l.mayBeDeleted || isOver):
 			// After the deadline, the key may simply have expired.
 			return nil
 		case own.Code == ErrPreconditionFailed:
-			return errRemoved()
+			return l.errRemoved()
 		case attempt == releaseAttempts || isOver || !own.Code.isTransient():
-			return own.withOutcome(true, mayBeDeleted)
+			return own.withOutcome(true, l.mayBeDeleted)
 		}
 	}
 }
 
-func errRemoved() *Error {
-	return newError(ErrLockLost, "the key of the lock was deleted or overwritten")
+func (l *Lock) errRemoved() *Error {
+	return newError(ErrLockLost, "the key of the lock was deleted or overwritten").withKey(l.holder.key)
 }

@@ -152,7 +152,7 @@ func (c *Client) checkEviction(ctx context.Context) (evicts bool, err error) {
 	}
 	var cluster struct{ Nodes []node }
 	decode := decodeInto(&cluster, func() bool { return cluster.Nodes != nil })
-	if err := c.execute(ctx, &request{method: http.MethodGet, target: "/v1/cluster/nodes", decode: decode}); err != nil {
+	if err := c.execute(ctx, &request{operation: "nodes", method: http.MethodGet, target: "/v1/cluster/nodes", decode: decode}); err != nil {
 		return false, err
 	}
 	isReported := slices.ContainsFunc(cluster.Nodes, func(n node) bool { return n.Evicts != nil })

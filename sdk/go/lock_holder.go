@@ -11,7 +11,11 @@ import (
 // holderIDLength is the number of hexadecimal digits with which the value of a lock begins.
 const holderIDLength = 32
 
-const abandonTimeout = time.Second
+const (
+	// abandonTimeoutFirst limits the first delete of an abandoned key, for which Close waits.
+	abandonTimeoutFirst = time.Second
+	abandonTimeMax      = 10 * time.Second
+)
 
 // holder makes the requests for one id. Each acquiring put has a new id, so a key with that id has had no other holder since.
 type holder struct {
@@ -49,16 +53,28 @@ func (h *holder) put(ctx context.Context, version uint64) (tenure, error) {
 	return tenure{result.Version, sent, h.ttl}, result.Err
 }
 
-// abandon tries in the background to undo a put that may have been applied. Otherwise the key expires.
+// abandon undoes in the background a put that may have been applied. It repeats its delete also while the key is absent, because the put
+// may still be on its way. If no delete succeeds, the key expires.
 func (h *holder) abandon(ctx context.Context) {
+	h.client.abandoning.RLock()
 	if !h.client.enter() {
+		h.client.abandoning.RUnlock()
 		return
 	}
 	go func() {
 		defer h.client.tasks.Done()
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+		ctx, release := h.client.bind(context.WithoutCancel(ctx))
+		defer release()
+		ctx, cancel := context.WithTimeout(ctx, min(h.ttl, abandonTimeMax))
 		defer cancel()
-		h.client.doUngathered(ctx, OpDelete(h.key, IfValue(h.value)))
+		first, cancelFirst := context.WithTimeout(ctx, abandonTimeoutFirst)
+		defer cancelFirst()
+		remove := OpDelete(h.key, IfValue(h.value))
+		err := h.client.doUngathered(first, remove).Err
+		h.client.abandoning.RUnlock()
+		for pause := outagePause; err != nil && sleep(ctx, pause); pause *= 2 {
+			err = h.client.doUngathered(ctx, remove).Err
+		}
 	}()
 }
 

@@ -13,8 +13,9 @@ const (
 
 // Op is an operation of a batch or a transaction. It has its own copy of its value. If an argument is refused, the call that takes it fails.
 type Op struct {
-	kind    opKind
-	key     string
+	kind opKind
+	key  string
+	// encoded is the JSON behind the key. The key is encoded later, because the client adds its prefix.
 	encoded []byte
 	// options holds those that belong to the request. They come only from the methods of Client.
 	options chosen
@@ -70,7 +71,7 @@ func OpPublish(channel string, value []byte, options ...Option) Op {
 
 // OpAppend is the operation of [Stream.Append].
 func OpAppend(stream string, value []byte, options ...Option) Op {
-	return newOp(opAppend, stream, value, "", options, takesTTL)
+	return newOp(opAppend, stream, value, "", options, takesTTL|takesDelay)
 }
 
 func newOp(kind opKind, key string, value []byte, members string, options []Option, allowed optionKind) Op {
@@ -84,9 +85,7 @@ func newOp(kind opKind, key string, value []byte, members string, options []Opti
 	if op.options, op.err = choose(options, allowed|takesIdempotencyKey); op.err != nil {
 		return op
 	}
-	text := make([]byte, 0, 64+(len(key)+len(value))*4/3+len(members)+len(op.options.members))
-	text = append(append(append(text, `{"op":"`...), kind...), `","key_b64":"`...)
-	text = base64.StdEncoding.AppendEncode(text, []byte(key))
+	text := make([]byte, 0, 24+len(value)*4/3+len(members)+len(op.options.members))
 	if kind == opPut || kind == opPublish || kind == opAppend {
 		text = base64.StdEncoding.AppendEncode(append(text, `","value_b64":"`...), value)
 	}
@@ -95,6 +94,11 @@ func newOp(kind opKind, key string, value []byte, members string, options []Opti
 }
 
 func (op Op) writes() bool { return op.kind != opGet }
+
+// opBytes estimates the size of an operation in a request.
+func (c *Client) opBytes(op Op) int {
+	return 32 + (len(c.prefix)+len(op.key))*4/3 + len(op.encoded)
+}
 
 // checkOps returns the first refusal among the operations of a batch or a transaction.
 func checkOps(ops []Op) *Error {
@@ -117,17 +121,18 @@ func checkOps(ops []Op) *Error {
 }
 
 // encodeOps completes a JSON object that head begins.
-func encodeOps(head string, ops []Op) []byte {
+func (c *Client) encodeOps(head string, ops []Op) []byte {
 	size := len(head) + 16
 	for _, op := range ops {
-		size += len(op.encoded) + 1
+		size += c.opBytes(op)
 	}
 	body := append(append(make([]byte, 0, size), head...), `"ops":[`...)
 	for i, op := range ops {
 		if i > 0 {
 			body = append(body, ',')
 		}
-		body = append(body, op.encoded...)
+		body = append(append(append(body, `{"op":"`...), op.kind...), `","key_b64":"`...)
+		body = append(base64.StdEncoding.AppendEncode(body, []byte(c.prefix+op.key)), op.encoded...)
 	}
 	return append(body, "]}"...)
 }

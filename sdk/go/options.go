@@ -30,6 +30,7 @@ const (
 	takesStale
 	takesMaxStaleness
 	takesAtomic
+	takesDelay
 )
 
 // TTL gives a time to live to a put, an append, or a key that an increment creates. It is rounded up to milliseconds.
@@ -43,6 +44,26 @@ func TTL(ttl time.Duration) Option {
 // KeepTTL lets a put leave the deadline of its key as it is. Otherwise a put without [TTL] removes it.
 func KeepTTL() Option {
 	return Option{kind: takesTTL | takesKeepTTL, name: "KeepTTL", member: `,"ttl":"keep"`}
+}
+
+// Delay keeps an appended message from all consumer groups for this time. Plain reads see the message at once. The delay must be
+// shorter than the message's [TTL]. Zero means no delay.
+func Delay(delay time.Duration) Option {
+	option := Option{kind: takesDelay, name: "Delay"}
+	if delay < 0 {
+		option.err = invalid("a delay cannot be negative")
+	} else if delay > 0 {
+		option.member = `,"delay":"` + milliseconds(delay) + `"`
+	}
+	return option
+}
+
+// IfUnchanged is the condition that the key is still as [Client.Get] has returned it: at the item's version, or absent if the get has
+// not found the key.
+func IfUnchanged(item Item) Option {
+	option := IfVersion(item.Version)
+	option.name = "IfUnchanged"
+	return option
 }
 
 // IfVersion is the condition that the key is at this version. 0 means that it is absent.

@@ -1,6 +1,7 @@
 package ringfort
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -22,6 +23,10 @@ const (
 const sessionMovesMax = 2
 
 type request struct {
+	// operation and key describe the call to the hook, and in its error. The key is empty if the call has none, or several.
+	operation, key string
+	// mayBeAbsent means that the caller does not treat ErrKeyNotFound as a failure.
+	mayBeAbsent    bool
 	method, target string
 	body           []byte
 	effect         effect
@@ -33,6 +38,8 @@ type request struct {
 	trace          trace
 	// decode takes an answer with the status 200. Its error means that the answer is not one of Ringfort.
 	decode func(answer) error
+	// hadDoubt means that an attempt before the latest one may have been applied.
+	hadDoubt bool
 }
 
 func (r *request) wait() time.Duration {
@@ -58,7 +65,7 @@ func (r *request) header(auth *authorization, timeout time.Duration) http.Header
 			header[name] = []string{value}
 		}
 	}
-	if r.method == http.MethodPost {
+	if r.method == http.MethodPost || r.method == http.MethodPut {
 		set("Content-Type", "application/json")
 	}
 	if auth != nil {
@@ -78,7 +85,7 @@ func (r *request) header(auth *authorization, timeout time.Duration) http.Header
 func (c *Client) execute(ctx context.Context, r *request) error {
 	ctx, release := c.bind(ctx)
 	defer release()
-	deadline := c.deadline(ctx)
+	begun, deadline := time.Now(), c.deadline(ctx)
 	if r.wait() > 0 {
 		deadline = r.waitEnd.Add(c.timeout)
 	}
@@ -89,10 +96,15 @@ func (c *Client) execute(ctx context.Context, r *request) error {
 	if r.effect == numbered && r.idempotencyKey == "" {
 		run = a.runInSession
 	}
+	var err, reported error
 	if f, inDoubt := run(r); f != nil {
-		return f.err.withOutcome(r.effect != reads, inDoubt)
+		err = f.err.withOutcome(r.effect != reads, inDoubt).withKey(cmp.Or(c.unprefixed(f.err.Key), r.key))
 	}
-	return nil
+	if !r.mayBeAbsent || codeOf(err) != ErrKeyNotFound {
+		reported = err
+	}
+	c.report(CallInfo{Operation: r.operation, Key: r.key, Attempts: a.count, Err: reported}, begun)
+	return err
 }
 
 // decodeInto returns a decoder of JSON. isComplete tells Ringfort's answer from other JSON.
@@ -108,7 +120,10 @@ func decodeInto[T any](into *T, isComplete func() bool) func(answer) error {
 	}
 }
 
-// milliseconds formats a positive duration, rounded up.
+// milliseconds formats a duration that is not negative, rounded up.
 func milliseconds(duration time.Duration) string {
+	if duration == 0 {
+		return "0s"
+	}
 	return strconv.FormatInt(int64((duration-1)/time.Millisecond)+1, 10) + "ms"
 }

@@ -1,6 +1,7 @@
 package ringfort
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -11,6 +12,8 @@ import (
 	"net/url"
 	"strconv"
 )
+
+const pageSizeDefault = 100
 
 // ScanOptions select the items of [Client.Scan]. The zero value selects all.
 type ScanOptions struct {
@@ -26,40 +29,65 @@ type ScanOptions struct {
 // Scan lists keys in byte order. It is not a snapshot. Each page has its own timeout. An error is the last element.
 // It takes [Stale] and [MaxStaleness].
 func (c *Client) Scan(ctx context.Context, options ScanOptions, staleness ...Option) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		query, refused := consistency(staleness)
-		if refused != nil {
-			yield(Item{}, refused)
-			return
+	return paged(func(query url.Values) ([]Item, string, error) {
+		page, err := c.scanOnce(ctx, options, query.Get("cursor"), staleness)
+		return page.Items, page.Cursor, err
+	})
+}
+
+// ItemPage is the result of [Client.ScanPage].
+type ItemPage struct {
+	Items []Item
+	// Cursor continues the listing with the same options. It is empty on the last page.
+	Cursor string
+	_      struct{}
+}
+
+// ScanPage returns one page of [Client.Scan], for example for a web API. The cursor is empty for the first page. Each page except the
+// last has PageSize items; the last one may be empty.
+func (c *Client) ScanPage(ctx context.Context, options ScanOptions, cursor string, staleness ...Option) (ItemPage, error) {
+	// A server may end its answer early, at a limit of bytes or work.
+	for page, limit := (ItemPage{Cursor: cursor}), cmp.Or(options.PageSize, pageSizeDefault); ; {
+		options.PageSize = limit - len(page.Items)
+		part, err := c.scanOnce(ctx, options, page.Cursor, staleness)
+		if err != nil {
+			return ItemPage{}, err
 		}
-		query.Set("encoding", "base64")
-		setUnlessZero(query, "prefix", options.Prefix)
-		setUnlessZero(query, "start", options.Start)
-		setUnlessZero(query, "end", options.End)
-		setUnlessZero(query, "reverse", options.Reverse)
-		setUnlessZero(query, "keys_only", options.KeysOnly)
-		setUnlessZero(query, "limit", options.PageSize)
-		for {
-			var page struct {
-				Items  []wireItem
-				Cursor string `json:"next_cursor"`
-			}
-			decode := decodeInto(&page, func() bool { return page.Items != nil })
-			if err := c.execute(ctx, &request{method: http.MethodGet, target: "/v1/kv?" + query.Encode(), decode: decode}); err != nil {
-				yield(Item{}, err)
-				return
-			}
-			for _, item := range page.Items {
-				if !yield(item.item(string(item.Key)), nil) {
-					return
-				}
-			}
-			if page.Cursor == "" {
-				return
-			}
-			query.Set("cursor", page.Cursor)
+		if page.Items, page.Cursor = append(page.Items, part.Items...), part.Cursor; page.Cursor == "" || len(page.Items) >= limit {
+			return page, nil
 		}
 	}
+}
+
+func (c *Client) scanOnce(ctx context.Context, options ScanOptions, cursor string, staleness []Option) (ItemPage, error) {
+	query, refused := consistency(staleness)
+	if refused != nil {
+		return ItemPage{}, refused
+	}
+	query.Set("encoding", "base64")
+	setUnlessZero(query, "prefix", c.prefix+options.Prefix)
+	for name, bound := range map[string]string{"start": options.Start, "end": options.End} {
+		if bound != "" {
+			query.Set(name, c.prefix+bound)
+		}
+	}
+	setUnlessZero(query, "reverse", options.Reverse)
+	setUnlessZero(query, "keys_only", options.KeysOnly)
+	setUnlessZero(query, "limit", options.PageSize)
+	setUnlessZero(query, "cursor", cursor)
+	var wire struct {
+		Items  []wireItem
+		Cursor string `json:"next_cursor"`
+	}
+	decode := decodeInto(&wire, func() bool { return wire.Items != nil })
+	if err := c.execute(ctx, &request{operation: "scan", method: http.MethodGet, target: "/v1/kv?" + query.Encode(), decode: decode}); err != nil {
+		return ItemPage{}, err
+	}
+	page := ItemPage{Items: make([]Item, len(wire.Items)), Cursor: wire.Cursor}
+	for i, item := range wire.Items {
+		page.Items[i] = item.item(c.unprefixed(string(item.Key)))
+	}
+	return page, nil
 }
 
 // Count returns the number of keys with a prefix. It is not a snapshot. Each page has its own timeout. It takes [Stale] and
@@ -69,14 +97,14 @@ func (c *Client) Count(ctx context.Context, prefix string, options ...Option) (i
 	if refused != nil {
 		return 0, refused
 	}
-	query.Set("prefix", prefix)
+	query.Set("prefix", c.prefix+prefix)
 	for sum := int64(0); ; {
 		var page struct {
 			Count  *int64
 			Cursor string `json:"next_cursor"`
 		}
 		decode := decodeInto(&page, func() bool { return page.Count != nil })
-		if err := c.execute(ctx, &request{method: http.MethodGet, target: "/v1/count?" + query.Encode(), decode: decode}); err != nil {
+		if err := c.execute(ctx, &request{operation: "count", method: http.MethodGet, target: "/v1/count?" + query.Encode(), decode: decode}); err != nil {
 			return 0, err
 		}
 		if sum += *page.Count; page.Cursor == "" {
@@ -105,8 +133,8 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 			Cursor  string `json:"next_cursor"`
 		}
 		err := c.execute(ctx, &request{
-			method: http.MethodPost, target: "/v1/delete", effect: numbered, idempotencyKey: key,
-			body:   fmt.Appendf(nil, `{"prefix_b64":"%s","cursor":%s}`, base64.StdEncoding.EncodeToString([]byte(prefix)), cursor),
+			operation: "delete_prefix", method: http.MethodPost, target: "/v1/delete", effect: numbered, idempotencyKey: key,
+			body:   fmt.Appendf(nil, `{"prefix_b64":"%s","cursor":%s}`, base64.StdEncoding.EncodeToString([]byte(c.prefix+prefix)), cursor),
 			decode: decodeInto(&page, func() bool { return page.Deleted != nil }),
 		})
 		if own := new(Error); errors.As(err, &own) {
@@ -119,6 +147,29 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 		if key != "" {
 			// Each page needs a key of its own, and the same one when the program repeats the call.
 			key = fmt.Sprintf("%x", sha256.Sum256([]byte(key)))
+		}
+	}
+}
+
+// paged returns the elements of all pages of a listing. The query of fetch has the cursor. An error is the last element.
+func paged[T any](fetch func(query url.Values) (elements []T, cursor string, err error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for query := (url.Values{}); ; {
+			elements, cursor, err := fetch(query)
+			if err != nil {
+				var none T
+				yield(none, err)
+				return
+			}
+			for _, element := range elements {
+				if !yield(element, nil) {
+					return
+				}
+			}
+			if cursor == "" {
+				return
+			}
+			query.Set("cursor", cursor)
 		}
 	}
 }

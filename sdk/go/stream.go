@@ -48,7 +48,7 @@ type Claimed struct {
 	Expired []uint64 `json:"expired"`
 }
 
-// StreamInfo describes a stream.
+// StreamInfo describes a stream. [StreamDetails] has more.
 type StreamInfo struct {
 	Messages uint64      `json:"messages"`
 	Bytes    uint64      `json:"bytes"`
@@ -79,7 +79,7 @@ type ReadOptions struct {
 type ClaimOptions struct {
 	// Limit is the most messages: up to 1,000. Zero means 1.
 	Limit int
-	// Lease is the time after which a message is delivered again. Zero means 30 s. It cannot be extended.
+	// Lease is the time after which a message is delivered again. Zero means 30 s. See [Stream.Extend].
 	Lease time.Duration
 	// Wait is as in [ReadOptions].
 	Wait time.Duration
@@ -90,7 +90,7 @@ func (c *Client) Stream(name string) *Stream {
 	return &Stream{c, name}
 }
 
-// Append adds a message, and returns its id. It takes [TTL] and [IdempotencyKey].
+// Append adds a message, and returns its id. It takes [TTL], [Delay] and [IdempotencyKey].
 func (s *Stream) Append(ctx context.Context, value []byte, options ...Option) (id uint64, err error) {
 	result := s.client.do(ctx, OpAppend(s.name, value, options...))
 	return result.ID, result.Err
@@ -98,80 +98,80 @@ func (s *Stream) Append(ctx context.Context, value []byte, options ...Option) (i
 
 // Read returns messages in the order of their ids. A stream that does not exist is empty.
 func (s *Stream) Read(ctx context.Context, options ReadOptions) (Page, error) {
+	return s.read(ctx, 0, options)
+}
+
+// ReadGeneration is [Stream.Read] for a reader that follows a stream. It fails with [ErrHistoryGone] if the stream was deleted, created
+// again, restored or recovered since the page that had this generation. Then read from the beginning, with the generation 0.
+//
+// The generation 0 stands for any. With it, the call still fails if the stream ends before After.
+func (s *Stream) ReadGeneration(ctx context.Context, generation uint64, options ReadOptions) (Page, error) {
+	page, err := s.read(ctx, generation, options)
+	if generation != 0 && codeOf(err) == ErrInvalidArgument {
+		// Ringfort 0.2.0 refuses the parameter, but has the generation in its answer.
+		page, err = s.read(ctx, 0, options)
+	}
+	if err == nil && (generation != 0 && page.Generation != generation || page.LastID < options.After) {
+		return Page{}, newError(ErrHistoryGone, "the stream was deleted or replaced; read it from its beginning").withKey(s.name)
+	}
+	return page, err
+}
+
+func (s *Stream) read(ctx context.Context, generation uint64, options ReadOptions) (Page, error) {
 	var page Page
 	query := url.Values{"encoding": {"base64"}}
 	setUnlessZero(query, "after", options.After)
 	setUnlessZero(query, "limit", options.Limit)
-	r := &request{method: http.MethodGet, target: "?" + query.Encode(), decode: decodeInto(&page, func() bool { return page.Messages != nil })}
-	err := s.execute(ctx, r, options.Wait)
+	setUnlessZero(query, "generation", generation)
+	decode := decodeInto(&page, func() bool { return page.Messages != nil })
+	err := s.execute(ctx, &request{operation: "read", method: http.MethodGet, target: "?" + query.Encode(), decode: decode}, options.Wait)
 	return page, err
 }
 
-// Claim hands messages to one consumer of a group, for a lease. The first claim creates the group.
-func (s *Stream) Claim(ctx context.Context, group string, options ClaimOptions) (Claimed, error) {
-	var claimed Claimed
-	query := url.Values{"encoding": {"base64"}}
-	setUnlessZero(query, "limit", options.Limit)
-	if options.Lease < 0 {
-		return claimed, invalid("a lease cannot be negative").withOutcome(true, false)
-	} else if options.Lease > 0 {
-		query.Set("lease", milliseconds(options.Lease))
-	}
-	decode := decodeInto(&claimed, func() bool { return claimed.Deliveries != nil })
-	r := &request{method: http.MethodPost, target: "/claim?" + query.Encode(), effect: repeatable, decode: decode}
-	err := s.execute(ctx, r, options.Wait, group)
-	return claimed, err
-}
-
-// Ack ends deliveries, and reports for each receipt whether it was valid. It is not if its message was claimed again, or if an earlier
-// attempt has acknowledged it.
-func (s *Stream) Ack(ctx context.Context, group string, receipts ...string) ([]bool, error) {
-	if len(receipts) == 0 {
-		return nil, nil
-	}
-	body, err := json.Marshal(map[string][]string{"receipts": receipts})
-	if err != nil {
-		return nil, err
-	}
-	var acked struct{ Results []wireResult }
-	decode := decodeInto(&acked, func() bool { return len(acked.Results) == len(receipts) })
-	if err := s.execute(ctx, &request{method: http.MethodPost, target: "/ack", body: body, effect: repeatable, decode: decode}, 0, group); err != nil {
-		return nil, err
-	}
-	valid := make([]bool, len(receipts))
-	for i, result := range acked.Results {
-		if valid[i] = result.Status == http.StatusOK; !valid[i] && result.Code != ErrPreconditionFailed {
-			return nil, result.failure(nil).err.withOutcome(true, true)
-		}
-	}
-	return valid, nil
-}
-
-// Info describes the stream. One that does not exist is not an error.
+// Info describes the stream. One that does not exist is not an error. See also [Stream.Describe].
 func (s *Stream) Info(ctx context.Context) (info StreamInfo, found bool, err error) {
-	err = s.execute(ctx, &request{method: http.MethodGet, target: "/info", decode: decodeInto(&info, func() bool { return info.Groups != nil })}, 0)
+	found, err = s.info(ctx, decodeInto(&info, func() bool { return info.Groups != nil }))
+	return info, found, err
+}
+
+func (s *Stream) info(ctx context.Context, decode func(answer) error) (found bool, err error) {
+	err = s.execute(ctx, &request{operation: "info", mayBeAbsent: true, method: http.MethodGet, target: "/info", decode: decode}, 0)
 	if codeOf(err) == ErrKeyNotFound {
-		return info, false, nil
+		return false, nil
 	}
-	return info, err == nil, err
+	return err == nil, err
 }
 
 // Delete deletes the stream with its groups, and reports whether it existed. It is not repeated after an unknown outcome, because that
 // could hit a new stream.
 func (s *Stream) Delete(ctx context.Context) (existed bool, err error) {
-	return s.remove(ctx)
+	return s.remove(ctx, "delete_stream")
 }
 
 // DeleteGroup is like [Stream.Delete] for a group. Stop its consumers first: their next claim creates it again.
 func (s *Stream) DeleteGroup(ctx context.Context, group string) (existed bool, err error) {
-	return s.remove(ctx, group)
+	return s.remove(ctx, "delete_group", group)
 }
 
-func (s *Stream) remove(ctx context.Context, group ...string) (bool, error) {
+func (s *Stream) remove(ctx context.Context, operation string, group ...string) (bool, error) {
 	var removed struct{ Deleted *bool }
-	r := &request{method: http.MethodDelete, effect: unrepeatable, decode: decodeInto(&removed, func() bool { return removed.Deleted != nil })}
+	r := &request{operation: operation, method: http.MethodDelete, effect: unrepeatable, decode: decodeInto(&removed, func() bool { return removed.Deleted != nil })}
 	err := s.execute(ctx, r, 0, group...)
 	return err == nil && *removed.Deleted, err
+}
+
+// write sends a JSON object with a request that is safe to repeat.
+func (s *Stream) write(ctx context.Context, r *request, body map[string]any, group ...string) (err error) {
+	if r.body, err = json.Marshal(body); err != nil {
+		return err
+	}
+	r.effect = repeatable
+	return s.execute(ctx, r, 0, group...)
+}
+
+// errNegative refuses a duration of a write.
+func (s *Stream) errNegative(what string) error {
+	return invalid("a %s cannot be negative", what).withOutcome(true, false).withKey(s.name)
 }
 
 // execute sends a request whose target is relative to the stream, or to its group if one is given.
@@ -182,8 +182,11 @@ func (s *Stream) execute(ctx context.Context, r *request, wait time.Duration, gr
 	} else if wait > 0 {
 		r.waitEnd = time.Now().Add(wait)
 	}
+	if refused := checkKey(s.name); refused != nil {
+		err = refused
+	}
 	path := "/v1"
-	for i, name := range append([]string{s.name}, group...) {
+	for i, name := range append([]string{s.client.prefix + s.name}, group...) {
 		if refused := checkKey(name); refused != nil {
 			err = refused
 		} else if changesInPath(name, s.client.hasPath) {
@@ -193,8 +196,8 @@ func (s *Stream) execute(ctx context.Context, r *request, wait time.Duration, gr
 		path += [...]string{"/streams/", "/groups/"}[i] + url.PathEscape(name)
 	}
 	if err != nil {
-		return err.withOutcome(r.effect != reads, false)
+		return err.withOutcome(r.effect != reads, false).withKey(s.name)
 	}
-	r.target = path + r.target
+	r.target, r.key = path+r.target, s.name
 	return s.client.execute(ctx, r)
 }

@@ -75,9 +75,7 @@ func (c *Client) Update(ctx context.Context, key string, function func(value []b
 		if !errors.As(err, &own) || own.Code != ErrPreconditionFailed || own.Outcome == Unknown {
 			return false, err
 		}
-		conflict := *own
-		conflict.Key = key
-		return true, &conflict
+		return true, err
 	})
 	return written, err
 }
@@ -173,7 +171,7 @@ func (tx *Tx) Publish(channel string, value []byte) {
 	tx.messages = append(tx.messages, OpPublish(channel, value))
 }
 
-// Append adds a message to a stream at the commit. It takes [TTL].
+// Append adds a message to a stream at the commit. It takes [TTL] and [Delay].
 func (tx *Tx) Append(stream string, value []byte, options ...Option) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 // Check is a condition of a transaction. It sees the state before the operations.
 type Check struct {
 	Key string
-	// If is [IfVersion], [IfExists] or [IfValue].
+	// If is [IfUnchanged], [IfVersion], [IfExists] or [IfValue].
 	If Option
 }
 
@@ -27,7 +27,7 @@ func (c *Client) Txn(ctx context.Context, checks []Check, ops []Op, options ...O
 		err = checkOps(ops)
 	}
 	if err == nil {
-		head, err = encodeChecks(checks)
+		head, err = c.encodeChecks(checks)
 	}
 	switch {
 	case err != nil:
@@ -35,10 +35,10 @@ func (c *Client) Txn(ctx context.Context, checks []Check, ops []Op, options ...O
 	case len(checks)+len(ops) == 0:
 		return nil, nil
 	}
-	return c.sendAtomic(ctx, "/v1/txn?encoding=base64", head, ops, chosen)
+	return c.sendAtomic(ctx, "txn", "/v1/txn?encoding=base64", head, ops, chosen)
 }
 
-func encodeChecks(checks []Check) (string, *Error) {
+func (c *Client) encodeChecks(checks []Check) (string, *Error) {
 	encoded := make([]string, len(checks))
 	for i, check := range checks {
 		if err := checkKey(check.Key); err != nil {
@@ -51,15 +51,15 @@ func encodeChecks(checks []Check) (string, *Error) {
 		if condition.members == "" {
 			return "", invalid("a check needs a condition")
 		}
-		encoded[i] = `{"key_b64":"` + base64.StdEncoding.EncodeToString([]byte(check.Key)) + `"` + condition.members + "}"
+		encoded[i] = `{"key_b64":"` + base64.StdEncoding.EncodeToString([]byte(c.prefix+check.Key)) + `"` + condition.members + "}"
 	}
 	return `{"checks":[` + strings.Join(encoded, ",") + "],", nil
 }
 
 // sendAtomic sends a transaction or an atomic batch. Both succeed or fail as a whole.
-func (c *Client) sendAtomic(ctx context.Context, target, head string, ops []Op, options chosen) ([]Result, error) {
+func (c *Client) sendAtomic(ctx context.Context, operation, target, head string, ops []Op, options chosen) ([]Result, error) {
 	results := make([]Result, len(ops))
-	r := &request{method: http.MethodPost, target: target, body: encodeOps(head, ops), decode: func(a answer) error {
+	r := &request{operation: operation, method: http.MethodPost, target: target, body: c.encodeOps(head, ops), decode: func(a answer) error {
 		decoded, err := decodeResults(a.body, ops)
 		for i := range decoded {
 			if !decoded[i].succeeded(ops[i]) {
@@ -73,6 +73,10 @@ func (c *Client) sendAtomic(ctx context.Context, target, head string, ops []Op, 
 		r.effect, r.idempotencyKey = numbered, options.idempotencyKey
 	}
 	if err := c.execute(ctx, r); err != nil {
+		// Transact takes a conflict with a key for a lock that the server has named.
+		if own := new(Error); errors.As(err, &own) && own.Key == "" && own.Code != ErrConflict && own.FailedOp != nil && uint(*own.FailedOp) < uint(len(ops)) {
+			return nil, own.withKey(ops[*own.FailedOp].key)
+		}
 		return nil, err
 	}
 	return results, nil

@@ -63,6 +63,7 @@ type WatchOptions struct {
 }
 
 // Watch is an open watch or subscription. It connects again by itself. The changes of a key come once, and in the order of their versions.
+// To recognize repeats, a watch remembers the latest keys in a bounded memory: at least 100,000 keys of 100 bytes.
 type Watch struct {
 	client *Client
 	ctx    context.Context
@@ -86,9 +87,9 @@ type Watch struct {
 
 // Watch opens a watch of a key or a prefix. No change after its return is missed. It lasts until its context ends or it is closed.
 func (c *Client) Watch(ctx context.Context, key string, options WatchOptions) (*Watch, error) {
-	query := url.Values{"key": {key}}
+	query := url.Values{"key": {c.prefix + key}}
 	if options.Prefix {
-		query = url.Values{"prefix": {key}}
+		query = url.Values{"prefix": {c.prefix + key}}
 	}
 	setUnlessZero(query, "keys_only", options.KeysOnly)
 	return c.open(ctx, &Watch{target: "/v1/watch?" + query.Encode() + "&"}, key, options)
@@ -96,11 +97,12 @@ func (c *Client) Watch(ctx context.Context, key string, options WatchOptions) (*
 
 // Subscribe opens a watch of a channel, or of all channels with a prefix. Otherwise it is like [Client.Watch].
 func (c *Client) Subscribe(ctx context.Context, channel string, options WatchOptions) (*Watch, error) {
-	w := &Watch{target: "/v1/channels?prefix=" + url.QueryEscape(channel) + "&"}
-	if !options.Prefix && changesInPath(channel, true) {
+	name := c.prefix + channel
+	w := &Watch{target: "/v1/channels?prefix=" + url.QueryEscape(name) + "&"}
+	if !options.Prefix && changesInPath(name, true) {
 		w.only = channel
 	} else if !options.Prefix {
-		w.target = "/v1/channels/" + url.PathEscape(channel) + "?"
+		w.target = "/v1/channels/" + url.PathEscape(name) + "?"
 	}
 	return c.open(ctx, w, channel, options)
 }
@@ -116,9 +118,14 @@ func (c *Client) open(ctx context.Context, w *Watch, name string, options WatchO
 	token := cmp.Or(options.From, fromNow)
 	w.from = token
 	c.budget.earn(1)
-	if err := w.connect(c.traceOf(ctx)); err != nil {
+	begun, info := time.Now(), CallInfo{Operation: "watch", Key: name}
+	var err *Error
+	if info.Attempts, err = w.connect(c.traceOf(ctx)); err != nil {
+		info.Err = err.withKey(name)
+	}
+	if c.report(info, begun); info.Err != nil {
 		w.cancel()
-		return nil, err
+		return nil, info.Err
 	}
 	if w.from == fromNow {
 		// Without a token, a new connection could miss changes.
@@ -204,7 +211,7 @@ func (w *Watch) handle(l *line) (Event, bool) {
 	event, isNew := Event{Type: l.Type, Token: l.Token}, false
 	switch {
 	case l.Type.isChange():
-		event.Item, event.Txn = l.item(string(l.Key)), l.Txn
+		event.Item, event.Txn = l.item(w.client.unprefixed(string(l.Key))), l.Txn
 		isNew = (w.only == "" || w.only == event.Key) && w.repeats.admit(event.Key, event.Version)
 	case l.Type == EventCurrent:
 		isNew = true
@@ -242,15 +249,16 @@ func (w *Watch) reconnect() error {
 	}
 	w.pause = min(2*w.pause, reconnectPauseMax)
 	w.isReset = w.from == FromState
-	if err := w.connect(trace{}); err != nil && !err.Code.isTransient() {
+	if _, err := w.connect(trace{}); err == nil {
+		w.repeats.handleResume()
+	} else if !err.Code.isTransient() {
 		return err
 	}
-	w.repeats.resumed = time.Now()
 	return nil
 }
 
 // connect returns when the first line has arrived. A reset is reported only then, so that no message after it is missed.
-func (w *Watch) connect(trace trace) *Error {
+func (w *Watch) connect(trace trace) (attempts int, err *Error) {
 	a := w.client.newAttempts(w.ctx, w.client.deadline(w.ctx))
 	r := &request{method: http.MethodGet, isWatch: true, trace: trace, decode: func(answer answer) (err error) {
 		w.lines, w.turn = answer.lines, a.turn
@@ -263,10 +271,10 @@ func (w *Watch) connect(trace trace) *Error {
 		r.target, w.connected = w.target+url.QueryEscape(w.from), time.Now()
 		f, _ := a.run(r)
 		if f == nil {
-			return nil
+			return a.count, nil
 		}
 		if f.err.Code != ErrHistoryGone || w.from == FromState {
-			return &f.err
+			return a.count, &f.err
 		}
 		w.from, w.isReset = FromState, true
 	}

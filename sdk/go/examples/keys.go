@@ -73,19 +73,14 @@ func rateLimiter(ctx context.Context, client *ringfort.Client) error {
 	return nil
 }
 
-// serviceRegistry lists the instances that have announced themselves in the last 30 s.
-func serviceRegistry(ctx context.Context, client *ringfort.Client) error {
-	// An instance calls this every 10 s.
-	announce := func(key, address string) error {
-		_, err := client.Expire(ctx, key, 30*time.Second)
-		if errors.Is(err, ringfort.ErrKeyNotFound) {
-			_, err = client.Put(ctx, key, []byte(address), ringfort.TTL(30*time.Second))
-		}
+// serviceRegistry lists the instances that were alive in the last 30 s.
+func serviceRegistry(ctx context.Context, client *ringfort.Client) (err error) {
+	// The client renews the key until Close deletes it. The key of an instance that dies expires.
+	registration, err := client.KeepAlive(ctx, "services/api/1", []byte("10.0.0.7:8080"), 30*time.Second)
+	if err != nil {
 		return err
 	}
-	if err := announce("services/api/1", "10.0.0.7:8080"); err != nil {
-		return err
-	}
+	defer func() { err = errors.Join(err, registration.Close()) }()
 	for item, err := range client.Scan(ctx, ringfort.ScanOptions{Prefix: "services/api/"}) {
 		if err != nil {
 			return err

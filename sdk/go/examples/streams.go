@@ -10,30 +10,34 @@ import (
 	"ringfort.example/ringfort"
 )
 
-// jobQueue gets a job again after its handler has failed.
+// jobQueue gets a job again after its handler has failed. After five failures, the job would be dead.
 func jobQueue(ctx context.Context, client *ringfort.Client) error {
 	jobs := client.Stream("jobs")
-	if _, err := jobs.Append(ctx, []byte("resize 17"), ringfort.TTL(7*24*time.Hour)); err != nil {
+	if _, err := jobs.ConfigureGroup(ctx, "workers", ringfort.GroupConfig{MaxDeliveries: 5, Backoff: 100 * time.Millisecond}); err != nil {
 		return err
 	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	options := ringfort.ConsumeOptions{
-		Lease:   time.Second,
-		OnError: func(job ringfort.Delivery, err error) { log.Printf("job %d will be delivered again: %v", job.ID, err) },
+	// Finished jobs take no space.
+	if err := jobs.SetRetention(ctx, ringfort.RetainUnacknowledged); err != nil {
+		return err
 	}
-	err := jobs.Consume(ctx, "workers", options, func(_ context.Context, job ringfort.Delivery) error {
+	if _, err := jobs.Append(ctx, []byte("resize 17")); err != nil {
+		return err
+	}
+	stop := make(chan struct{})
+	config := ringfort.ConsumerConfig{
+		Concurrency: 4,
+		Stop:        stop,
+		OnError:     func(job ringfort.Delivery, err error) { log.Printf("job %d will be delivered again: %v", job.ID, err) },
+	}
+	return jobs.ConsumeWith(ctx, "workers", config, func(_ context.Context, job ringfort.Delivery) error {
 		if job.Deliveries == 1 {
 			return errors.New("the first try fails in this example")
 		}
 		fmt.Printf("job queue: %s is done in delivery %d\n", job.Value, job.Deliveries)
-		stop()
+		// A service stops at a signal.
+		close(stop)
 		return nil
 	})
-	if errors.Is(err, context.Canceled) {
-		return nil
-	}
-	return err
 }
 
 // outbox appends a message in the transaction that changes the data: both happen, or neither.

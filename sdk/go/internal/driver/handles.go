@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"ringfort.example/ringfort"
 )
@@ -66,7 +67,11 @@ func watch(ctx context.Context, client *ringfort.Client, c *command) (any, error
 }
 
 func localCopy(ctx context.Context, client *ringfort.Client, c *command) (any, error) {
-	local, err := client.LocalCopy(ctx, string(c.Prefix))
+	var onChange func(ringfort.Event)
+	if c.OnChange {
+		onChange = func(e ringfort.Event) { c.emit(object{"type": "change", "key": []byte(e.Key), "value": e.Value}) }
+	}
+	local, err := client.LocalCopyFunc(ctx, string(c.Prefix), onChange)
 	if err == nil {
 		handles.Store(c.Handle, local)
 	}
@@ -85,34 +90,15 @@ func copied(_ context.Context, _ *ringfort.Client, c *command) (any, error) {
 	return items, nil
 }
 
-func read(ctx context.Context, client *ringfort.Client, c *command) (any, error) {
-	page, err := client.Stream(string(c.Stream)).Read(ctx, ringfort.ReadOptions{After: c.After, Limit: c.Limit, Wait: duration(c.WaitMs)})
-	messages := []object{}
-	for _, message := range page.Messages {
-		messages = append(messages, object{"id": message.ID, "value": message.Value})
-	}
-	return messages, err
-}
-
-func consume(ctx context.Context, client *ringfort.Client, c *command) (any, error) {
-	// The handler fails only on purpose.
-	options := ringfort.ConsumeOptions{Lease: duration(c.LeaseMs), OnError: func(ringfort.Delivery, error) {}}
-	c.startLoop(ctx, func(ctx context.Context) error {
-		return client.Stream(string(c.Stream)).Consume(ctx, c.Group, options, func(_ context.Context, d ringfort.Delivery) error {
-			c.emit(object{"type": "delivery", "id": d.ID, "value": d.Value, "deliveries": d.Deliveries})
-			if c.FailFirst && d.Deliveries == 1 {
-				return errors.New("the first delivery fails")
-			}
-			return nil
-		})
-	})
-	return nil, nil
-}
-
 func lock(ctx context.Context, client *ringfort.Client, c *command) (_ any, err error) {
 	options := ringfort.LockOptions{TTL: duration(c.TTLMs), Wait: duration(c.WaitMs)}
 	if c.WaitMs != nil && options.Wait == 0 {
 		options.Wait = ringfort.NoWait
+	}
+	if c.CancelMs != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		time.AfterFunc(duration(c.CancelMs), cancel)
 	}
 	var held *ringfort.Lock
 	if c.Value != nil {

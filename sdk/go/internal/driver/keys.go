@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"strconv"
 	"time"
@@ -15,6 +16,7 @@ type operation struct {
 	Op         string
 	Key, Value []byte
 	TTLMs      *int64  `json:"ttl_ms"`
+	DelayMs    *int64  `json:"delay_ms"`
 	KeepTTL    bool    `json:"keep_ttl"`
 	By         int64   `json:"by,string"`
 	Min        *int64  `json:"min,string"`
@@ -43,6 +45,9 @@ func (o operation) options() (options []ringfort.Option) {
 	}
 	if o.TTLMs != nil && o.Op != "expire" {
 		options = append(options, ringfort.TTL(duration(o.TTLMs)))
+	}
+	if o.DelayMs != nil {
+		options = append(options, ringfort.Delay(duration(o.DelayMs)))
 	}
 	if o.KeepTTL {
 		options = append(options, ringfort.KeepTTL())
@@ -166,16 +171,15 @@ func itemObject(item ringfort.Item) object {
 }
 
 func scan(ctx context.Context, client *ringfort.Client, c *command) (any, error) {
-	items := []object{}
-	for item, err := range client.Scan(ctx, ringfort.ScanOptions{
-		Prefix: string(c.Prefix), Start: string(c.Start), End: string(c.End), Reverse: c.Reverse, KeysOnly: c.KeysOnly, PageSize: c.PageSize,
-	}) {
-		if err != nil {
+	var start []byte
+	if c.Start != nil {
+		if err := json.Unmarshal(c.Start, &start); err != nil {
 			return nil, err
 		}
-		items = append(items, itemObject(item))
 	}
-	return items, nil
+	return collect(client.Scan(ctx, ringfort.ScanOptions{
+		Prefix: string(c.Prefix), Start: string(start), End: string(c.End), Reverse: c.Reverse, KeysOnly: c.KeysOnly, PageSize: c.PageSize,
+	}), itemObject)
 }
 
 func count(ctx context.Context, client *ringfort.Client, c *command) (any, error) {
@@ -200,7 +204,7 @@ func transfer(ctx context.Context, client *ringfort.Client, c *command) (any, er
 	if err := errors.Join(sourceErr, amountErr); err != nil {
 		return nil, err
 	}
-	from, to := string(source), string(c.To)
+	from, to, options := string(source), string(c.To), operation{KeepTTL: c.KeepTTL}.options()
 	err := client.Transact(ctx, func(tx *ringfort.Tx) error {
 		values, err := tx.GetMany(ctx, from, to)
 		if err != nil {
@@ -214,8 +218,8 @@ func transfer(ctx context.Context, client *ringfort.Client, c *command) (any, er
 		if has < amount {
 			return errTooLittle
 		}
-		tx.Put(from, strconv.AppendInt(nil, has-amount, 10))
-		tx.Put(to, strconv.AppendInt(nil, other+amount, 10))
+		tx.Put(from, strconv.AppendInt(nil, has-amount, 10), options...)
+		tx.Put(to, strconv.AppendInt(nil, other+amount, 10), options...)
 		return nil
 	})
 	if err == errTooLittle {

@@ -26,7 +26,8 @@ type command struct {
 	Traceparent             string
 	Stale, Atomic, Reverse  bool
 	Key, Value, Suffix      []byte
-	Prefix, Start, End      []byte
+	Prefix, End             []byte
+	Start                   json.RawMessage // bytes in a scan, and text or a number in configure_group
 	Channel, Stream, To     []byte
 	ChannelPrefix           []byte `json:"channel_prefix"`
 	From, Group, Plain      string
@@ -40,7 +41,30 @@ type command struct {
 	WaitMs                  *int64 `json:"wait_ms"`
 	LeaseMs                 *int64 `json:"lease_ms"`
 	TTLMs                   *int64 `json:"ttl_ms"`
+	CancelMs                *int64 `json:"cancel_ms"`
+
+	Items          []operation
+	Between        *operation
+	JSON           any
+	Cursor, Binary string
+	KeepTTL        bool `json:"keep_ttl"`
+	OnChange       bool `json:"on_change"`
+
+	Generation, Keep *uint64
+	Before, Message  uint64
+	Retain           ringfort.Retention
+	Receipts         []string
+	IDs              []uint64
+	Concurrency      int
+	Fails            bool
+	IsHeld           bool   `json:"is_held"`
+	MaxDeliveries    uint64 `json:"max_deliveries"`
+	BackoffMs        *int64 `json:"backoff_ms"`
+	DelayMs          *int64 `json:"delay_ms"`
+	TimeoutMs        *int64 `json:"timeout_ms"`
 }
+
+type handler func(context.Context, *ringfort.Client, *command) (any, error)
 
 type traceKey struct{}
 
@@ -49,10 +73,15 @@ var (
 	outputMutex      sync.Mutex
 	output           = json.NewEncoder(os.Stdout)
 
-	handlers = map[string]func(context.Context, *ringfort.Client, *command) (any, error){
+	handlers = map[string]handler{
 		"call": call, "batch": batch, "txn": txn, "scan": scan, "count": count, "delete_prefix": deletePrefix, "update": update,
-		"transfer": transfer, "watch": watch, "copy": localCopy, "copied": copied, "read": read, "consume": consume, "lock": lock,
-		"fenced_put": fencedPut, "leader": leader, "stop": stop, "puts": puts,
+		"transfer": transfer, "watch": watch, "copy": localCopy, "copied": copied, "lock": lock,
+		"fenced_put": fencedPut, "leader": leader, "stop": stop, "puts": puts, "ping": ping, "scan_page": scanPage, "get_many": getMany,
+		"put_many": putMany, "put_json": putJSON, "put_unchanged": putUnchanged, "keep_alive": keepAlive, "test_server": testServer,
+		"streams": streams, "read": onStream(read), "info": onStream(info), "set_retention": onStream(setRetention), "trim": onStream(trim),
+		"configure_group": onStream(configureGroup), "claim": onStream(claim), "ack": onStream(decide), "extend": onStream(decide),
+		"release": onStream(decide), "retry": onStream(decide), "discard": onStream(decide), "pending": onStream(listMessages),
+		"dead": onStream(listMessages), "consume": onStream(consume), "finish": finish,
 		"close": func(_ context.Context, client *ringfort.Client, _ *command) (any, error) { return nil, client.Close() },
 	}
 )
@@ -78,14 +107,7 @@ func main() {
 
 func run(c *command) (any, error) {
 	if c.Do == "connect" {
-		client, err := ringfort.New(c.URL, ringfort.WithTrace(func(ctx context.Context) (string, string) {
-			traceparent, _ := ctx.Value(traceKey{}).(string)
-			return traceparent, ""
-		}))
-		if err == nil {
-			clients.Store(c.Client, client)
-		}
-		return nil, err
+		return nil, connect(c)
 	}
 	client, err := find[*ringfort.Client](&clients, c.Client)
 	if err != nil {
@@ -96,6 +118,27 @@ func run(c *command) (any, error) {
 		return nil, fmt.Errorf("the command %q is unknown", c.Do)
 	}
 	return handler(context.WithValue(context.Background(), traceKey{}, c.Traceparent), client, c)
+}
+
+func connect(c *command) error {
+	options := []ringfort.ClientOption{ringfort.WithPrefix(string(c.Prefix)), ringfort.WithTrace(func(ctx context.Context) (string, string) {
+		traceparent, _ := ctx.Value(traceKey{}).(string)
+		return traceparent, ""
+	})}
+	if c.Handle != "" {
+		options = append(options, ringfort.WithCallHook(func(call ringfort.CallInfo) {
+			event := object{"type": "call", "operation": call.Operation, "latency_ms": call.Latency.Milliseconds(), "attempts": call.Attempts}
+			if call.Err != nil {
+				event["code"] = describe(call.Err)["code"]
+			}
+			c.emit(event)
+		}))
+	}
+	client, err := ringfort.New(c.URL, options...)
+	if err == nil {
+		clients.Store(c.Client, client)
+	}
+	return err
 }
 
 func find[T any](in *sync.Map, name string) (T, error) {
@@ -122,6 +165,9 @@ func describe(err error) object {
 	}
 	described := object{
 		"code": own.Code, "message": own.Error(), "current_version": own.CurrentVersion, "failed_op": own.FailedOp, "failed_check": own.FailedCheck,
+	}
+	if own.Key != "" {
+		described["key"] = []byte(own.Key)
 	}
 	if own.Outcome != "" {
 		described["outcome"] = own.Outcome

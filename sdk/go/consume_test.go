@@ -1,0 +1,181 @@
+package ringfort
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"testing"
+	"time"
+)
+
+var errJob = errors.New("the job fails")
+
+// claimed answers a claim with these ids, whose receipts are r1, r2 and so on. members come from the cluster's feature level.
+func (r received) claimed(members string, ids ...int) {
+	items := make([]string, len(ids))
+	for i, id := range ids {
+		items[i] = fmt.Sprintf(`{"id":%d,"value_b64":"","receipt":"r%d","deliveries":1}`, id, id)
+	}
+	r.reply(200, `{"items":[`+strings.Join(items, ",")+`]`+members+`}`)
+}
+
+const canExtend = `,"backoff_ms":0`
+
+// is checks the last segment of the path, and a part of the body.
+func (r received) is(t *testing.T, route, part string) received {
+	t.Helper()
+	if path.Base(r.URL.Path) != route || !strings.Contains(r.body, part) {
+		t.Fatalf("got %s with %s, want %s with %s", r.URL, r.body, route, part)
+	}
+	return r
+}
+
+func startConsumer(ctx context.Context, client *Client, config ConsumerConfig, handler func(context.Context, Delivery) error) <-chan error {
+	return start(func() error { return client.Stream("jobs").ConsumeWith(ctx, "workers", config, handler) })
+}
+
+func TestAClusterThatCannotExtendGetsOnlyClaimsAndAcknowledgements(t *testing.T) {
+	client, next := scripted(t)
+	config := ConsumerConfig{Lease: time.Nanosecond, OnError: func(Delivery, error) {}}
+	startConsumer(ctx, client, config, func(ctx context.Context, job Delivery) error {
+		// This outlasts the timeout of 30 leases.
+		if !sleep(ctx, 20*time.Millisecond) || job.ID == 1 {
+			return errJob
+		}
+		return nil
+	})
+	next().is(t, "claim", "").claimed("", 1)
+	next().is(t, "claim", "").claimed("", 2)
+	next().is(t, "ack", "r2")
+}
+
+func TestAHandlersErrorEndsTheLoopAfterTheOtherHandlers(t *testing.T) {
+	client, next := scripted(t)
+	proceed := make(chan struct{})
+	ended := startConsumer(ctx, client, ConsumerConfig{Concurrency: 2}, func(ctx context.Context, job Delivery) error {
+		if job.ID == 1 {
+			return errJob
+		}
+		<-proceed
+		return ctx.Err()
+	})
+	next().claimed(canExtend, 1, 2)
+	next().is(t, "release", `"delay":"30000ms"`).results(applied)
+	close(proceed)
+	next().is(t, "ack", "r2").results(applied)
+	if err := within(t, ended); err != errJob {
+		t.Errorf("the loop has ended with %v", err)
+	}
+}
+
+func TestATimeoutCancelsTheHandlerAndDoesNotEndTheLoop(t *testing.T) {
+	client, next := scripted(t)
+	warnings, causes := make(chan Warning, 1), make(chan error, 1)
+	config := ConsumerConfig{Timeout: time.Millisecond, OnWarning: func(w Warning) { warnings <- w }}
+	startConsumer(ctx, client, config, func(ctx context.Context, _ Delivery) error {
+		<-ctx.Done()
+		causes <- context.Cause(ctx)
+		return ctx.Err()
+	})
+	next().claimed(canExtend, 1)
+	next().is(t, "release", `"delay":"30000ms"`).results(applied)
+	next().is(t, "claim", "")
+	var cause Warning
+	if !errors.As(within(t, causes), &cause) || cause.Kind != WarningTimeout || within(t, warnings).Kind != WarningTimeout {
+		t.Errorf("the cause is %v", cause)
+	}
+}
+
+func TestStopLetsAHandlerFinish(t *testing.T) {
+	client, next := scripted(t)
+	stop, extended := make(chan struct{}), make(chan struct{})
+	ended := startConsumer(ctx, client, ConsumerConfig{Lease: 30 * time.Millisecond, Timeout: time.Hour, Stop: stop}, func(ctx context.Context, _ Delivery) error {
+		close(stop)
+		<-extended
+		return ctx.Err()
+	})
+	next().claimed(canExtend, 1)
+	// The extension stays without an answer, and must not hold up the acknowledgement.
+	next().is(t, "extend", `"lease":"30ms"`)
+	close(extended)
+	next().is(t, "ack", "r1").results(applied)
+	expect(t, within(t, ended), "ok")
+}
+
+func TestAJobThatIsInterruptedOrNotBegunIsGivenBackAtOnce(t *testing.T) {
+	for _, members := range []string{canExtend, canExtend + `,"missed":1`} {
+		client, next := scripted(t)
+		ctx, cancel := context.WithCancel(ctx)
+		// The warning about missed messages comes between the claim and the handler.
+		ended := startConsumer(ctx, client, ConsumerConfig{OnWarning: func(Warning) { cancel() }}, func(ctx context.Context, _ Delivery) error {
+			if members != canExtend {
+				t.Error("a handler has begun after the end of the context")
+			}
+			cancel()
+			return ctx.Err()
+		})
+		next().claimed(members, 1)
+		next().is(t, "release", `"delay":"0s"`).results(applied)
+		if err := within(t, ended); !errors.Is(err, context.Canceled) {
+			t.Errorf("the loop has ended with %v", err)
+		}
+	}
+}
+
+func TestAPanicOfASingleHandlerReachesTheCaller(t *testing.T) {
+	client, next := scripted(t)
+	recovered := start(func() (value any) {
+		defer func() { value = recover() }()
+		return client.Stream("jobs").Consume(ctx, "workers", ConsumeOptions{}, func(context.Context, Delivery) error { panic("boom") })
+	})
+	next().claimed(canExtend, 1)
+	if value := within(t, recovered); value != "boom" {
+		t.Errorf("got %v", value)
+	}
+}
+
+func TestReceiptsThatArriveDuringARequestShareTheNextOne(t *testing.T) {
+	requests, proceed := make(chan int), make(chan struct{})
+	queue := receiptQueue{send: func(receipts []string) (v verdicts) {
+		requests <- len(receipts)
+		<-proceed
+		for _, receipt := range receipts {
+			v.accepted = append(v.accepted, receipt != "old")
+		}
+		return v
+	}}
+	submit := func(receipt string) <-chan bool {
+		return start(func() bool { return queue.submit(ctx, receipt).accepted[0] })
+	}
+	submit("first")
+	within(t, requests)
+	old, valid := submit("old"), submit("valid")
+	eventually(t, "both receipts wait", func() bool {
+		queue.mu.Lock()
+		defer queue.mu.Unlock()
+		return len(queue.waiting) == 2
+	})
+	close(proceed)
+	if within(t, requests) != 2 || within(t, old) || !within(t, valid) {
+		t.Error("the receipts did not get their own verdicts from one request")
+	}
+}
+
+func TestAReaderNoticesANewStreamWithoutTheServersHelp(t *testing.T) {
+	client, next := scripted(t)
+	read := func(generation uint64) <-chan error {
+		return start(func() error {
+			_, err := client.Stream("jobs").ReadGeneration(ctx, generation, ReadOptions{After: 5})
+			return err
+		})
+	}
+	result := read(3)
+	next().reply(400, `{"code":"invalid_argument"}`)
+	next().reply(200, `{"items":[],"last_id":9,"generation":4}`)
+	expect(t, within(t, result), "history_gone")
+	result = read(0)
+	next().reply(200, `{"items":[],"last_id":2,"generation":4}`)
+	expect(t, within(t, result), "history_gone")
+}

@@ -1,0 +1,104 @@
+package ringfort
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// StreamDetails describes a stream. What a server of version 0.2.0 does not report is zero.
+type StreamDetails struct {
+	Name            string
+	Messages, Bytes uint64
+	// FirstID, LastID and Generation are as in [Page].
+	FirstID, LastID, Generation uint64
+	Retain                      Retention
+	// Delayed counts the messages whose [Delay] has not passed.
+	Delayed uint64
+	Groups  []GroupDetails
+	_       struct{}
+}
+
+// GroupDetails describes a group of a stream.
+type GroupDetails struct {
+	Name string
+	// Backlog counts the messages that were never delivered, Pending those that are leased, Waiting those that were given back, and
+	// Dead those that have used up MaxDeliveries.
+	Backlog, Pending, Waiting, Dead uint64
+	// Missed counts the messages that expired or were trimmed before the group had finished them.
+	Missed uint64
+	// OldestWaiting says for how long the oldest deliverable message has been deliverable.
+	OldestWaiting time.Duration
+	// MaxDeliveries and Backoff are as in [GroupConfig].
+	MaxDeliveries uint64
+	Backoff       time.Duration
+	_             struct{}
+}
+
+// Describe returns all that the cluster knows about the stream and its groups. A stream that does not exist is not an error.
+func (s *Stream) Describe(ctx context.Context) (details StreamDetails, found bool, err error) {
+	var wire wireStream
+	if found, err = s.info(ctx, decodeInto(&wire, func() bool { return wire.Groups != nil })); found {
+		details = wire.details(s.name)
+	}
+	return details, found, err
+}
+
+// Streams lists the streams with a prefix, in the order of their names. Each page has its own timeout. An error is the last element.
+func (c *Client) Streams(ctx context.Context, prefix string) iter.Seq2[StreamDetails, error] {
+	return paged(func(query url.Values) (streams []StreamDetails, cursor string, err error) {
+		var page struct {
+			Streams []wireStream
+			Cursor  string `json:"next_cursor"`
+		}
+		query.Set("encoding", "base64")
+		setUnlessZero(query, "prefix", c.prefix+prefix)
+		decode := decodeInto(&page, func() bool { return page.Streams != nil })
+		err = c.execute(ctx, &request{operation: "streams", method: http.MethodGet, target: "/v1/streams?" + query.Encode(), decode: decode})
+		for _, stream := range page.Streams {
+			streams = append(streams, stream.details(c.unprefixed(stream.text())))
+		}
+		return streams, page.Cursor, err
+	})
+}
+
+// wireName is a name in either of its encodings.
+type wireName struct {
+	Name      string
+	NameBytes []byte `json:"name_b64"`
+}
+
+func (w wireName) text() string { return w.Name + string(w.NameBytes) }
+
+// wireStream is a stream in JSON.
+type wireStream struct {
+	wireName
+	Messages, Bytes, Generation, Delayed uint64
+	FirstID                              uint64 `json:"first_id"`
+	LastID                               uint64 `json:"last_id"`
+	Retain                               Retention
+	Groups                               []struct {
+		wireName
+		Backlog, Pending, Waiting, Dead, Missed uint64
+		OldestWaitingMs                         uint64 `json:"oldest_waiting_ms"`
+		MaxDeliveries                           uint64 `json:"max_deliveries"`
+		BackoffMs                               uint64 `json:"backoff_ms"`
+	}
+}
+
+func (w *wireStream) details(name string) StreamDetails {
+	details := StreamDetails{
+		Name: name, Messages: w.Messages, Bytes: w.Bytes, FirstID: w.FirstID, LastID: w.LastID, Generation: w.Generation,
+		Retain: cmp.Or(w.Retain, RetainAll), Delayed: w.Delayed,
+	}
+	for _, g := range w.Groups {
+		details.Groups = append(details.Groups, GroupDetails{
+			Name: g.text(), Backlog: g.Backlog, Pending: g.Pending, Waiting: g.Waiting, Dead: g.Dead, Missed: g.Missed,
+			OldestWaiting: durationOf(g.OldestWaitingMs), MaxDeliveries: g.MaxDeliveries, Backoff: durationOf(g.BackoffMs),
+		})
+	}
+	return details
+}

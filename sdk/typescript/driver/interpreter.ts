@@ -1,13 +1,15 @@
 // Translates commands into calls. It uses only what all runtimes have.
 
 import {
+  type Bytes,
+  type CallReport,
   Client,
   type Effect,
-  type LocalCopy,
-  type Lock,
   type Operation,
   type WriteOptions,
 } from "ringfort";
+import { type Command, type Emit, type Handle, handles, keep } from "./handles.js";
+import { STREAM_COMMANDS } from "./streams.js";
 import {
   decode,
   decodeOptional,
@@ -21,12 +23,7 @@ import {
   toOperation,
 } from "./wire.js";
 
-type Handle = { stop(): unknown; lock?: Lock; copy?: LocalCopy };
-type Emit = (event: Json) => void;
-type Command = (client: Client, command: Json, emit: Emit) => unknown;
-
 const clients = new Map<string, Client>();
-const handles = new Map<string, Handle>();
 /** The trace context of the call that is beginning. */
 let traceparent: string | undefined;
 
@@ -50,9 +47,13 @@ export async function finish(): Promise<void> {
 }
 
 const COMMANDS: Record<string, Command> = {
-  connect(_, { client, url }) {
-    clients.set(client, new Client(url, { trace: () => ({ traceparent }) }));
+  connect(_, { client, url, prefix, handle }, emit) {
+    const onCall = ({ operation, latencyMs, attempts, error }: CallReport) =>
+      emit({ type: "call", operation, latency_ms: latencyMs, attempts, code: error?.code });
+    const options = { prefix: decodeOptional(prefix), onCall: handle ? onCall : undefined };
+    clients.set(client, new Client(url, { ...options, trace: () => ({ traceparent }) }));
   },
+  ping: (client) => client.ping(),
   close: (client) => client.close(),
   async call(client, command) {
     const options = defined({ idempotencyKey: command.idempotency_key, stale: command.stale });
@@ -80,6 +81,27 @@ const COMMANDS: Record<string, Command> = {
     }
     return items;
   },
+  async scan_page(client, { prefix, limit, cursor, reverse }) {
+    const page = await client.scanPage({ prefix: decode(prefix), limit, cursor, reverse });
+    const items = page.items.map((item) => ({ ...fromItem(item), ttl_ms: undefined }));
+    return { items, cursor: page.nextCursor };
+  },
+  async get_many(client, { items }) {
+    const found = await client.getMany((items as Json[]).map(({ key }) => decode(key)));
+    return found.map((item) => fromEffect({ op: "get" }, item));
+  },
+  async put_many(client, { items, ttl_ms: ttlMs }) {
+    const entries = (items as Json[]).map((it) => [decode(it.key), decode(it.value)] as const);
+    await client.putMany(entries, { ttlMs });
+  },
+  put_json: async (client, { key, json = null }) => ({
+    version: await client.putJson(decode(key), json),
+  }),
+  async put_unchanged(client, { key, value, between }) {
+    const item = await client.get(decode(key));
+    if (between) await call(client, toOperation(between), {});
+    return { version: await client.put(decode(key), decode(value), { ifUnchanged: item }) };
+  },
   count: (client, { prefix }) => client.count({ prefix: decode(prefix) }),
   delete_prefix: (client, { prefix }) => client.deletePrefix(decode(prefix)),
   async update(client, { key, suffix }) {
@@ -90,19 +112,27 @@ const COMMANDS: Record<string, Command> = {
   },
   transfer,
   watch,
-  async copy(client, { handle, prefix }) {
-    const copy = await client.localCopy(decode(prefix));
+  async copy(client, { handle, prefix, on_change }, emit) {
+    const onChange = (key: Bytes, value?: Bytes) =>
+      emit({ type: "change", key: encode(key), value: value && encode(value) });
+    const copy = await client.localCopy(decode(prefix), on_change ? { onChange } : {});
     handles.set(handle, { copy, stop: () => copy.close() });
   },
   copied(_, { handle }) {
     const items = handles.get(handle)?.copy?.items();
     return items?.map(({ key, value }) => ({ key: encode(key), value: encode(value) }));
   },
-  async read(client, { stream, after, limit, wait_ms: waitMs }) {
-    const { messages } = await client.stream(decode(stream)).read({ after, limit, waitMs });
-    return messages.map(({ id, value }) => ({ id, value: encode(value) }));
+  async keep_alive(client, { handle, key, value, ttl_ms }) {
+    const kept = await client.keepAlive(decode(key), decode(value), ttl_ms);
+    handles.set(handle, { stop: () => kept.close() });
   },
-  consume,
+  async test_server(_, { handle, binary }) {
+    // A browser cannot load this module.
+    const server = await (await import("ringfort/testing")).startServer({ binary });
+    handles.set(handle, { stop: () => server.stop() });
+    return { url: server.url };
+  },
+  ...STREAM_COMMANDS,
   lock,
   async fenced_put(client, { handle, key, value }) {
     const { check } = (handles.get(handle) as Required<Handle>).lock;
@@ -150,8 +180,8 @@ async function transfer(client: Client, command: Json): Promise<boolean> {
       const balance = async (key: Uint8Array) => BigInt((await txn.get(key))?.text() ?? 0);
       const [source, target] = await Promise.all([balance(from), balance(to)]);
       if (source < amount) throw tooLittle;
-      txn.put(from, String(source - amount));
-      txn.put(to, String(target + amount));
+      txn.put(from, String(source - amount), { keepTtl: command.keep_ttl });
+      txn.put(to, String(target + amount), { keepTtl: command.keep_ttl });
     });
     return true;
   } catch (error) {
@@ -174,32 +204,11 @@ async function watch(client: Client, command: Json, emit: Emit): Promise<void> {
   keep(command.handle, loop(), () => events.close(), emit);
 }
 
-function consume(client: Client, command: Json, emit: Emit): void {
-  const stopper = new AbortController();
-  const loop = client.stream(decode(command.stream)).consume(
-    command.group,
-    ({ id, value, deliveries }) => {
-      emit({ type: "delivery", id, value: encode(value), deliveries });
-      if (command.fail_first && deliveries === 1) throw new Error("the first delivery fails");
-    },
-    { leaseMs: command.lease_ms, signal: stopper.signal, onError: () => {} },
-  );
-  keep(command.handle, loop, () => stopper.abort(), emit);
-}
-
-/** Registers a loop, and reports its failure as an event. */
-function keep(handle: string, loop: Promise<void>, end: () => void, emit: Emit): void {
-  const ended = loop.catch((error) => emit({ type: "error", error: fromError(error) }));
-  const stop = () => {
-    end();
-    return ended;
-  };
-  handles.set(handle, { stop });
-}
-
 async function lock(client: Client, command: Json, emit: Emit): Promise<Json> {
   const [key, value] = [decode(command.key), decodeOptional(command.value)];
-  const options = { ttlMs: command.ttl_ms, waitMs: command.wait_ms };
+  const signal =
+    command.cancel_ms === undefined ? undefined : AbortSignal.timeout(command.cancel_ms);
+  const options = { ttlMs: command.ttl_ms, waitMs: command.wait_ms, signal };
   const lock = await (value ? client.elect(key, value, options) : client.lock(key, options));
   lock.signal.addEventListener("abort", () => emit({ type: "lost" }));
   handles.set(command.handle, { lock, stop: () => lock.release() });

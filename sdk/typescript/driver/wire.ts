@@ -23,12 +23,9 @@ export function encode(bytes: Uint8Array): string {
 }
 
 export function toCheck(check: Json): Condition & { key: Uint8Array } {
-  return {
-    key: decode(check.key),
-    ifVersion: check.if_version,
-    ifExists: check.if_exists,
-    ifValue: decodeOptional(check.if_value),
-  };
+  const { if_version: ifVersion, if_exists: ifExists } = check;
+  const ifValue = decodeOptional(check.if_value);
+  return { key: decode(check.key), ...defined({ ifVersion, ifExists, ifValue }) };
 }
 
 export function toOperation(op: Json): Operation {
@@ -41,6 +38,7 @@ export function toOperation(op: Json): Operation {
     value,
     ttlMs,
     keepTtl: op.keep_ttl,
+    delayMs: op.delay_ms,
     by,
     min,
     max,
@@ -71,6 +69,7 @@ export function fromError(error: unknown): Json {
     code: error.code,
     message: error.message,
     outcome: error.outcome,
+    key: error.key && encode(error.key),
     current_version: error.currentVersion,
     failed_op: error.failedOp,
     failed_check: error.failedCheck,

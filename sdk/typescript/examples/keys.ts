@@ -1,5 +1,7 @@
 import { type Client, RingfortError } from "ringfort";
 
+type Session = { user: string; theme?: string };
+
 function isRefusal(error: unknown, code: string): boolean {
   return error instanceof RingfortError && error.code === code;
 }
@@ -14,14 +16,16 @@ export async function session(client: Client): Promise<string> {
       if (isRefusal(error, "key_not_found")) return undefined;
       throw error;
     }
-    return (await client.get(key))?.value.json<{ user: string; theme?: string }>();
+    return client.get(key);
   };
 
-  await client.put(key, JSON.stringify({ user: "ada" }), { ttlMs });
-  // `ifExists` keeps an update from bringing an ended session back.
-  const changed = JSON.stringify({ ...(await visit()), theme: "dark" });
-  await client.put(key, changed, { keepTtl: true, ifExists: true });
-  const data = await visit();
+  await client.putJson(key, { user: "ada" }, { ttlMs });
+  const item = await visit();
+  if (!item) return "the session has ended";
+  // `ifUnchanged` keeps an update from undoing another one, or from bringing an ended session back.
+  const changed = { ...item.value.json<Session>(), theme: "dark" };
+  await client.putJson(key, changed, { keepTtl: true, ifUnchanged: item });
+  const data = (await visit())?.value.json<Session>();
   await client.delete(key);
   return `${data?.user} has the theme ${data?.theme}, then it ${(await visit()) ? "lasts" : "has ended"}`;
 }
@@ -47,20 +51,14 @@ export async function rateLimiter(client: Client): Promise<string> {
   return [await admit("ada"), await admit("ada"), await admit("ada")].join(", ");
 }
 
-/** An instance announces itself every 10 s. One that dies disappears within 30 s. */
+/** An instance keeps its key alive. One that dies disappears within 30 s. */
 export async function serviceRegistry(client: Client): Promise<string> {
-  const announce = () => client.put("services/api/1", "10.0.0.7:8080", { ttlMs: 30_000 });
-  await announce();
-  const heartbeat = setInterval(() => announce().catch(console.error), 10_000);
-  try {
-    const addresses = [];
-    for await (const { value } of client.scan({ prefix: "services/api/" })) {
-      addresses.push(value.text());
-    }
-    return addresses.join(", ");
-  } finally {
-    clearInterval(heartbeat);
+  await using _entry = await client.keepAlive("services/api/1", "10.0.0.7:8080", 30_000);
+  const addresses = [];
+  for await (const { value } of client.scan({ prefix: "services/api/" })) {
+    addresses.push(value.text());
   }
+  return addresses.join(", ");
 }
 
 /** The function runs again if another client has changed a balance meanwhile. */

@@ -1,21 +1,23 @@
-import type { Client, Delivery } from "ringfort";
+import type { Client, Job } from "ringfort";
 
 const WEEK_MS = 7 * 24 * 60 * 60_000;
 
-/** A job whose handler fails is delivered again after its lease. */
+/** A job whose handler fails is delivered again after the backoff, and is dead after five tries. */
 export async function jobQueue(client: Client): Promise<string> {
   const jobs = client.stream("jobs");
-  await jobs.append("resize 17", { ttlMs: WEEK_MS });
+  await jobs.setRetention("unacknowledged");
+  await jobs.configureGroup("workers", { maxDeliveries: 5, backoffMs: 100 });
+  await jobs.append("resize 17");
 
   const stop = new AbortController();
   let report = "";
-  const work = ({ value, deliveries }: Delivery) => {
+  const work = ({ value, deliveries }: Job) => {
     if (deliveries === 1) throw new Error("the image is not ready");
     report = `${value.text()} is done in delivery ${deliveries}`;
     stop.abort();
   };
   await jobs.consume("workers", work, {
-    leaseMs: 1000,
+    concurrency: 4,
     signal: stop.signal,
     onError: (error, { id }) => console.error(`job ${id} will be repeated after ${error}`),
   });

@@ -2,9 +2,15 @@
 
 import type { Part, WriteOptions } from "./call.js";
 import { BATCH, BATCH_PATH, type Core } from "./core.js";
-import { RingfortError } from "./errors.js";
+import { RingfortError, withKey } from "./errors.js";
 import { Malformed } from "./json.js";
-import { type Effect, type Prepared, readResults } from "./operations.js";
+import {
+  type Effect,
+  keyOf,
+  type Prepared,
+  type PreparedCheck,
+  readResults,
+} from "./operations.js";
 
 const OPERATIONS_MAX = 1000;
 /** Far above the largest request that a server can take, and below the longest string. */
@@ -24,18 +30,22 @@ export async function batch(
   const call = core.call(options, operations.some(isWrite));
   const parts = operations.map((operation) => call.add(operation, isWrite(operation)));
   await call.run(() => void core.fly({ ...BATCH, isOrdered: isOrdered(operations) }, parts));
-  if (parts.every((part) => part.result instanceof RingfortError && !part.failure?.isPartial)) {
-    throw (parts.find((part) => part.inDoubt) ?? parts.find((part) => part.writes) ?? parts[0])
-      ?.result;
-  }
+  const hasFailed = parts.every(
+    (it) => it.result instanceof RingfortError && !it.failure?.isPartial,
+  );
+  const worst = parts.find((part) => part.inDoubt) ?? parts.find((part) => part.writes) ?? parts[0];
+  call.report("batch", () => undefined, hasFailed ? worst?.result : undefined);
+  if (hasFailed) throw worst?.result;
   failOvertakenGets(parts);
-  return parts.map((part) => part.result as Effect | RingfortError);
+  return parts.map(({ result, subject }) =>
+    result instanceof RingfortError ? withKey(result, keyOf(subject)) : (result as Effect),
+  );
 }
 
-/** Sends an atomic batch, or with `checks`, which are JSON, a transaction. */
+/** Sends an atomic batch, or with `checks` a transaction. */
 export async function atomic(
   core: Core,
-  checks: string[] | undefined,
+  checks: PreparedCheck[] | undefined,
   operations: Prepared[],
   options: WriteOptions,
 ): Promise<Effect[]> {
@@ -48,15 +58,22 @@ export async function atomic(
       return result.value as Effect;
     });
   const target = checks
-    ? { path: "/v1/txn?encoding=base64", body: `{"checks":[${checks}],${ops}}` }
-    : { path: BATCH_PATH, body: `{"atomic":true,${ops}}` };
+    ? {
+        operation: "txn",
+        path: "/v1/txn?encoding=base64",
+        body: `{"checks":[${checks.map((check) => check.json)}],${ops}}`,
+      }
+    : { operation: "batch", path: BATCH_PATH, body: `{"atomic":true,${ops}}` };
+  const key = (error?: RingfortError) => {
+    const failed = checks?.[error?.failedCheck ?? -1] ?? operations[error?.failedOp ?? -1];
+    return failed && keyOf(failed);
+  };
   const safety = operations.some(isWrite) ? "numbered" : undefined;
-  return core.request({ method: "POST", ...target, read }, options, safety);
+  return core.request({ method: "POST", ...target, key, read }, options, safety);
 }
 
-function checkSize(operations: Prepared[], checks: string[] = []): void {
-  const texts = [...checks, ...operations.map((operation) => operation.json)];
-  const bytes = texts.reduce((sum, text) => sum + text.length, 0);
+function checkSize(operations: Prepared[], checks: PreparedCheck[] = []): void {
+  const bytes = [...checks, ...operations].reduce((sum, { json }) => sum + json.length, 0);
   if (bytes > BODY_BYTES_MAX) {
     throw new RingfortError("too_large", `no server takes a request of ${bytes} bytes`);
   }

@@ -17,6 +17,12 @@ export class Bytes extends Uint8Array {
   json<T = unknown>(): T {
     return JSON.parse(this.text());
   }
+
+  /** The same as `text`, so that `Number(value)` and template strings do not see the bytes' codes. */
+  override toString(encoding = "utf8"): string {
+    if (/^utf-?8$/i.test(encoding)) return this.text();
+    throw new TypeError(`Bytes are decoded only as UTF-8; use Buffer.from(bytes) for ${encoding}`);
+  }
 }
 
 /** The result may share its memory with `data`. `what` names the argument in errors. */
@@ -28,6 +34,23 @@ export function toBytes(data: Data, what: string): Uint8Array {
   // `instanceof` would refuse the arrays of another realm, such as a frame or a test sandbox.
   if (data?.[Symbol.toStringTag] === "Uint8Array") return data;
   throw invalid(`the ${what} must be a string or a Uint8Array`);
+}
+
+/** A copy of a name, which the caller can no longer change. It is checked when it is used. */
+export function ownName(name: Data): Data {
+  return name instanceof Uint8Array ? new Bytes(name) : name;
+}
+
+/** Throws `invalid_argument` for what JSON cannot express, such as `undefined` or a `bigint`. */
+export function toJson(value: unknown): string {
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value);
+  } catch (error) {
+    throw invalid("the value cannot be written as JSON", error);
+  }
+  if (text === undefined) throw invalid(`a value of the type ${typeof value} is not JSON`);
+  return text;
 }
 
 /** One character for each byte. Such strings compare like the bytes, and serve as keys of maps. */

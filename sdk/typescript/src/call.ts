@@ -1,10 +1,12 @@
 // A call has a deadline and signals. It waits for one part, or for each operation of a batch.
 
+import type { Bytes } from "./bytes.js";
 import { invalid, RingfortError } from "./errors.js";
 import { type Failure, isRemembered, type Success } from "./failure.js";
 import { TIMEOUT_MAX_MS } from "./settings.js";
 import { onAbort } from "./signals.js";
 import { duration, now } from "./time.js";
+import { notify } from "./warnings.js";
 
 export interface CallOptions {
   /** Ends the call with the code `cancelled`. */
@@ -24,7 +26,20 @@ export interface TraceContext {
   tracestate?: string;
 }
 
+/** A call that has ended. Calls with several steps, such as `transact`, report each step. */
+export interface CallReport {
+  /** Such as `get`, `batch`, `txn` or `claim`. */
+  operation: string;
+  /** The key, stream or channel, if the call has a single one. */
+  key?: Bytes;
+  latencyMs: number;
+  /** 1 if there was no retry, and 0 if the call has ended before its first attempt. */
+  attempts: number;
+  error?: RingfortError;
+}
+
 export interface CallContext {
+  readonly onCall?: (report: CallReport) => unknown;
   readonly timeoutMs: number;
   readonly closing: AbortSignal;
   readonly trace?: () => TraceContext | undefined;
@@ -45,6 +60,7 @@ export class Call {
   /** Whether the call may share a request with others. */
   readonly mayShare: boolean;
   readonly #limitMs: number;
+  readonly #onCall?: CallContext["onCall"];
   readonly #signals: (AbortSignal | undefined)[];
   readonly #parts: Part[] = [];
   #open = 0;
@@ -54,6 +70,7 @@ export class Call {
     const timeoutMs = options.timeoutMs ?? context.timeoutMs;
     this.#limitMs = duration(timeoutMs, "timeoutMs", 1, TIMEOUT_MAX_MS) + waitMs;
     this.deadline = now() + this.#limitMs;
+    this.#onCall = context.onCall;
     this.#signals = [options.signal, context.closing];
     const key = options.idempotencyKey;
     if (key !== undefined) this.headers["idempotency-key"] = idempotencyHeader(key);
@@ -87,6 +104,16 @@ export class Call {
       };
       start();
     });
+  }
+
+  /** Tells the program's `onCall` that the call has ended. */
+  report(operation: string, key: () => Bytes | undefined, result: unknown): void {
+    const onCall = this.#onCall;
+    if (!onCall) return;
+    const latencyMs = now() - (this.deadline - this.#limitMs);
+    const attempts = Math.max(...this.#parts.map((part) => part.attempts));
+    const error = result instanceof RingfortError ? result : undefined;
+    notify("onCall", () => onCall({ operation, key: key(), latencyMs, attempts, error }));
   }
 
   #cancel(signal?: AbortSignal): void {
@@ -126,6 +153,7 @@ export class Part<S = unknown> {
   /** An attempt may have applied it, and no remembered answer has followed. */
   inDoubt = false;
   isReplayed = false;
+  attempts = 0;
   /** The latest failure. It is not final while the request may be sent again. */
   failure?: Failure;
   /** The value, or a `RingfortError`. */

@@ -1,18 +1,31 @@
 import { atomic, batch } from "./batches.js";
-import type { Bytes, Data } from "./bytes.js";
+import { type Bytes, type Data, toJson } from "./bytes.js";
 import type { CallOptions, WriteOptions } from "./call.js";
 import { type ClientOptions, Core } from "./core.js";
 import { type RingfortError, unsent } from "./errors.js";
-import { count, deletePrefix, type RangeOptions, type ScanOptions, scan } from "./listings.js";
-import { LocalCopy } from "./local-copy.js";
+import * as json from "./json.js";
+import { KeptKey } from "./keep-alive.js";
+import {
+  count,
+  deletePrefix,
+  type ItemPage,
+  type PageOptions,
+  type RangeOptions,
+  type ScanOptions,
+  scan,
+  scanPage,
+} from "./listings.js";
+import { LocalCopy, type LocalCopyOptions } from "./local-copy.js";
 import { acquire, type LockOptions } from "./lock/acquire.js";
 import { candidateOf } from "./lock/holder.js";
 import type { Lock } from "./lock/lock.js";
+import { type Entries, getMany, putMany } from "./many.js";
 import { CALL, checkMembers, WRITE } from "./members.js";
 import {
   type Check,
   type Condition,
   type Effect,
+  type Expiry,
   type IncrementSettings,
   type Item,
   type Operation,
@@ -21,7 +34,8 @@ import {
   prepareGiven,
 } from "./operations.js";
 import { type GetOptions, getStale } from "./stale.js";
-import { Stream } from "./stream.js";
+import { type ListedStream, listStreams } from "./stream/info.js";
+import { Stream } from "./stream/stream.js";
 import { type Transaction, transact, type Updater, update } from "./transaction.js";
 import {
   channelTarget,
@@ -53,6 +67,14 @@ export class Client implements Disposable {
     this.#core = new Core(url, options);
   }
 
+  /** Throws unless a server answers, and accepts the client's credentials. */
+  async ping(options: CallOptions = {}): Promise<void> {
+    checkMembers(options, CALL);
+    const read = async (response: Response) => json.objects((await json.body(response)).nodes);
+    const path = "/v1/cluster/nodes";
+    await this.#core.request({ operation: "ping", method: "GET", path, read }, options);
+  }
+
   /** Returns nothing if the key is absent. */
   get(key: Data, options: GetOptions = {}): Promise<Item | undefined> {
     if (options?.stale || options?.maxStalenessMs !== undefined) {
@@ -64,6 +86,29 @@ export class Client implements Disposable {
   /** Returns the new version. Without `ttlMs` or `keepTtl`, it removes an earlier time to live. */
   put(key: Data, value: Data, options: PutSettings & WriteOptions = {}): Promise<number> {
     return this.#core.operate({ ...options, op: "put", key, value }, options);
+  }
+
+  /** As `put`, with the JSON of a value. Read it with `item.value.json()`. */
+  putJson(key: Data, value: unknown, options: PutSettings & WriteOptions = {}): Promise<number> {
+    return writing(() => this.put(key, toJson(value), options));
+  }
+
+  /** Gets any number of keys, in their order. It is no snapshot. The timeout is for each batch. */
+  getMany(keys: Iterable<Data>, options: CallOptions = {}): Promise<(Item | undefined)[]> {
+    return getMany(this.#core, keys, options);
+  }
+
+  /**
+   * Puts any number of keys, and returns their versions. The timeout is for each batch. It is not
+   * atomic: if it throws after some puts have succeeded, the outcome is `unknown`.
+   */
+  putMany(entries: Entries, options: Expiry & CallOptions = {}): Promise<number[]> {
+    return writing(() => putMany(this.#core, entries, options));
+  }
+
+  /** Puts a key, and keeps it from expiring until you close the result. The options are for that put. */
+  keepAlive(key: Data, value: Data, ttlMs: number, options: CallOptions = {}): Promise<KeptKey> {
+    return writing(() => KeptKey.open(this.#core, key, value, ttlMs, options));
   }
 
   /** Returns whether the key existed. */
@@ -84,6 +129,11 @@ export class Client implements Disposable {
   /** Lists items in the byte order of their keys. It is no snapshot. The timeout is for each page. */
   scan(options: ScanOptions = {}): AsyncGenerator<Item, void> {
     return scan(this.#core, options);
+  }
+
+  /** Returns one page of a listing, and the cursor of the next page. */
+  scanPage(options: PageOptions = {}): Promise<ItemPage> {
+    return scanPage(this.#core, options);
   }
 
   count(options: RangeOptions = {}): Promise<number> {
@@ -111,7 +161,7 @@ export class Client implements Disposable {
   batch(operations: Operation[], options: WriteOptions & { atomic?: boolean } = {}) {
     return writing<unknown>(() => {
       checkMembers(options, [...WRITE, "atomic"]);
-      const prepared = operations.map(prepareGiven);
+      const prepared = operations.map((it) => prepareGiven(it, this.#core.prefix));
       if (options.atomic) return atomic(this.#core, undefined, prepared, options);
       return batch(this.#core, prepared, options);
     }, operations);
@@ -126,7 +176,10 @@ export class Client implements Disposable {
       checkMembers(transaction, ["checks", "ops"], "a transaction");
       checkMembers(options, WRITE);
       const { checks = [], ops } = transaction;
-      return atomic(this.#core, checks.map(prepareCheck), ops.map(prepareGiven), options);
+      const { prefix } = this.#core;
+      const prepared = checks.map((check) => prepareCheck(check, prefix));
+      const operations = ops.map((operation) => prepareGiven(operation, prefix));
+      return atomic(this.#core, prepared, operations, options);
     };
     return writing(send, transaction?.ops) as Promise<Effects<Ops>>;
   }
@@ -155,11 +208,11 @@ export class Client implements Disposable {
   ): Promise<Watch> {
     checkMembers(target, ["key", "prefix"], "the target");
     checkMembers(options, [...CALL, "from", "keysOnly"]);
-    return Watch.open(this.#core, keyTarget(target, options.keysOnly), options);
+    return Watch.open(this.#core, keyTarget(this.#core.prefix, target, options.keysOnly), options);
   }
 
   /** Copies all keys with a prefix, and keeps them current until it is closed or `signal` aborts. */
-  localCopy(prefix: Data, options: CallOptions = {}): Promise<LocalCopy> {
+  localCopy(prefix: Data, options: LocalCopyOptions = {}): Promise<LocalCopy> {
     return LocalCopy.open(this.#core, prefix, options);
   }
 
@@ -175,12 +228,17 @@ export class Client implements Disposable {
   ): Promise<Watch> {
     checkMembers(target, ["channel", "prefix"], "the target");
     checkMembers(options, [...CALL, "from"]);
-    return Watch.open(this.#core, channelTarget(target), options);
+    return Watch.open(this.#core, channelTarget(this.#core.prefix, target), options);
   }
 
   /** Sends nothing. */
   stream(name: Data): Stream {
     return new Stream(this.#core, name);
+  }
+
+  /** Lists the streams that you may read, in the order of their names. */
+  listStreams(options: { prefix?: Data } & CallOptions = {}): AsyncGenerator<ListedStream, void> {
+    return listStreams(this.#core, options);
   }
 
   /**

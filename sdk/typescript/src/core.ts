@@ -1,21 +1,32 @@
 // What all abilities of a client share: it turns requests and operations into calls and flights.
 
 import { Budget } from "./budget.js";
-import { Call, type CallContext, type Part, type TraceContext, type WriteOptions } from "./call.js";
+import type { Bytes, Data } from "./bytes.js";
+import {
+  Call,
+  type CallContext,
+  type CallReport,
+  type Part,
+  type TraceContext,
+  type WriteOptions,
+} from "./call.js";
 import { Credentials, type TokenFunction } from "./credentials.js";
-import { invalid, unsent } from "./errors.js";
+import { hasCode, invalid, RingfortError, unsent, withKey } from "./errors.js";
 import { Flight, type FlightContext, LARGE_BYTES, type Plan, type Safety } from "./flight.js";
 import { Queue } from "./gathering.js";
+import { globalFetch } from "./global-fetch.js";
 import { checkMembers } from "./members.js";
 import { nodeFetch } from "./node-fetch.js";
 import {
   type Effect,
+  keyOf,
   type Operation,
   type Prepared,
   prepare,
   readResults,
   SETTINGS,
 } from "./operations.js";
+import { Prefix } from "./prefix.js";
 import { Sessions } from "./sessions.js";
 import { readSettings, TIMEOUT_MAX_MS } from "./settings.js";
 import { duration } from "./time.js";
@@ -30,6 +41,20 @@ export interface ClientOptions {
   trace?: () => TraceContext | undefined;
   /** Replaces the global `fetch`. It excludes `ca`, `cert` and `key`. */
   fetch?: Fetch;
+  /** Is put before each key and each name of a stream, channel or lock, and removed from results. */
+  prefix?: Data;
+  /** Is told of each call that has ended, for your metrics or logs. */
+  onCall?: (report: CallReport) => unknown;
+}
+
+/** A request that is a call of its own. */
+export interface Command<T> extends Request<T> {
+  /** Its name for `onCall`. */
+  operation: string;
+  /** The key or name that it concerns, or that an error concerns. */
+  key?: (error?: RingfortError) => Bytes | undefined;
+  /** `key_not_found` is no error, and gives `undefined`. */
+  mayBeAbsent?: boolean;
 }
 
 export const BATCH_PATH = "/v1/batch?encoding=base64";
@@ -52,6 +77,8 @@ export class Core implements CallContext, FlightContext {
   /** Whether the URL has a path. */
   readonly hasPath: boolean;
   readonly trace?: () => TraceContext | undefined;
+  readonly onCall?: (report: CallReport) => unknown;
+  readonly prefix: Prefix;
   readonly transport: Transport;
   readonly credentials: Credentials;
   readonly sessions: Sessions;
@@ -60,22 +87,21 @@ export class Core implements CallContext, FlightContext {
   readonly #writes = this.#queue();
 
   constructor(url: string | undefined, options: ClientOptions) {
-    checkMembers(options, ["timeoutMs", "token", "trace", "fetch"]);
+    checkMembers(options, ["timeoutMs", "token", "trace", "fetch", "prefix", "onCall"]);
     const { timeoutMs, token, trace, fetch } = options;
     const settings = readSettings(url, token !== undefined);
     this.timeoutMs = duration(timeoutMs ?? settings.timeoutMs, "timeoutMs", 1, TIMEOUT_MAX_MS);
     this.hasPath = settings.endpoints.some((endpoint) => endpoint.split("/").length > 3);
     this.trace = trace;
+    this.onCall = options.onCall;
+    this.prefix = new Prefix(options.prefix);
     if (fetch && (settings.ca ?? settings.cert)) {
       throw invalid(
         "the option `fetch` excludes ca, cert and key: configure them in that function",
       );
     }
-    const chosen = fetch ?? nodeFetch(settings, this.closing);
-    this.transport = new Transport(
-      settings.endpoints,
-      chosen ?? ((...all) => globalThis.fetch(...all)),
-    );
+    const connections = fetch ? { fetch } : nodeFetch(settings, this.closing);
+    this.transport = new Transport(settings.endpoints, connections ?? globalFetch(this.closing));
     this.credentials = new Credentials(
       { ...settings, timeoutMs: this.timeoutMs },
       token,
@@ -107,7 +133,7 @@ export class Core implements CallContext, FlightContext {
     const writes = operation.op !== "get";
     try {
       checkMembers(options, SETTINGS[operation.op].options);
-      const prepared = prepare(operation);
+      const prepared = prepare(operation, this.prefix);
       const call = this.call(options, writes);
       const part = call.add(prepared, writes);
       await call.run(() => {
@@ -117,6 +143,8 @@ export class Core implements CallContext, FlightContext {
           (writes ? this.#writes : this.#gets).add(part);
         }
       });
+      if (part.result instanceof RingfortError) withKey(part.result, keyOf(prepared));
+      call.report(operation.op, () => keyOf(prepared), part.result);
       return part.unwrap();
     } catch (error) {
       throw writes ? unsent(error) : error;
@@ -124,15 +152,27 @@ export class Core implements CallContext, FlightContext {
   }
 
   /** Executes a request that has one result. Without a `safety`, it is a read. */
-  async request<T>(request: Request<T>, options: WriteOptions, safety?: Safety): Promise<T> {
-    const call = this.call(options, safety === "numbered", waitLeftMs(request));
+  async request<T>(request: Command<T>, options: WriteOptions, safety?: Safety): Promise<T> {
+    return (await this.send(request, options, safety)).value;
+  }
+
+  /** As `request`. `wasInDoubt`: an attempt before the one that was answered may have been applied. */
+  async send<T>(
+    request: Command<T>,
+    options: WriteOptions,
+    safety?: Safety,
+  ): Promise<{ value: T; wasInDoubt: boolean }> {
+    const call = this.call(options, safety !== undefined, waitLeftMs(request));
     const part = call.add(undefined, safety !== undefined);
     const read = async (response: Response, abort: () => void) => [
       { value: await request.read(response, abort) },
     ];
     const plan = { safety: safety ?? "idempotent", request: () => ({ ...request, read }) };
     await call.run(() => void this.fly(plan, [part]));
-    return part.unwrap();
+    if (request.mayBeAbsent && hasCode(part.result, "key_not_found")) part.result = undefined;
+    if (part.result instanceof RingfortError) withKey(part.result, request.key?.(part.result));
+    call.report(request.operation, () => request.key?.(), part.result);
+    return { value: part.unwrap(), wasInDoubt: part.inDoubt };
   }
 
   #queue(): Queue {

@@ -1,3 +1,8 @@
+import type { Bytes } from "./bytes.js";
+
+const BRAND = Symbol.for("ringfort.error");
+const QUOTED_BYTES_MAX = 100;
+
 /** The cause of an error. A later server may have further codes. */
 export type ErrorCode =
   | "cancelled"
@@ -34,12 +39,15 @@ export type Outcome = "not_applied" | "unknown";
 
 export interface ErrorDetails {
   outcome?: Outcome;
+  key?: Bytes;
   currentVersion?: number;
   failedOp?: number;
   failedCheck?: number;
   primary?: string;
   requestId?: string;
   cause?: unknown;
+  /** Next.js recognizes its own errors by this member. */
+  digest?: string;
 }
 
 /** The error of every call. */
@@ -48,6 +56,8 @@ export class RingfortError extends Error {
   readonly code: ErrorCode;
   /** Present if the call was a write. It covers all attempts. */
   declare readonly outcome?: Outcome;
+  /** The key, stream or channel, if the error concerns a single one. It lacks the client's prefix. */
+  declare readonly key?: Bytes;
   /** The version of the key whose condition has failed; 0 if the key is absent. */
   declare readonly currentVersion?: number;
   /** The position of the operation that has failed a transaction or an atomic batch. */
@@ -65,6 +75,28 @@ export class RingfortError extends Error {
     const present = Object.entries(details).filter(([, value]) => value !== undefined);
     Object.assign(this, Object.fromEntries(present));
   }
+
+  /** A program may load this package twice: as an ES module and as CommonJS, or in two bundles. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    // biome-ignore lint/complexity/noThisInStatic: a subclass must not match all errors.
+    if (this !== RingfortError) return Function.prototype[Symbol.hasInstance].call(this, value);
+    return typeof value === "object" && value !== null && BRAND in value;
+  }
+
+  /** @internal */
+  get [BRAND](): true {
+    return true;
+  }
+}
+
+/** Names the key in an error that has none yet. */
+export function withKey<E>(error: E, key: Bytes | undefined): E {
+  if (!(error instanceof RingfortError) || error.key || !key) return error;
+  const text = new TextDecoder().decode(key.subarray(0, QUOTED_BYTES_MAX));
+  const quoted = JSON.stringify(key.length > QUOTED_BYTES_MAX ? `${text}…` : text);
+  const message = `${error.message} (key ${quoted})`;
+  const stack = error.stack?.replace(error.message, () => message);
+  return Object.assign(error, { key, message, stack });
 }
 
 export function invalid(message: string, cause?: unknown): RingfortError {
@@ -90,9 +122,4 @@ export function isTransient(error: unknown): boolean {
 export function unsent(error: unknown): unknown {
   const lacksOutcome = error instanceof RingfortError && error.outcome === undefined;
   return lacksOutcome ? Object.assign(error, { outcome: "not_applied" }) : error;
-}
-
-/** Turns the refusal of a read of something absent into `undefined`. */
-export function absent(error: unknown): undefined {
-  if (!hasCode(error, "key_not_found")) throw error;
 }

@@ -97,6 +97,11 @@ export function fromException(error: unknown, url: string, hasHead: boolean): Fa
     // A key in a URL must not match a pattern.
     .replace(/https?:\/\/\S*/g, "");
   const details = { cause: error };
+  // Next.js interrupts the prerendering of a page that reads live data, and must see its error again.
+  if (causes[0]?.digest === "DYNAMIC_SERVER_USAGE") {
+    const { digest } = causes[0];
+    return { code: "cancelled", message: reason, details: { ...details, digest }, isUnsent: true };
+  }
   // Deno lacks a permission.
   if (causes.some((cause) => cause.name === "NotCapable")) {
     return { code: "invalid_argument", message: reason, details, isUnsent: true };
@@ -115,7 +120,12 @@ export function fromException(error: unknown, url: string, hasHead: boolean): Fa
   return { code: "unavailable", message, details, isUnsent, mayBeApplied: !isUnsent };
 }
 
-type Cause = Partial<Error> & { code?: unknown; syscall?: unknown; errors?: unknown[] };
+type Cause = Partial<Error> & {
+  code?: unknown;
+  syscall?: unknown;
+  digest?: unknown;
+  errors?: unknown[];
+};
 
 function causesOf(error: unknown, depth = 4): Cause[] {
   if (typeof error !== "object" || error === null || depth === 0) return [];

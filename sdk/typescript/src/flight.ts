@@ -94,6 +94,7 @@ export class Flight<S> implements Carrier {
     const { transport } = this.#context;
     const { signal } = this.#abandoned;
     this.#endpoint = this.#retries.search.endpoint;
+    for (const part of this.#parts) part.attempts += 1;
     const headers = await this.#prepare();
     if (signal.aborted) return undefined;
     if ("code" in headers) return this.#noteForAll(headers);
@@ -226,7 +227,12 @@ export class Flight<S> implements Carrier {
         part.fail({ ...failure, code: "unavailable", message });
       } else if (isExpired && keepsOrder && moves <= SESSION_MOVES_MAX) moved.push(part);
       else if (this.#goesAlone(part, failure)) groups.push([part]);
-      else part.fail(failure);
+      else if (part.inDoubt && !failure.isPartial && this.#mayBeForeign(failure)) {
+        // Sent alone, the write could be applied twice. The refusal may not be about this write.
+        const message = `the answer to the write was lost, and the retry of its batch was refused with ${failure.code}, possibly because of another call`;
+        const details = { requestId: failure.details?.requestId };
+        part.fail({ code: "unavailable", message, details });
+      } else part.fail(failure);
     }
     const [context, plan] = [this.#context, this.#plan];
     const flights = groups.map((parts) => new Flight(context, plan, parts, this.#moves));
@@ -234,9 +240,13 @@ export class Flight<S> implements Carrier {
     return flights;
   }
 
+  #goesAlone(part: Part, failure: Failure): boolean {
+    return !part.inDoubt && this.#mayBeForeign(failure);
+  }
+
   /** Whether another call of the batch may be the cause of a failure. */
-  #goesAlone(part: Part, { code, status }: Failure): boolean {
-    if (!this.#plan.isGathered || this.#parts.length === 1 || part.inDoubt) return false;
+  #mayBeForeign({ code, status }: Failure): boolean {
+    if (!this.#plan.isGathered || this.#parts.length === 1) return false;
     return code === "too_large" || status === 400 || status === 403;
   }
 

@@ -1,17 +1,20 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 export { Bytes, type Data } from "./bytes.js";
-export type { CallOptions, TraceContext, WriteOptions } from "./call.js";
+export type { CallOptions, CallReport, TraceContext, WriteOptions } from "./call.js";
 export { Client, type Effects } from "./client.js";
 export type { ClientOptions } from "./core.js";
 export type { TokenFunction } from "./credentials.js";
 export { type ErrorCode, type Outcome, RingfortError } from "./errors.js";
+export type { KeptKey } from "./keep-alive.js";
 export type { Change } from "./lines.js";
-export type { RangeOptions, ScanOptions } from "./listings.js";
-export type { LocalCopy } from "./local-copy.js";
+export type { ItemPage, PageOptions, RangeOptions, ScanOptions } from "./listings.js";
+export type { LocalCopy, LocalCopyOptions } from "./local-copy.js";
 export type { LockOptions } from "./lock/acquire.js";
 export type { Lock } from "./lock/lock.js";
+export type { Entries } from "./many.js";
 export type {
+  AppendSettings,
   Check,
   Condition,
   Effect,
@@ -22,16 +25,17 @@ export type {
   PutSettings,
 } from "./operations.js";
 export type { GetOptions } from "./stale.js";
+export type { ConsumeOptions, ConsumerWarning, Job } from "./stream/consumer.js";
 export type {
   ClaimOptions,
-  ConsumeOptions,
+  DeadMessage,
   Delivery,
-  Message,
-  Page,
-  ReadOptions,
-  Stream,
-  StreamInfo,
-} from "./stream.js";
+  GroupSettings,
+  PendingMessage,
+} from "./stream/group.js";
+export type { GroupInfo, ListedStream, Retention, StreamInfo } from "./stream/info.js";
+export type { Message, Page, ReadOptions } from "./stream/messages.js";
+export type { Stream, Trimmed } from "./stream/stream.js";
 export type { Transaction, Updater } from "./transaction.js";
 export type { Fetch } from "./transport.js";
 export type { SubscribeOptions, Watch, WatchEvent, WatchOptions } from "./watch.js";

@@ -1,11 +1,11 @@
 // Reads the members of an answer. Each function throws `Malformed` for a value of another type.
 
+import { Malformed, readText } from "./body.js";
 import { type Bytes, fromBase64 } from "./bytes.js";
 
 export type Json = Record<string, unknown>;
 
-/** An answer has arrived, but it is not one of Ringfort. */
-export class Malformed extends Error {}
+export { Malformed };
 
 export function parse(text: string): Json {
   try {
@@ -16,7 +16,7 @@ export function parse(text: string): Json {
 }
 
 export async function body(response: Response): Promise<Json> {
-  return parse(await response.text());
+  return parse(await readText(response));
 }
 
 export function object(value: unknown): Json {

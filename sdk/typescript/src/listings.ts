@@ -2,10 +2,10 @@
 
 import { type Data, percentEncode, toBase64, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
-import type { Core } from "./core.js";
+import type { Command, Core } from "./core.js";
 import { invalid, RingfortError } from "./errors.js";
 import * as json from "./json.js";
-import { CALL, checkMembers } from "./members.js";
+import { CALL, checkMembers, whole } from "./members.js";
 import { type Item, readItem } from "./operations.js";
 import { consistency, type GetOptions } from "./stale.js";
 
@@ -24,25 +24,54 @@ export interface ScanOptions extends RangeOptions {
   pageSize?: number;
 }
 
+export interface PageOptions extends Omit<ScanOptions, "pageSize"> {
+  /** The most items, 1 to 10,000. 100 by default. */
+  limit?: number;
+  /** The `nextCursor` of the page before, which had the same range and direction. */
+  cursor?: string | null;
+}
+
+export interface ItemPage {
+  items: Item[];
+  /** It is safe to use in a URL. The last page has none, and may be empty. */
+  nextCursor?: string;
+}
+
+/** A listing. Its path ends with `?` or `&`. */
+interface Listing<T> extends Pick<Command<T>, "operation" | "key" | "path"> {
+  content(page: json.Json): T;
+}
+
 const RANGE = [...CALL, "prefix", "start", "end", "stale", "maxStalenessMs"];
 
 export async function* scan(core: Core, options: ScanOptions): AsyncGenerator<Item, void> {
   checkMembers(options, [...RANGE, "reverse", "keysOnly", "pageSize"]);
-  const { reverse, keysOnly, pageSize = 1000 } = options;
-  let path = `/v1/kv?${rangeQuery(options)}encoding=base64&limit=${Number(pageSize)}&`;
-  if (reverse) path += "reverse=true&";
-  if (keysOnly) path += "keys_only=true&";
-  const read = (page: json.Json) => json.objects(page.items).map((item) => readItem(item));
-  for await (const items of pages(core, path, options, read)) yield* items;
+  const { pageSize = 1000 } = options;
+  for await (const items of pages(core, itemListing(core, options, pageSize), options))
+    yield* items;
+}
+
+export async function scanPage(core: Core, options: PageOptions): Promise<ItemPage> {
+  checkMembers(options, [...RANGE, "reverse", "keysOnly", "limit", "cursor"]);
+  const limit = whole(options.limit ?? 100, "limit", 1, 10_000);
+  const items: Item[] = [];
+  let cursor: string | undefined = options.cursor ?? "";
+  // A server may return fewer items than there are.
+  while (cursor !== undefined && items.length < limit) {
+    const listing = itemListing(core, options, limit - items.length);
+    const next: Page<Item[]> = await page(core, listing, cursor, options);
+    items.push(...next.content);
+    cursor = next.cursor;
+  }
+  return { items, nextCursor: cursor };
 }
 
 export async function count(core: Core, options: RangeOptions): Promise<number> {
   checkMembers(options, RANGE);
-  const path = `/v1/count?${rangeQuery(options)}`;
+  const path = `/v1/count?${rangeQuery(core, options)}`;
+  const content = (page: json.Json) => json.number(page.count);
   let sum = 0;
-  for await (const part of pages(core, path, options, (page) => json.number(page.count))) {
-    sum += part;
-  }
+  for await (const part of pages(core, { operation: "count", path, content }, options)) sum += part;
   return sum;
 }
 
@@ -52,8 +81,9 @@ export async function deletePrefix(
   options: CallOptions,
 ): Promise<number> {
   checkMembers(options, CALL);
-  const prefix_b64 = toBase64(toBytes(prefix, "prefix"));
-  if (prefix_b64 === "") throw invalid("an empty prefix would delete all keys");
+  if (toBytes(prefix, "prefix").length === 0)
+    throw invalid("an empty prefix would delete all keys");
+  const prefix_b64 = toBase64(core.prefix.add(prefix, "prefix"));
   const { signal, timeoutMs } = options;
   const read = pageReader((page) => json.number(page.deleted));
   let sum = 0;
@@ -61,7 +91,13 @@ export async function deletePrefix(
   try {
     do {
       const body = JSON.stringify({ prefix_b64, cursor });
-      const request = { method: "POST", path: "/v1/delete", body, read } as const;
+      const request = {
+        operation: "deletePrefix",
+        method: "POST",
+        path: "/v1/delete",
+        body,
+        read,
+      } as const;
       const page = await core.request(request, { signal, timeoutMs }, "numbered");
       sum += page.content;
       cursor = page.cursor;
@@ -73,19 +109,38 @@ export async function deletePrefix(
   return sum;
 }
 
-async function* pages<T>(
+export async function* pages<T>(
   core: Core,
-  path: string,
+  listing: Listing<T>,
   options: CallOptions,
-  content: (page: json.Json) => T,
 ): AsyncGenerator<T, void> {
-  const read = pageReader(content);
   for (let cursor: string | undefined = ""; cursor !== undefined; ) {
-    const target: string = `${path}cursor=${encodeURIComponent(cursor)}`;
-    const page = await core.request({ method: "GET", path: target, read }, options);
-    yield page.content;
-    cursor = page.cursor;
+    const next: Page<T> = await page(core, listing, cursor, options);
+    yield next.content;
+    cursor = next.cursor;
   }
+}
+
+type Page<T> = { content: T; cursor?: string };
+
+function page<T>(
+  core: Core,
+  listing: Listing<T>,
+  cursor: string,
+  options: CallOptions,
+): Promise<Page<T>> {
+  const query = cursor === "" ? "" : `cursor=${percentEncode(toBytes(cursor, "cursor"))}`;
+  const path = (listing.path + query).replace(/[?&]$/, "");
+  const read = pageReader(listing.content);
+  return core.request({ ...listing, method: "GET", path, read }, options);
+}
+
+function itemListing(core: Core, options: ScanOptions, limit: number): Listing<Item[]> {
+  let path = `/v1/kv?${rangeQuery(core, options)}encoding=base64&limit=${Number(limit)}&`;
+  if (options.reverse) path += "reverse=true&";
+  if (options.keysOnly) path += "keys_only=true&";
+  const read = (item: json.Json) => readItem(item, core.prefix.strip(json.bytes(item.key_b64)));
+  return { operation: "scan", path, content: (page) => json.objects(page.items).map(read) };
 }
 
 function pageReader<T>(content: (page: json.Json) => T) {
@@ -97,12 +152,14 @@ function pageReader<T>(content: (page: json.Json) => T) {
 }
 
 /** Each parameter ends with `&`. */
-function rangeQuery(options: RangeOptions): string {
+function rangeQuery(core: Core, options: RangeOptions): string {
   let query = consistency(options);
   if (query !== "") query += "&";
   for (const name of ["prefix", "start", "end"] as const) {
     const data = options[name];
-    if (data !== undefined) query += `${name}=${percentEncode(toBytes(data, name))}&`;
+    if (data === undefined && name !== "prefix") continue;
+    const bound = percentEncode(core.prefix.add(data === undefined ? "" : data, name));
+    if (data !== undefined || bound !== "") query += `${name}=${bound}&`;
   }
   return query;
 }

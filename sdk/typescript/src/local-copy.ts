@@ -6,7 +6,13 @@ import { CALL, checkMembers } from "./members.js";
 import type { Item } from "./operations.js";
 import { cancelled, onAbort } from "./signals.js";
 import { now } from "./time.js";
+import { notify } from "./warnings.js";
 import { keyTarget, Watch, type WatchEvent } from "./watch.js";
+
+export interface LocalCopyOptions extends CallOptions {
+  /** Is called after each change of the complete copy. The value of a deleted key is `undefined`. */
+  onChange?: (key: Bytes, value: Bytes | undefined) => unknown;
+}
 
 /** `confirmed`: it has all changes that were acknowledged at that time. */
 type State = { items: Map<string, Item>; confirmed: number };
@@ -25,12 +31,16 @@ export class LocalCopy implements Disposable {
   #error?: RingfortError;
   #watch?: Watch;
 
-  private constructor() {}
+  readonly #onChange: LocalCopyOptions["onChange"];
+
+  private constructor(onChange: LocalCopyOptions["onChange"]) {
+    this.#onChange = onChange;
+  }
 
   /** @internal */
-  static async open(core: Core, prefix: Data, options: CallOptions): Promise<LocalCopy> {
-    checkMembers(options, CALL);
-    const copy = new LocalCopy();
+  static async open(core: Core, prefix: Data, options: LocalCopyOptions): Promise<LocalCopy> {
+    checkMembers(options, [...CALL, "onChange"]);
+    const copy = new LocalCopy(options.onChange);
     const onRefusal = (error: unknown) => {
       if (!copy.#isComplete) throw error;
       copy.#error = error as RingfortError;
@@ -38,7 +48,7 @@ export class LocalCopy implements Disposable {
     };
     const { signal, timeoutMs } = options;
     const settings = { from: "state", signal, timeoutMs };
-    copy.#watch = await Watch.open(core, keyTarget({ prefix }), settings, onRefusal);
+    copy.#watch = await Watch.open(core, keyTarget(core.prefix, { prefix }), settings, onRefusal);
     void copy.#follow(copy.#watch);
     await copy.changed();
     return copy;
@@ -115,19 +125,41 @@ export class LocalCopy implements Disposable {
       case "reset":
         this.#next = { items: new Map(), confirmed: now() };
         return false;
-      case "current":
+      case "current": {
+        const before = this.#isComplete ? this.#shown : undefined;
         [this.#shown, this.#next, this.#isComplete] = [state, undefined, true];
+        if (before && this.#onChange) this.#reportDifferences(before.items, state.items);
         return true;
+      }
       case "progress":
         if (!this.#next) state.confirmed = Math.max(state.confirmed, now() - event.behindMs);
         return false;
       default: {
         const { type, key, value, version, ttlMs } = event;
-        if (type === "put") state.items.set(toBinary(key), { key, value, version, ttlMs });
-        else state.items.delete(toBinary(key));
+        const name = toBinary(key);
+        // The watch remembers only so many versions, so it may pass on a repeated change.
+        if (version < (state.items.get(name)?.version ?? 0)) return false;
+        if (type === "put") state.items.set(name, { key, value, version, ttlMs });
+        else state.items.delete(name);
+        if (!this.#next) this.#report(key, type === "put" ? value : undefined);
         return !this.#next;
       }
     }
+  }
+
+  /** Reports what has changed while the watch has missed changes. */
+  #reportDifferences(before: State["items"], after: State["items"]): void {
+    for (const [name, { key }] of before) if (!after.has(name)) this.#report(key, undefined);
+    for (const [name, { key, value }] of after) {
+      // After a restore, the same version can have another value.
+      const old = before.get(name)?.value;
+      if (!old || toBinary(old) !== toBinary(value)) this.#report(key, value);
+    }
+  }
+
+  #report(key: Bytes, value: Bytes | undefined): void {
+    const onChange = this.#onChange;
+    if (onChange) notify("onChange", () => onChange(key, value));
   }
 
   #notify(): void {

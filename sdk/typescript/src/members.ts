@@ -4,7 +4,7 @@ import { invalid } from "./errors.js";
 
 export const CALL = ["signal", "timeoutMs"];
 export const WRITE = [...CALL, "idempotencyKey"];
-export const CONDITION = ["ifVersion", "ifExists", "ifValue"];
+export const CONDITION = ["ifUnchanged", "ifVersion", "ifExists", "ifValue"];
 
 /** Throws `invalid_argument` unless this is a plain object that has no members but these. */
 export function checkMembers(given: unknown, names: readonly string[], what = "the options"): void {
@@ -19,4 +19,10 @@ export function checkMembers(given: unknown, names: readonly string[], what = "t
       throw invalid(`unknown member "${name}" in ${what}; known are ${names.join(", ")}`);
     }
   }
+}
+
+/** Checks a count or an id of the caller. */
+export function whole(given: unknown, what: string, min = 0, max = 2 ** 53 - 1): number {
+  if (Number.isInteger(given) && Number(given) >= min && Number(given) <= max) return Number(given);
+  throw invalid(`${what} must be a whole number from ${min} to ${max}`);
 }

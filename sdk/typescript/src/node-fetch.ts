@@ -6,10 +6,10 @@ import { invalid } from "./errors.js";
 import { readPem } from "./runtime.js";
 import type { Settings } from "./settings.js";
 import { onAbort } from "./signals.js";
-import type { Fetch } from "./transport.js";
+import type { Connections, Fetch } from "./transport.js";
 
 /** Returns nothing if the global `fetch` will do. The connections end when `closing` aborts. */
-export function nodeFetch(settings: Settings, closing: AbortSignal): Fetch | undefined {
+export function nodeFetch(settings: Settings, closing: AbortSignal): Connections | undefined {
   const [ca, cert, key] = (["ca", "cert", "key"] as const).map((name) => {
     const path = settings[name];
     return path === undefined ? undefined : readPem(name, path);
@@ -24,10 +24,10 @@ export function nodeFetch(settings: Settings, closing: AbortSignal): Fetch | und
   }
   const isTls = settings.endpoints.some((endpoint) => endpoint.startsWith("https:"));
   const http = isTls ? getBuiltinModule("node:https") : getBuiltinModule("node:http");
-  const options = { keepAlive: true, ca, cert, key };
+  const options = { keepAlive: true, autoSelectFamily: true, ca, cert, key };
   const agent = new http.Agent(options);
   onAbort(closing, () => agent.destroy());
-  return async (url, { method, headers, body, signal }) => {
+  const fetch: Fetch = async (url, { method, headers, body, signal }) => {
     const answer = await new Promise<IncomingMessage>((resolve, reject) => {
       const request = http.request(url, { agent, method, headers }, resolve);
       const detach = onAbort(signal, () => request.destroy(new Error("the request was aborted")));
@@ -37,6 +37,10 @@ export function nodeFetch(settings: Settings, closing: AbortSignal): Fetch | und
     });
     return toResponse(answer);
   };
+  const dropIdle = () => {
+    for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+  };
+  return { fetch, dropIdle };
 }
 
 function toResponse(answer: IncomingMessage): Response {

@@ -1,18 +1,21 @@
 // The operations of batches and transactions: their checks, their JSON and their results.
 
 import { Bytes, type Data, fromBase64, toBase64, toBytes } from "./bytes.js";
-import { invalid, RingfortError } from "./errors.js";
+import { invalid, RingfortError, withKey } from "./errors.js";
 import { fromProblem, type Result } from "./failure.js";
 import * as json from "./json.js";
 import { CALL, CONDITION, checkMembers, WRITE } from "./members.js";
+import type { Prefix } from "./prefix.js";
 import { duration } from "./time.js";
+import { warnOnce } from "./warnings.js";
 
-const KEY_BYTES_MAX = 4096;
 const VALUE_BYTES_MAX = 8 << 20;
 
 /** A write has at most one condition. If it does not hold, the code is `precondition_failed`. */
 export interface Condition {
-  /** The key is at this version; 0: it is absent. */
+  /** The key is as `get` has returned it. With `undefined` or `null`, the key is still absent. */
+  ifUnchanged?: Pick<Item, "version"> | undefined | null;
+  /** The key is at this version; 0: it is absent. `undefined` is no condition. */
   ifVersion?: number;
   ifExists?: boolean;
   /** The key exists with this value. */
@@ -27,6 +30,11 @@ export interface Check extends Condition {
 export interface Expiry {
   /** The time to live. Without one, the key or message stays. */
   ttlMs?: number;
+}
+
+export interface AppendSettings extends Expiry {
+  /** No group receives the message before this time has passed. Reads see the message at once. */
+  delayMs?: number;
 }
 
 export interface PutSettings extends Condition, Expiry {
@@ -51,7 +59,7 @@ export type Operation =
   | ({ op: "increment"; key: Data } & IncrementSettings)
   | ({ op: "expire"; key: Data; ttlMs: number | null } & Condition)
   | { op: "publish"; key: Data; value: Data }
-  | ({ op: "append"; key: Data; value: Data } & Expiry);
+  | ({ op: "append"; key: Data; value: Data } & AppendSettings);
 
 export interface Item {
   key: Bytes;
@@ -77,12 +85,15 @@ export type Effect<O extends Operation = Operation> = {
 /** An operation that was checked, and has its own copy of the bytes. */
 export interface Prepared {
   op: Operation["op"];
-  /** In base64. */
+  /** In base64, and with the client's prefix. */
   key: string;
+  prefix: Prefix;
   json: string;
 }
 
-type Members = Check & PutSettings & IncrementSettings & { value: Data };
+export type PreparedCheck = Omit<Prepared, "op">;
+
+type Members = Check & PutSettings & IncrementSettings & AppendSettings & { value: Data };
 
 /** `own` are arguments of the single call, and `optional` are among its options. */
 function settings(own: string[], optional: string[], call = WRITE) {
@@ -96,59 +107,69 @@ export const SETTINGS: Record<Operation["op"], { members: string[]; options: str
   increment: settings([], [...CONDITION, "ttlMs", "by", "min", "max"]),
   expire: settings(["ttlMs"], CONDITION),
   publish: settings(["value"], []),
-  append: settings(["value"], ["ttlMs"]),
+  append: settings(["value"], ["ttlMs", "delayMs"]),
 };
 
 /** As `prepare`, for an object of the caller. */
-export function prepareGiven(operation: Operation): Prepared {
+export function prepareGiven(operation: Operation, prefix: Prefix): Prepared {
   if (!Object.hasOwn(SETTINGS, operation?.op)) {
     throw invalid(`the op of an operation must be one of ${Object.keys(SETTINGS).join(", ")}`);
   }
   checkMembers(operation, SETTINGS[operation.op].members, "an operation");
-  return prepare(operation);
+  return prepare(operation, prefix);
 }
 
-export function prepare(operation: Operation): Prepared {
+export function prepare(operation: Operation, prefix: Prefix): Prepared {
   const { op } = operation;
-  const members = operation as Members;
-  const key = toBase64(keyBytes(members.key));
-  let text = `{"op":"${op}","key_b64":"${key}"${condition(members)}`;
+  const key = toBase64(prefix.name(operation.key));
+  try {
+    const json = `{"op":"${op}","key_b64":"${key}"${otherMembers(op, operation as Members)}}`;
+    return { op, key, prefix, json };
+  } catch (error) {
+    throw withKey(error, keyOf({ key, prefix }));
+  }
+}
+
+/** The key as the caller has named it. */
+export function keyOf({ key, prefix }: Pick<Prepared, "key" | "prefix">): Bytes {
+  return prefix.strip(fromBase64(key));
+}
+
+function otherMembers(op: Operation["op"], members: Members): string {
+  let text = condition(members);
   if (op === "put" || op === "publish" || op === "append") {
     text += `,"value_b64":"${encodeValue(members.value)}"`;
   }
   for (const name of op === "increment" ? (["by", "min", "max"] as const) : []) {
     if (members[name] !== undefined) text += `,"${name}":"${counter(members[name], name)}"`;
   }
+  const delayMs = duration(members.delayMs ?? 0, "delayMs", 0);
+  if (delayMs > 0) text += `,"delay":"${delayMs}ms"`;
   const ttl = timeToLive(op, members);
-  return { op, key, json: ttl === undefined ? `${text}}` : `${text},"ttl":"${ttl}"}` };
+  return ttl === undefined ? text : `${text},"ttl":"${ttl}"`;
 }
 
-/** Returns the JSON of a check. */
-export function prepareCheck(check: Check): string {
+export function prepareCheck(check: Check, prefix: Prefix): PreparedCheck {
   checkMembers(check, ["key", ...CONDITION], "a check");
   const text = condition(check);
-  if (text === "") throw invalid("a check needs ifVersion, ifExists or ifValue");
-  return `{"key_b64":"${toBase64(keyBytes(check.key))}"${text}}`;
-}
-
-export function keyBytes(key: Data): Uint8Array {
-  const bytes = bounded(key, "key", KEY_BYTES_MAX);
-  if (bytes.length === 0) throw invalid("the key or name is empty");
-  return bytes;
+  if (text === "") throw invalid("a check needs ifUnchanged, ifVersion, ifExists or ifValue");
+  const key = toBase64(prefix.name(check.key));
+  return { key, prefix, json: `{"key_b64":"${key}"${text}}` };
 }
 
 /** Reads the answer of a batch or a transaction. */
 export async function readResults(operations: Prepared[], response: Response): Promise<Result[]> {
   const results = json.objects((await json.body(response)).results, operations.length);
   return results.map((result, at) => {
-    const { op, key } = operations[at] as Prepared;
+    const operation = operations[at] as Prepared;
+    const { op } = operation;
     if (op === "get" && result.code === "key_not_found") return { value: undefined };
     if (result.status !== 200) return fromProblem(result, response.headers);
-    return { value: EFFECTS[op](result, key), isReplayed: result.replayed === true };
+    return { value: EFFECTS[op](result, operation), isReplayed: result.replayed === true };
   });
 }
 
-export function readItem(item: json.Json, key = json.bytes(item.key_b64)): Item {
+export function readItem(item: json.Json, key: Bytes): Item {
   return {
     key,
     value: json.optional(json.bytes, item.value_b64) ?? new Bytes(0),
@@ -157,8 +178,8 @@ export function readItem(item: json.Json, key = json.bytes(item.key_b64)): Item 
   };
 }
 
-const EFFECTS: Record<Operation["op"], (result: json.Json, key: string) => Effect> = {
-  get: (result, key) => readItem(result, fromBase64(key)),
+const EFFECTS: Record<Operation["op"], (result: json.Json, operation: Prepared) => Effect> = {
+  get: (result, operation) => readItem(result, keyOf(operation)),
   put: (result) => json.number(result.version),
   delete: (result) => json.boolean(result.deleted),
   increment: (result) => json.counter(result.value),
@@ -167,15 +188,30 @@ const EFFECTS: Record<Operation["op"], (result: json.Json, key: string) => Effec
   append: (result) => json.number(result.id),
 };
 
-function condition({ ifVersion, ifExists, ifValue }: Condition): string {
-  const given = [ifVersion, ifExists, ifValue].filter((member) => member !== undefined).length;
+function condition(members: Condition): string {
+  const { ifVersion, ifExists, ifValue } = members;
+  const seen = "ifUnchanged" in members ? versionOf(members.ifUnchanged) : undefined;
+  const given = [seen, ifVersion, ifExists, ifValue].filter((it) => it !== undefined).length;
+  if (given === 0 && ("ifVersion" in members || "ifValue" in members)) {
+    warnOnce(
+      "ifVersion or ifValue is undefined, so the write has no condition. To write only if a key " +
+        "is as you have read it, also if it was absent, use { ifUnchanged: item }",
+    );
+  }
   if (given === 0) return "";
-  if (given > 1) throw invalid("give only one of ifVersion, ifExists and ifValue");
+  if (given > 1) throw invalid("give only one of ifUnchanged, ifVersion, ifExists and ifValue");
+  if (seen !== undefined) return `,"if_version":${seen}`;
   if (ifValue !== undefined) return `,"if_value_b64":"${encodeValue(ifValue)}"`;
   if (typeof ifExists === "boolean") return `,"if_exists":${ifExists}`;
   if (Number.isSafeInteger(ifVersion) && Number(ifVersion) >= 0)
     return `,"if_version":${ifVersion}`;
   throw invalid("ifVersion must be a whole number from 0, and ifExists a boolean");
+}
+
+function versionOf(item: Condition["ifUnchanged"]): number {
+  if (item === undefined || item === null) return 0;
+  if (Number.isSafeInteger(item.version) && item.version >= 0) return item.version;
+  throw invalid("ifUnchanged must be the awaited result of get: an item, or undefined");
 }
 
 function timeToLive(op: Operation["op"], { ttlMs, keepTtl }: PutSettings): string | undefined {
@@ -192,14 +228,8 @@ function counter(number: bigint | number, what: string): bigint {
 }
 
 function encodeValue(value: Data): string {
-  return toBase64(bounded(value, "value", VALUE_BYTES_MAX));
-}
-
-function bounded(data: Data, what: string, bytesMax: number): Uint8Array {
-  const bytes = toBytes(data, what);
-  if (bytes.length <= bytesMax) return bytes;
-  throw new RingfortError(
-    "too_large",
-    `the ${what} has ${bytes.length} bytes; at most ${bytesMax}`,
-  );
+  const bytes = toBytes(value, "value");
+  if (bytes.length <= VALUE_BYTES_MAX) return toBase64(bytes);
+  const message = `the value has ${bytes.length} bytes; at most ${VALUE_BYTES_MAX}`;
+  throw new RingfortError("too_large", message);
 }

@@ -1,10 +1,11 @@
-import { Bytes, changesInPath, type Data, percentEncode } from "./bytes.js";
+import { readBytes } from "./body.js";
+import { Bytes, changesInPath, type Data, percentEncode, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
-import { absent, invalid } from "./errors.js";
+import { invalid } from "./errors.js";
 import * as json from "./json.js";
 import { checkMembers } from "./members.js";
-import { type Item, keyBytes, SETTINGS } from "./operations.js";
+import { type Item, SETTINGS } from "./operations.js";
 import { duration } from "./time.js";
 
 export interface GetOptions extends CallOptions {
@@ -29,11 +30,11 @@ export async function getStale(
 ): Promise<Item | undefined> {
   checkMembers(options, SETTINGS.get.options);
   const query = consistency(options);
-  const key = new Bytes(keyBytes(name));
-  const segment = percentEncode(key);
+  const key = new Bytes(toBytes(name, "key"));
+  const segment = percentEncode(core.prefix.name(key));
   if (changesInPath(segment, core.hasPath)) return core.operate({ op: "get", key }, options);
   const read = async (response: Response): Promise<Item> => {
-    const value = new Bytes(await response.arrayBuffer());
+    const value = new Bytes(await readBytes(response));
     // A proxy that compresses makes the tag weak.
     const version = /^(?:W\/)?"(\d+)"$/.exec(response.headers.get("etag") ?? "")?.[1];
     const ttl = response.headers.get("ringfort-ttl-ms");
@@ -41,5 +42,6 @@ export async function getStale(
     return { key, value, version: json.number(Number(version)), ttlMs };
   };
   const path = `/v1/kv/${segment}?${query}`;
-  return core.request({ method: "GET", path, read }, options).catch(absent);
+  const about = { operation: "get", key: () => key, mayBeAbsent: true };
+  return core.request({ ...about, method: "GET", path, read }, options);
 }

@@ -5,6 +5,8 @@ import { onAbort } from "./signals.js";
 const STEP_MIN_MS = 100;
 /** Timers stand still during a suspension, so `sleepUntil` reads the clock this often. */
 const NAP_MS = 250;
+/** A longer timer would fire at once. */
+export const TIMER_MAX_MS = 2 ** 31 - 1;
 
 let wallLead = Number.POSITIVE_INFINITY;
 let suspendedMs = 0;

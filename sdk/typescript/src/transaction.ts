@@ -1,17 +1,19 @@
 // Functions that read and then write. They commit with the versions that they have read as checks.
 
 import { atomic } from "./batches.js";
-import { Bytes, type Data, fromBase64, toBytes } from "./bytes.js";
+import { Bytes, type Data, ownName, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { hasCode, invalid, RingfortError, unsent } from "./errors.js";
 import { CALL, checkMembers } from "./members.js";
 import {
+  type AppendSettings,
   type Check,
-  type Expiry,
   type Item,
+  keyOf,
   type Operation,
   type Prepared,
+  type PreparedCheck,
   type PutSettings,
   prepare,
   prepareCheck,
@@ -31,15 +33,14 @@ export interface Transaction {
   put(key: Data, value: Data, settings?: Pick<PutSettings, "ttlMs" | "keepTtl">): void;
   delete(key: Data): void;
   publish(channel: Data, value: Data): void;
-  append(stream: Data, value: Data, settings?: Expiry): void;
+  append(stream: Data, value: Data, settings?: AppendSettings): void;
   /** Lets the commit fail unless the check holds. The function does not run again for that. */
   require(check: Check): void;
 }
 
-/** Why a run was not committed: this key has changed, or has stayed locked. */
+/** Why a run was not committed: the error's key has changed, or has stayed locked. */
 interface Conflict {
   error: RingfortError;
-  key: Data;
 }
 
 export type Updater = (value: Bytes | undefined) => Data | undefined | Promise<Data | undefined>;
@@ -66,7 +67,7 @@ export async function update(
   updater: Updater,
   options: CallOptions,
 ): Promise<Bytes | undefined> {
-  const key = name instanceof Uint8Array ? new Bytes(name) : name;
+  const key = ownName(name);
   return untilCommitted<Bytes | undefined>(core, options, async (limits) => {
     const item = await core.operate({ op: "get", key }, limits).catch((error) => {
       throw unsent(error);
@@ -79,8 +80,7 @@ export async function update(
       else if (item) await core.operate({ op: "delete", key, ifVersion }, limits);
       return { value };
     } catch (error) {
-      if (hasCode(error, "precondition_failed") && error.outcome !== "unknown")
-        return { error, key };
+      if (hasCode(error, "precondition_failed") && error.outcome !== "unknown") return { error };
       throw unsent(error);
     }
   });
@@ -113,12 +113,12 @@ async function untilCommitted<T>(
   }
 }
 
-function gaveUp({ error, key }: Conflict, runs: number): RingfortError {
-  const name = JSON.stringify(new TextDecoder().decode(toBytes(key, "key")));
+function gaveUp({ error }: Conflict, runs: number): RingfortError {
   const time = `${RETRY_TIMEOUT_MS / 1000} s of conflicts with other clients`;
-  const message = `${error.message}; gave up after ${time}, in run ${runs}, on the key ${name}`;
-  const { outcome, currentVersion, failedOp, failedCheck, requestId } = error;
+  const message = `${error.message}; gave up after ${time}, in run ${runs}`;
+  const { outcome, currentVersion, failedOp, failedCheck, requestId, key } = error;
   return new RingfortError(error.code, message, {
+    key,
     outcome,
     currentVersion,
     failedOp,
@@ -132,9 +132,12 @@ class Run implements Transaction {
   readonly #core: Core;
   readonly #options: CallOptions;
   readonly #reads = new Map<string, Item | undefined>();
-  readonly #writes = new Map<string, { operation: Prepared; value?: Bytes }>();
+  readonly #writes = new Map<
+    string,
+    { operation: Prepared; value?: Bytes; settings?: PutSettings }
+  >();
   readonly #messages: Prepared[] = [];
-  readonly #required: { key: Data; json: string }[] = [];
+  readonly #required: PreparedCheck[] = [];
   #hasEnded = false;
 
   constructor(core: Core, options: CallOptions) {
@@ -154,8 +157,15 @@ class Run implements Transaction {
 
   put(key: Data, value: Data, settings: PutSettings = {}): void {
     checkMembers(settings, ["ttlMs", "keepTtl"]);
-    const operation = this.#prepare({ ...settings, op: "put", key, value });
-    this.#writes.set(operation.key, { operation, value: new Bytes(toBytes(value, "value")) });
+    let operation = this.#prepare({ ...settings, op: "put", key, value });
+    // Only the last write of a key is sent, so it takes over the time to live of the one before.
+    const earlier = settings.keepTtl ? this.#writes.get(operation.key) : undefined;
+    if (earlier) operation = this.#prepare({ ...earlier.settings, op: "put", key, value });
+    this.#writes.set(operation.key, {
+      operation,
+      value: new Bytes(toBytes(value, "value")),
+      settings: { ...(earlier ? earlier.settings : settings) },
+    });
   }
 
   delete(key: Data): void {
@@ -167,15 +177,14 @@ class Run implements Transaction {
     this.#messages.push(this.#prepare({ op: "publish", key, value }));
   }
 
-  append(key: Data, value: Data, settings: Expiry = {}): void {
-    checkMembers(settings, ["ttlMs"]);
+  append(key: Data, value: Data, settings: AppendSettings = {}): void {
+    checkMembers(settings, ["ttlMs", "delayMs"]);
     this.#messages.push(this.#prepare({ ...settings, op: "append", key, value }));
   }
 
   require(check: Check): void {
     this.#refuseIfEnded();
-    const json = prepareCheck(check);
-    this.#required.push({ key: new Bytes(toBytes(check.key, "key")), json });
+    this.#required.push(prepareCheck(check, this.#core.prefix));
   }
 
   /** Checks the reads, and applies the rest if `commits`. Returns the conflict, if there is one. */
@@ -186,18 +195,13 @@ class Run implements Transaction {
     const operations = commits ? [...writes, ...this.#messages] : [];
     // One read is a snapshot.
     if (this.#reads.size <= 1 && required.length + operations.length === 0) return undefined;
-    const reads = [...this.#reads].map(([name, item]) => {
-      const key = fromBase64(name);
-      return { key, json: prepareCheck({ key, ifVersion: item?.version ?? 0 }) };
-    });
+    const { prefix } = this.#core;
+    const reads = [...this.#reads].map(([key, item]) =>
+      prepareCheck({ key: keyOf({ key, prefix }), ifUnchanged: item }, prefix),
+    );
     const checks = [...required, ...reads];
     try {
-      await atomic(
-        this.#core,
-        checks.map(({ json }) => json),
-        operations,
-        this.#options,
-      );
+      await atomic(this.#core, checks, operations, this.#options);
       return undefined;
     } catch (error) {
       if (!(error instanceof RingfortError) || error.outcome === "unknown") throw error;
@@ -205,15 +209,13 @@ class Run implements Transaction {
       const isOutdated = code === "precondition_failed" && (failedCheck ?? -1) >= required.length;
       const isLocked = code === "conflict" && (failedCheck ?? failedOp) !== undefined;
       if (!isOutdated && !isLocked) throw unsent(error);
-      const key =
-        checks[failedCheck ?? -1]?.key ?? fromBase64(operations[failedOp ?? -1]?.key ?? "");
-      return { error, key };
+      return { error };
     }
   }
 
   #prepare(operation: Operation): Prepared {
     this.#refuseIfEnded();
-    return prepare(operation);
+    return prepare(operation, this.#core.prefix);
   }
 
   #refuseIfEnded(): void {

@@ -1,7 +1,8 @@
 // One attempt at one endpoint.
 
+import { Malformed, readText } from "./body.js";
 import { fromException, fromRefusal, type Result } from "./failure.js";
-import { Malformed } from "./json.js";
+import { isBrowser } from "./runtime.js";
 import { onAbort } from "./signals.js";
 import { now } from "./time.js";
 
@@ -18,8 +19,14 @@ export type Fetch = (
   },
 ) => Promise<Response>;
 
+export interface Connections {
+  fetch: Fetch;
+  /** Lets later requests open new connections. */
+  dropIdle?(): void;
+}
+
 export interface Request<T> {
-  method: "GET" | "POST" | "DELETE";
+  method: "GET" | "POST" | "PUT" | "DELETE";
   path: string;
   body?: string;
   /** Until when the server may wait for messages. The path must have a query then. */
@@ -46,13 +53,13 @@ export function waitLeftMs({ waitsUntil }: Pick<Request<unknown>, "waitsUntil">)
 
 export class Transport {
   readonly endpoints: readonly string[];
-  readonly #fetch: Fetch;
+  readonly #connections: Connections;
+  #droppedAt = Number.NEGATIVE_INFINITY;
   #current: number;
 
-  constructor(endpoints: string[], fetch: Fetch) {
+  constructor(endpoints: string[], connections: Connections) {
     this.endpoints = endpoints;
-    // A browser's `fetch` refuses to be called as a method of another object.
-    this.#fetch = (url, init) => fetch(url, init);
+    this.#connections = connections;
     this.#current = Math.floor(Math.random() * endpoints.length);
   }
 
@@ -80,13 +87,14 @@ export class Transport {
     const serverMs = Math.max(1, Math.floor(timeoutMs - Math.min(timeoutMs / 10, 100)));
     const headers = { ...attempt.headers };
     headers["ringfort-timeout-ms"] = String(serverMs);
-    if (method === "POST") headers["content-type"] = "application/json";
+    if (method === "POST" || method === "PUT") headers["content-type"] = "application/json";
 
     const controller = new AbortController();
     const { signal } = controller;
     const abort = () => controller.abort();
     const detach = onAbort(attempt.signal, abort);
     let timer = setTimeout(abort, Math.ceil(timeoutMs + waitMs));
+    const startedAt = now();
     let response: Response | undefined;
     try {
       const url = base + path + (waitMs > 0 ? `&wait=${waitMs}ms` : "");
@@ -96,16 +104,20 @@ export class Transport {
         body,
         signal,
         redirect: "manual",
-        // Only a GET can be cached. A browser sends a preflight for each request with this mode.
-        cache: method === "GET" ? "no-store" : undefined,
+        // Next.js also caches a POST. A browser does not, and this mode would cost it a preflight.
+        cache: method === "GET" || !isBrowser() ? "no-store" : undefined,
       } as const;
-      response = await this.#fetch(url, init);
+      // A browser's `fetch` refuses to be called as a method of another object.
+      const { fetch } = this.#connections;
+      response = await fetch(url, init);
       clearTimeout(timer);
       timer = setTimeout(abort, Math.max(1, Math.ceil(attempt.deadline - now())));
-      if (response.status !== 200) return fromRefusal(response, await response.text(), base);
+      if (response.status !== 200) return fromRefusal(response, await readText(response), base);
       return { value: await request.read(response, abort) };
     } catch (error) {
       if (signal.aborted) {
+        // The deadline of the call may end a silent attempt before the attempt's own timer does.
+        if (now() - startedAt >= waitMs + timeoutMs / 2) this.#noteSilence(startedAt);
         return { code: "timeout", message: `${base} has not answered in time`, mayBeApplied: true };
       }
       abort();
@@ -116,5 +128,12 @@ export class Transport {
       clearTimeout(timer);
       detach();
     }
+  }
+
+  /** A firewall that has forgotten one connection has probably forgotten the idle ones too. */
+  #noteSilence(since: number): void {
+    if (since < this.#droppedAt) return;
+    this.#droppedAt = now();
+    this.#connections.dropIdle?.();
   }
 }

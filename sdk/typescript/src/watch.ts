@@ -6,7 +6,7 @@ import type { Core } from "./core.js";
 import { hasCode, invalid, isTransient, RingfortError } from "./errors.js";
 import { Malformed } from "./json.js";
 import { type Change, type Line, Lines } from "./lines.js";
-import { keyBytes } from "./operations.js";
+import type { Prefix } from "./prefix.js";
 import { Repeats } from "./repeats.js";
 import { cancelled, onAbort, Scope } from "./signals.js";
 import { jittered, sleep } from "./time.js";
@@ -45,29 +45,35 @@ export interface Target {
 }
 
 export function keyTarget(
+  base: Prefix,
   { key, prefix }: { key?: Data; prefix?: Data },
   keysOnly?: boolean,
 ): Target {
-  const query = key === undefined ? prefixQuery(prefix) : `key=${exactName(key, prefix)}`;
+  const query =
+    key === undefined ? prefixQuery(base, prefix) : `key=${exactName(base, key, prefix)}`;
   return { path: `/v1/watch?${query}&${keysOnly ? "keys_only=true&" : ""}` };
 }
 
-export function channelTarget({ channel, prefix }: { channel?: Data; prefix?: Data }): Target {
+export function channelTarget(
+  base: Prefix,
+  { channel, prefix }: { channel?: Data; prefix?: Data },
+): Target {
   const isChannel = true;
-  if (channel === undefined) return { path: `/v1/channels?${prefixQuery(prefix)}&`, isChannel };
-  const name = exactName(channel, prefix);
+  if (channel === undefined)
+    return { path: `/v1/channels?${prefixQuery(base, prefix)}&`, isChannel };
+  const name = exactName(base, channel, prefix);
   if (changesInPath(name, true))
     return { path: `/v1/channels?prefix=${name}&`, isChannel, only: name };
   return { path: `/v1/channels/${name}?`, isChannel };
 }
 
-function prefixQuery(prefix: Data | undefined): string {
-  return `prefix=${percentEncode(toBytes(prefix as Data, "prefix"))}`;
+function prefixQuery(base: Prefix, prefix: Data | undefined): string {
+  return `prefix=${percentEncode(base.add(prefix as Data, "prefix"))}`;
 }
 
-function exactName(name: Data, prefix: Data | undefined): string {
+function exactName(base: Prefix, name: Data, prefix: Data | undefined): string {
   if (prefix !== undefined) throw invalid("a watch takes a name or a prefix, not both");
-  return percentEncode(keyBytes(name));
+  return percentEncode(base.name(name));
 }
 
 /**
@@ -207,7 +213,8 @@ export class Watch implements AsyncIterableIterator<WatchEvent>, Disposable {
     if (!("key" in line)) return line.type === "current" ? { ...line, type: "current" } : undefined;
     const { only } = this.#target;
     const isWanted = only === undefined || only === percentEncode(line.key);
-    return isWanted && this.#repeats.admit(line) ? line : undefined;
+    if (!isWanted || !this.#repeats.admit(line)) return undefined;
+    return { ...line, key: this.#core.prefix.strip(line.key) };
   }
 
   async #reconnect(): Promise<undefined> {
@@ -238,7 +245,8 @@ export class Watch implements AsyncIterableIterator<WatchEvent>, Disposable {
     };
     const options = { signal: this.#scope.signal, timeoutMs: this.#timeoutMs };
     try {
-      this.#first = await this.#core.request({ method: "GET", path, read }, options);
+      const operation = this.#target.isChannel ? "subscribe" : "watch";
+      this.#first = await this.#core.request({ operation, method: "GET", path, read }, options);
     } catch (error) {
       if (!hasCode(error, "history_gone") || from === "now" || from === "state") throw error;
       this.#startOver();

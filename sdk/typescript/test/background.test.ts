@@ -115,3 +115,15 @@ test("a cancelled acquisition deletes its own value, and does not wait for that"
   assert.deepEqual(seen[3]?.ops, [{ op: "delete", key_b64: btoa("k"), if_value_b64 }]);
   client.close();
 });
+
+test("a release that was cancelled can be repeated", async () => {
+  const { client, seen } = lockMock(() => results({ status: 200, deleted: true }));
+  const lock = await client.lock("k");
+  await assert.rejects(lock.release({ signal: AbortSignal.abort() }), { code: "cancelled" });
+  await lock.release();
+  await lock.release();
+  assert.deepEqual(
+    seen.slice(3).map(({ ops }) => ops[0]?.op),
+    ["delete"],
+  );
+});

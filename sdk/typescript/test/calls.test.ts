@@ -238,7 +238,7 @@ test("transact says that it gave up, and on which key", async (t) => {
       await txn.get("read");
       txn.put("written", "");
     });
-    const message = new RegExp(`gave up after 30 s .* in run 2, on the key "${key}"$`);
+    const message = new RegExp(`key "${key}".* gave up after 30 s .* in run 2$`);
     await assert.rejects(done, { code, outcome: "not_applied", message });
   }
 });
@@ -269,6 +269,13 @@ test("options that are no plain object or have an unknown member are refused", a
     (it) => client.expire("k", 1, it),
     (it) => client.publish("k", "v", it),
     (it) => client.scan(it).next(),
+    (it) => client.scanPage(it),
+    (it) => client.getMany([], it),
+    (it) => client.putMany([], it),
+    (it) => client.putJson("k", 1, it),
+    (it) => client.keepAlive("k", "v", 1, it),
+    (it) => client.ping(it),
+    (it) => client.listStreams(it).next(),
     (it) => client.count(it),
     (it) => client.deletePrefix("k", it),
     (it) => client.batch([], it),
@@ -290,6 +297,15 @@ test("options that are no plain object or have an unknown member are refused", a
     (it) => stream.read(it),
     (it) => stream.claim("g", it),
     (it) => stream.ack("g", ["r"], it),
+    (it) => stream.extend("g", ["r"], it),
+    (it) => stream.release("g", ["r"], it),
+    (it) => stream.retry("g", [1], it),
+    (it) => stream.discard("g", [1], it),
+    (it) => stream.pending("g", it).next(),
+    (it) => stream.dead("g", it).next(),
+    (it) => stream.configureGroup("g", it),
+    (it) => stream.setRetention("all", it),
+    (it) => stream.trim(it),
     (it) => stream.info(it),
     (it) => stream.delete(it),
     (it) => stream.deleteGroup("g", it),

@@ -2,9 +2,8 @@
 
 import { Bytes, type Data, toBytes } from "../bytes.js";
 import type { Core } from "../core.js";
-import { hasCode, isTransient, RingfortError } from "../errors.js";
+import { hasCode, isTransient, RingfortError, withKey } from "../errors.js";
 import { checkMembers } from "../members.js";
-import { keyBytes } from "../operations.js";
 import { Scope } from "../signals.js";
 import { duration, jittered, now, sleep } from "../time.js";
 import { keyTarget, Watch } from "../watch.js";
@@ -36,7 +35,9 @@ export async function acquire(
 ): Promise<Lock> {
   checkMembers(options, ["ttlMs", "waitMs", "signal"]);
   const { ttlMs = 30_000, waitMs = Number.POSITIVE_INFINITY, signal } = options;
-  const name = new Bytes(keyBytes(key));
+  const name = new Bytes(toBytes(key, "key"));
+  // A name that no server takes is refused before the first request.
+  core.prefix.name(name);
   const value = candidate === undefined ? undefined : new Bytes(toBytes(candidate, "value"));
   const ttl = duration(ttlMs, "the ttlMs of a lock", 1000, 86_400_000);
   const end = now() + duration(waitMs, "waitMs", 0, Number.POSITIVE_INFINITY);
@@ -44,6 +45,8 @@ export async function acquire(
   try {
     const newHolder = () => new Holder(core, name, ttl, value);
     return await new Contender(core, name, newHolder, scope.signal).contend(end);
+  } catch (error) {
+    throw withKey(error, name);
   } finally {
     scope.close();
   }
@@ -82,7 +85,7 @@ class Contender {
       } else if ((this.#unsettled || isUnknown) && passes && extra++ < EXTRA_ATTEMPTS) {
         await sleep(pauseMs, this.signal);
       } else {
-        if (this.signal.aborted) this.#unsettled?.holder.abandon();
+        this.#unsettled?.holder.abandon();
         throw error;
       }
     }
@@ -124,7 +127,11 @@ class Contender {
     const timer = setTimeout(() => scope.close(), Math.ceil(limitMs));
     try {
       const options = { from: "state", signal: scope.signal };
-      const watch = await Watch.open(this.core, keyTarget({ key: this.key }, true), options);
+      const watch = await Watch.open(
+        this.core,
+        keyTarget(this.core.prefix, { key: this.key }, true),
+        options,
+      );
       let exists = false;
       for await (const { type } of watch) {
         if (type === "put" || type === "reset") exists = type === "put";

@@ -11,7 +11,8 @@ export class EvictionUnknown extends RingfortError {}
 /** Throws `lock_refused` unless it is known that no node evicts. */
 export async function checkEviction(core: Core, options: CallOptions): Promise<void> {
   const read = async (response: Response) => json.objects((await json.body(response)).nodes);
-  const nodes = await core.request({ method: "GET", path: "/v1/cluster/nodes", read }, options);
+  const path = "/v1/cluster/nodes";
+  const nodes = await core.request({ operation: "nodes", method: "GET", path, read }, options);
   const evicting = nodes.find((node) => node.evicts === true);
   if (evicting) {
     throw new RingfortError(

@@ -5,11 +5,12 @@
 // - Only the own key changes. Each renewal and release names a version at which it had the id.
 
 import { Bytes } from "../bytes.js";
-import { hasCode, RingfortError } from "../errors.js";
+import { hasCode, RingfortError, withKey } from "../errors.js";
 import { checkMembers } from "../members.js";
 import type { Check } from "../operations.js";
 import { onAbort, Scope } from "../signals.js";
 import { jittered, now, sleep, sleepUntil } from "../time.js";
+import { warn } from "../warnings.js";
 import { checkEviction, EvictionUnknown } from "./eviction.js";
 import type { Holder, Tenure } from "./holder.js";
 
@@ -29,7 +30,11 @@ export class Lock implements AsyncDisposable {
   #tenure: Tenure;
   /** Why the latest renewal has failed. */
   #failure?: unknown;
+  /** `release` was called, so the lock is no longer renewed. */
+  #isGivenUp = false;
+  /** The release that is under way or final. There is none after a failure that may pass. */
   #release?: Promise<void>;
+  #mayBeDeleted = false;
 
   /** @internal */
   constructor(holder: Holder, fencingNumber: number, tenure: Tenure) {
@@ -63,32 +68,40 @@ export class Lock implements AsyncDisposable {
 
   /**
    * Ends the renewal, and deletes the key if it is still this holder's. Throws `lock_lost` if the
-   * lock was lost before. After another error, the key may stay until it expires.
+   * lock was lost before. After another error, call `release` again, or the key stays until it expires.
    */
   async release(options: { signal?: AbortSignal } = {}): Promise<void> {
     checkMembers(options, ["signal"]);
     if (!this.#release) {
-      this.#release = this.#isHeld()
-        ? this.#delete(options.signal)
+      const mayDelete = this.#isGivenUp || this.#isHeld();
+      this.#release = mayDelete
+        ? this.#delete(options.signal).catch((error) => {
+            if (!hasCode(error, "lock_lost")) this.#release = undefined;
+            throw error;
+          })
         : Promise.reject(this.#lost.signal.reason);
+      this.#isGivenUp = true;
       this.#renewing.close();
     }
     return this.#release;
   }
 
-  /** Releases the lock, unless `release` was called. */
+  /** Releases the lock, unless `release` has done so. */
   async [Symbol.asyncDispose](): Promise<void> {
-    if (!this.#release) await this.release();
+    if (!this.#isGivenUp) return this.release();
+    if (this.#release) return;
+    // The program has seen the first release fail, and does not expect another error.
+    await this.release().catch((error) => warn(`a lock stays until it expires: ${error}`));
   }
 
   #isHeld(): boolean {
     if (now() >= this.#tenure.deadline) this.#lose("it was not renewed in time", this.#failure);
-    return !this.#lost.signal.aborted && !this.#release;
+    return !this.#lost.signal.aborted && !this.#isGivenUp;
   }
 
   #lose(why: string, cause?: unknown): void {
-    if (this.#lost.signal.aborted || this.#release) return;
-    this.#lost.abort(lost(why, cause));
+    if (this.#lost.signal.aborted || this.#isGivenUp) return;
+    this.#lost.abort(withKey(lost(why, cause), this.#holder.key));
     this.#renewing.close();
   }
 
@@ -129,22 +142,21 @@ export class Lock implements AsyncDisposable {
 
   async #delete(signal?: AbortSignal): Promise<void> {
     let { version } = this.#tenure;
-    let mayBeDeleted = false;
     const isOver = () => now() >= this.#tenure.deadline;
     for (let attempt = 1; ; attempt++) {
       const error = await this.#holder.delete(version, signal).catch((it: RingfortError) => it);
       if (!error) return;
-      mayBeDeleted ||= error.outcome === "unknown";
-      if (mayBeDeleted || error.code === "precondition_failed") {
+      this.#mayBeDeleted ||= error.outcome === "unknown";
+      if (this.#mayBeDeleted || error.code === "precondition_failed") {
         // If this read fails, the next attempt or its error follows.
         const own = await this.#holder.ownVersion(signal).catch(() => version);
         // After the deadline, the key may simply have expired.
-        if (own === undefined && (mayBeDeleted || isOver())) return;
-        if (own === undefined) throw lost(REMOVED);
+        if (own === undefined && (this.#mayBeDeleted || isOver())) return;
+        if (own === undefined) throw withKey(lost(REMOVED), this.#holder.key);
         version = own;
       }
       if (attempt < RELEASE_ATTEMPTS && !isOver() && error.code !== "cancelled") continue;
-      throw mayBeDeleted ? Object.assign(error, { outcome: "unknown" }) : error;
+      throw this.#mayBeDeleted ? Object.assign(error, { outcome: "unknown" }) : error;
     }
   }
 }

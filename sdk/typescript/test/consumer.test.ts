@@ -1,0 +1,214 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import type { ConsumeOptions, ConsumerWarning, Job } from "../src/index.js";
+import { mock, refusal, refuse, results, type Seen, until } from "./mock.js";
+
+type Answers = Partial<
+  Record<string, (request: Seen, count: number) => Response | Promise<Response>>
+>;
+
+/** A claim's answer with a message for each id. The receipt is the id. */
+function claimed(ids: number[], members: object = { backoff_ms: 0 }, deliveries = 1) {
+  const items = ids.map((id) => ({ id, value_b64: "", receipt: `${id}`, deliveries }));
+  return { items, ...members };
+}
+
+/** Starts a consumer. Its claims get these answers and then wait; other requests succeed by default. */
+function consumer(
+  claims: object[],
+  handler: (job: Job) => unknown,
+  options: ConsumeOptions = {},
+  answers: Answers = {},
+) {
+  const actionOf = ({ url }: Seen) => url.pathname.split("/").at(-1) as string;
+  const sent = (action: string) => seen.filter((request) => actionOf(request) === action);
+  const { client, seen }: ReturnType<typeof mock> = mock((request) => {
+    const action = actionOf(request);
+    if (action === "claim") return claims[0] ? Response.json(claims.shift()) : request.hang();
+    const accept = () => results(...JSON.parse(request.body).receipts.map(() => ({ status: 200 })));
+    return (answers[action] ?? accept)(request, sent(action).length);
+  });
+  const warnings: ConsumerWarning[] = [];
+  const stopper = new AbortController();
+  const settings = {
+    signal: stopper.signal,
+    onWarning: (it: ConsumerWarning) => warnings.push(it),
+  };
+  const loop = client.stream("s").consume("g", handler, { ...settings, ...options });
+  return {
+    loop,
+    sent,
+    warnings,
+    bodies: (action: string) => sent(action).map(({ body }) => JSON.parse(body)),
+    kinds: () => warnings.map(({ kind }) => kind),
+    stop() {
+      stopper.abort();
+      return loop;
+    },
+  };
+}
+
+const STALE = refusal("precondition_failed", 412);
+
+function fail(): never {
+  throw new Error("the job fails");
+}
+
+async function failWhenCancelled({ signal }: Job): Promise<void> {
+  await once(signal, "abort");
+  throw signal.reason;
+}
+
+test("handlers share claims, extensions and acknowledgements", async () => {
+  const work = () => until(() => it.sent("extend").length >= 2);
+  const it = consumer([claimed([1, 2])], work, {
+    leaseMs: 30,
+    concurrency: 3,
+    jobTimeoutMs: 60_000,
+  });
+  await until(() => it.sent("ack").length > 0);
+  await it.stop();
+  const limits = it.sent("claim").map(({ url }) => url.searchParams.get("limit"));
+  assert.deepEqual(limits, ["3", "1"]);
+  assert.deepEqual(it.bodies("extend")[1], { receipts: ["1", "2"], lease: "30ms" });
+  assert.deepEqual(
+    it.bodies("ack").flatMap(({ receipts }) => receipts),
+    ["1", "2"],
+  );
+  assert.deepEqual(it.warnings, []);
+
+  const quick = consumer([claimed([1, 2, 3])], () => {}, { concurrency: 3 });
+  await until(() => quick.sent("claim").length === 2);
+  await quick.stop();
+  assert.deepEqual(quick.bodies("ack"), [{ receipts: ["1", "2", "3"] }]);
+  assert.equal(quick.sent("claim")[1]?.url.searchParams.get("limit"), "3");
+});
+
+test("a failed job returns after a doubling delay, or after the group's backoff", async () => {
+  for (const [leaseMs, deliveries, backoff_ms, delay] of [
+    [1000, 1, 0, "1000ms"],
+    [1000, 3, 0, "4000ms"],
+    [1000, 2000, 0, "3600000ms"],
+    [7_200_000, 2, 0, "7200000ms"],
+    [1000, 3, 50, undefined],
+  ] as const) {
+    const it = consumer([claimed([1], { backoff_ms }, deliveries)], fail, { leaseMs });
+    await assert.rejects(it.loop, /the job fails/);
+    assert.deepEqual(
+      it.bodies("release").map((body) => body.delay),
+      [delay],
+    );
+  }
+});
+
+test("an error ends the loop after the running handlers, and frees jobs that have not begun", async () => {
+  const work = ({ id }: Job) => (id === 1 ? until(() => it.sent("release").length === 2) : fail());
+  const it = consumer([claimed([1, 2, 3])], work, { concurrency: 3 });
+  await assert.rejects(it.loop, /the job fails/);
+  assert.deepEqual(it.bodies("ack"), [{ receipts: ["1"] }]);
+  const releases = it.bodies("release").map(({ receipts, delay }) => `${receipts} ${delay}`);
+  assert.deepEqual(releases.sort(), ["2 30000ms", "3 0ms"]);
+});
+
+test("onError runs before the release, so it can still use the receipt", async () => {
+  const releases: number[] = [];
+  const onError = () => void releases.push(it.sent("release").length);
+  const it = consumer([claimed([1])], fail, { onError });
+  await until(() => it.sent("claim").length === 2);
+  await it.stop();
+  assert.deepEqual([releases, it.sent("release").length], [[0], 1]);
+});
+
+test("a job is cancelled at its timeout, and given back only when its handler has ended", async () => {
+  let [extensions, early] = [0, -1];
+  const work = async (job: Job) => {
+    if (job.id === 2) return;
+    await once(job.signal, "abort");
+    extensions = it.sent("extend").length;
+    await once(AbortSignal.timeout(60), "abort");
+    early = it.sent("release").length;
+    throw job.signal.reason;
+  };
+  const it = consumer([claimed([1]), claimed([2])], work, { leaseMs: 30, jobTimeoutMs: 50 });
+  await until(() => it.sent("ack").length > 0);
+  await it.stop();
+  assert.deepEqual(it.kinds(), ["timeout"]);
+  const later = it
+    .bodies("extend")
+    .slice(extensions)
+    .flatMap(({ receipts }) => receipts);
+  assert.deepEqual([later.includes("1"), early, it.sent("release").length], [false, 0, 1]);
+});
+
+test("a refused extension cancels the handler, and the loop goes on", async () => {
+  const answers = { extend: () => results(STALE) };
+  const it = consumer(
+    [claimed([1])],
+    failWhenCancelled,
+    { leaseMs: 30, jobTimeoutMs: 60_000 },
+    answers,
+  );
+  await until(() => it.sent("claim").length === 2);
+  await it.stop();
+  assert.deepEqual([it.kinds(), it.sent("release"), it.sent("ack")], [["lease_lost"], [], []]);
+});
+
+test("a refused acknowledgement is reported unless an attempt was in doubt", async () => {
+  const ack = (_: Seen, count: number) =>
+    count === 1 ? refuse("timeout", 504, "unknown") : results(STALE);
+  const it = consumer([claimed([1]), claimed([2])], () => {}, {}, { ack });
+  await until(() => it.sent("claim").length === 3);
+  await it.stop();
+  assert.deepEqual(
+    it.warnings.map((it) => [it.kind, "id" in it && it.id]),
+    [["ack_refused", 2]],
+  );
+  assert.equal(it.sent("ack")[0]?.headers["idempotency-key"], undefined);
+});
+
+test("missed messages are logged at the start, and when their number rises", async (t) => {
+  const log = t.mock.method(console, "warn", () => {});
+  const claims = [2, 2, 5].map((missed) => claimed([], { missed }));
+  const it = consumer(claims, fail, { onWarning: undefined });
+  await until(() => it.sent("claim").length === 4);
+  await it.stop();
+  const counts = log.mock.calls.map((call) => /"g": (\d+) messages/.exec(call.arguments[1])?.[1]);
+  assert.deepEqual(counts, ["2", "5"]);
+});
+
+test("without the new routes, leases run out and no handler is cancelled", async () => {
+  const unknown = () => refuse("route_not_found", 404);
+  for (const members of [{}, { backoff_ms: 0 }]) {
+    const errors: unknown[] = [];
+    const work = async ({ signal }: Job) => {
+      await once(AbortSignal.timeout(300), "abort");
+      throw signal.aborted;
+    };
+    const options = { leaseMs: 6, onError: (error: unknown) => void errors.push(error) };
+    const it = consumer([claimed([1], members)], work, options, {
+      extend: unknown,
+      release: unknown,
+    });
+    await until(() => it.sent("claim").length === 2);
+    await it.stop();
+    const tries = "backoff_ms" in members ? 1 : 0;
+    assert.deepEqual([it.sent("extend").length, it.sent("release").length], [tries, tries]);
+    assert.deepEqual([errors, it.warnings], [[false], []]);
+  }
+});
+
+test("a read notices another stream, also where the server refuses the parameter", async () => {
+  const { client } = mock(({ url }) =>
+    url.searchParams.has("generation")
+      ? refuse("invalid_argument", 400)
+      : Response.json({ items: [], first_id: 1, last_id: 3, generation: 7 }),
+  );
+  const stream = client.stream("s");
+  for (const same of [{ after: 3, generation: 7 }, { generation: 0 }, { after: 4 }]) {
+    assert.equal((await stream.read(same)).generation, 7);
+  }
+  for (const other of [{ generation: 6 }, { after: 4, generation: 7 }]) {
+    await assert.rejects(stream.read(other), { code: "history_gone" });
+  }
+});

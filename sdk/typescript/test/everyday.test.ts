@@ -1,0 +1,181 @@
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { test } from "node:test";
+import { Bytes, type CallReport, RingfortError } from "../src/index.js";
+import { startServer } from "../src/testing.js";
+import { mock, OK, refusal, refuse, results, succeed, until } from "./mock.js";
+
+const bytes = (text: string) => new Bytes(Buffer.from(text));
+
+test("a value converts to its text, and binary data throws", () => {
+  assert.deepEqual([Number(bytes("5")), `${bytes("hi")}!`], [5, "hi!"]);
+  assert.throws(() => String(new Bytes([255])), TypeError);
+  assert.throws(() => bytes("hi").toString("hex"), TypeError);
+});
+
+test("ifUnchanged takes an absent item, and an undefined ifVersion warns once", async (t) => {
+  const log = t.mock.method(console, "warn", () => {});
+  const { client, seen } = mock(succeed);
+  await client.put("k", "", { ifUnchanged: undefined });
+  await client.put("k", "", { ifUnchanged: { version: 7 } });
+  await client.txn({ checks: [{ key: "k", ifUnchanged: undefined }], ops: [] });
+  assert.deepEqual(
+    seen.map(({ body }) => /"if_version":(\d+)/.exec(body)?.[1]),
+    ["0", "7", "0"],
+  );
+  const unawaited = Promise.resolve() as never;
+  for (const wrong of [{ ifUnchanged: unawaited }, { ifUnchanged: undefined, ifExists: true }]) {
+    await assert.rejects(client.put("k", "", wrong), { code: "invalid_argument" });
+  }
+  assert.equal(log.mock.callCount(), 0);
+  for (const key of ["a", "b"]) await client.put(key, "", { ifVersion: undefined });
+  assert.equal(log.mock.callCount(), 1);
+});
+
+test("putMany splits its work, and throws with the key that has failed", async () => {
+  const entries = Array.from({ length: 1500 }, (_, at) => [`${at}`, ""] as const);
+  const { client, seen } = mock(succeed);
+  assert.equal((await client.putMany(entries)).length, 1500);
+  assert.deepEqual(
+    seen.map(({ ops }) => ops.length),
+    [1000, 500],
+  );
+  const full = mock(() => results(OK, refusal("storage_full", 507))).client;
+  const partial = { code: "storage_full", outcome: "unknown", key: bytes("1") };
+  await assert.rejects(full.putMany(entries.slice(0, 2)), partial);
+  const unsent = { code: "invalid_argument", outcome: "not_applied" };
+  await assert.rejects(client.putMany([...entries, ["", ""]]), unsent);
+  await assert.rejects(client.putMany(["ab"] as never), unsent);
+  await assert.rejects(client.putJson("k", undefined), unsent);
+  assert.equal(seen.length, 2);
+});
+
+test("getMany asks again for values that did not fit into an answer", async () => {
+  const { client } = mock(({ ops }) =>
+    results(...ops.map((_, at) => (at === 0 ? OK : refusal("too_large", 413)))),
+  );
+  const keys = ["a", "b", "c", "a"];
+  assert.deepEqual(
+    (await client.getMany(keys)).map((item) => item?.key.text()),
+    keys,
+  );
+  await assert.rejects(client.getMany("abc"), { code: "invalid_argument" });
+});
+
+test("scanPage fills its limit from short pages, within the client's prefix", async () => {
+  const { client, seen } = mock(
+    (_, count) =>
+      Response.json({
+        items: [{ key_b64: btoa(`app/${count}`), version: 1 }],
+        next_cursor: `c${count}`,
+      }),
+    { prefix: "app/" },
+  );
+  const { items, nextCursor } = await client.scanPage({ limit: 2, start: "1" });
+  assert.deepEqual([items.map(({ key }) => key.text()), nextCursor], [["1", "2"], "c2"]);
+  assert.equal(
+    seen[1]?.url.search,
+    "?prefix=app%2F&start=app%2F1&encoding=base64&limit=1&cursor=c1",
+  );
+});
+
+test("a write in doubt does not get the refusal of its neighbour", async () => {
+  const { client } = mock((_, count) =>
+    count === 1 ? Promise.reject(new Error("reset")) : refuse("permission_denied", 403),
+  );
+  const puts = [client.put("allowed", ""), client.put("forbidden", "")];
+  await Promise.all(
+    puts.map((put) => assert.rejects(put, { code: "unavailable", outcome: "unknown" })),
+  );
+});
+
+test("keepTtl in a transaction keeps the time to live of its earlier write", async () => {
+  const { client, seen } = mock(succeed);
+  await client.transact((txn) => {
+    txn.put("set", "", { ttlMs: 5 });
+    txn.delete("deleted");
+    for (const key of ["set", "deleted", "stored", "stored"]) txn.put(key, "", { keepTtl: true });
+  });
+  assert.deepEqual(
+    seen[0]?.ops.map(({ ttl }) => ttl),
+    ["5ms", undefined, "keep"],
+  );
+});
+
+test("onCall gets attempts and errors, and its own failure is only logged", async (t) => {
+  const log = t.mock.method(console, "warn", () => {});
+  const reports: CallReport[] = [];
+  const onCall = (report: CallReport) => Promise.reject(reports.push(report));
+  const answers = [refuse("unavailable", 503), results(OK), results(refusal("storage_full", 507))];
+  const { client } = mock(() => answers.shift() as Response, { onCall, prefix: "app/" });
+  await client.get("a");
+  await assert.rejects(client.put("b", ""), { key: bytes("b"), message: /\(key "b"\)$/ });
+  const rows = reports.map((it) => [it.operation, `${it.key}`, it.attempts, it.error?.code]);
+  assert.deepEqual(rows, [
+    ["get", "a", 2, undefined],
+    ["put", "b", 1, "storage_full"],
+  ]);
+  await until(() => log.mock.callCount() === 2);
+});
+
+test("a local copy reports changes, and the differences after a reset", async () => {
+  const put = (key: string, value: string, version = 1) => ({
+    type: "put",
+    key_b64: btoa(key),
+    value_b64: btoa(value),
+    version,
+  });
+  const connections = [
+    [
+      put("a", "1"),
+      put("b", "1"),
+      put("c", "1"),
+      { type: "current" },
+      put("a", "2", 2),
+      { type: "end", token: "state" },
+    ],
+    [put("a", "2", 2), put("b", "restored"), { type: "current" }],
+  ];
+  const { client } = mock((request) => {
+    const lines = connections
+      .shift()
+      ?.map((line) => `${JSON.stringify({ token: "t", ...line })}\n`);
+    return lines ? new Response(lines.join("")) : request.hang();
+  });
+  const changes: string[] = [];
+  using _ = await client.localCopy("", {
+    onChange: (key, value) => changes.push(`${key}=${value}`),
+  });
+  await until(() => changes.length === 3);
+  assert.deepEqual(changes, ["a=2", "c=undefined", "b=restored"]);
+});
+
+test("a kept key is put again after a failure, and deleted after its last renewal", async (t) => {
+  const log = t.mock.method(console, "warn", () => {});
+  const { client, seen } = mock((_, count) =>
+    count === 2 ? results(refusal("storage_full", 507)) : results({ ...OK, deleted: true }),
+  );
+  const kept = await client.keepAlive("k", "v", 600);
+  await until(() => kept.error !== undefined);
+  await until(() => kept.error === undefined);
+  await kept.close();
+  await kept.close();
+  assert.deepEqual(
+    seen.map(({ ops }) => ops[0]?.op),
+    ["put", "put", "put", "delete"],
+  );
+  assert.deepEqual([seen[3]?.ops[0]?.if_value_b64, log.mock.callCount()], [btoa("v"), 1]);
+});
+
+test("the errors of the CommonJS build and of the ES module are instances of each other", () => {
+  const other = createRequire(import.meta.url)("ringfort").RingfortError;
+  assert.notEqual(other, RingfortError);
+  assert.ok(new other("timeout", "") instanceof RingfortError);
+  assert.ok(!(new Error() instanceof RingfortError));
+  assert.ok(!(new RingfortError("timeout", "") instanceof class extends RingfortError {}));
+});
+
+test("a server for tests that cannot start says why", async () => {
+  await assert.rejects(startServer({ binary: "./no-such-ringfort" }), /set RINGFORT_BINARY/);
+  await assert.rejects(startServer({ binary: "false" }), /has not started/);
+});

@@ -13,9 +13,6 @@ const SALT: u64 = 0x5a17;
 const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 72;
 const ENTRY_BYTES: usize = 42;
-/// A full state may announce 2²⁸ entries of other segments, and each takes memory. One with more than these gets no checksum.
-const ANNOUNCED_MAX: u64 = 1 << 12;
-const KIND_STATE: u8 = 7;
 
 struct Segments(BTreeMap<FileName, Vec<u8>>);
 
@@ -64,9 +61,6 @@ fn seal_batch(file: &mut [u8], segment: u64, mut at: usize) -> Option<()> {
     at += HEADER_BYTES;
     loop {
         let end = at + length_at(file, at + 4).filter(|length| *length > 0)?;
-        if announced_entries(&file[at..]).is_some_and(|entries| entries > ANNOUNCED_MAX) {
-            return None;
-        }
         let is_entry = matches!(file.get(at + 8)?, 1 | 2);
         if is_entry {
             repair(file, at + ENTRY_BYTES - 4, &[], at + ENTRY_BYTES..end)?;
@@ -74,11 +68,4 @@ fn seal_batch(file: &mut [u8], segment: u64, mut at: usize) -> Option<()> {
         repair(file, at, &place(at), at + 4..if is_entry { at + ENTRY_BYTES } else { end })?;
         at = end;
     }
-}
-
-/// The number of live entries, if the record is a full state.
-fn announced_entries(record: &[u8]) -> Option<u64> {
-    let field = |at: usize| Some(u64::from_le_bytes(*record.get(at..)?.first_chunk()?));
-    let (base, last) = (field(62)?, field(86)?);
-    (record[8] == KIND_STATE).then(|| last.saturating_sub(base))
 }

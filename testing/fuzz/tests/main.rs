@@ -48,7 +48,8 @@ fn a_log_is_read_with_a_huge_number_in_any_place() -> std::io::Result<()> {
     let (_, inspect) = TARGETS.into_iter().find(|(name, _)| *name == "log").unwrap();
     let mut accepted = 0;
     for (_, input) in corpus("log")?.into_iter().filter(|(_, input)| inspect(input)).take(5) {
-        for (end, number) in (8..input.len()).flat_map(|end| [(end, 1 << 40), (end, u64::MAX)]) {
+        let numbers = |end| [(1 << 28) - 1, 1 << 40, u64::MAX].map(|number| (end, number));
+        for (end, number) in (8..input.len()).flat_map(numbers) {
             let mut changed = input.clone();
             changed[end - 8..end].copy_from_slice(&number.to_le_bytes());
             accepted += u32::from(inspect(&changed));

@@ -31,7 +31,7 @@ pub(crate) struct StateRecord {
 }
 
 /// No log can hold more live entries of one group than this.
-const LIVE_ENTRIES_MAX: u64 = 1 << 28;
+const LIVE_ENTRIES_MAX: u64 = (1 << 28) - 1;
 
 const DAMAGE_NONE: u8 = 0;
 const DAMAGE_HARD_STATE: u8 = 1;
@@ -116,4 +116,24 @@ fn read_damage(fields: &mut Fields<'_>) -> Option<Option<Damage>> {
         _ => return None,
     };
     Some(Some(Damage { file: segment.file(), offset, kind }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_that_announces_too_many_entries_is_refused() {
+        let state = |last| StateRecord {
+            replica: ReplicaId(1),
+            created: 1,
+            hard_state: HardState::default(),
+            base: Base::default(),
+            last: Index(last),
+            damage: None,
+            terms: vec![TermRun { first: Index(1), term: Term(1) }],
+        };
+        assert!(consistent(&state((1 << 28) - 1)));
+        assert!(!consistent(&state(1 << 28)));
+    }
 }

@@ -73,12 +73,12 @@ impl ReplayedGroup {
     /// Goes back to the entries from before missing records, if a later leader may have replaced some
     /// of them in these records. Otherwise the result would be a log that no replica ever had.
     pub(super) fn discard_mixed(&mut self) {
-        let last = self.slots.get(self.slots.last()).map(|slot| slot.term);
+        let last = self.slots.term(self.slots.last());
         let newest = self.hard_state.term.max(last.unwrap_or_default());
         for &Gap { sequence, commit } in &self.gaps {
             let Some((index, term)) = self.slots.last_written_by(sequence) else { continue };
             // An entry of the same term proves all before it.
-            let is_continued = self.slots.get(index.next()).is_some_and(|next| next.term == term);
+            let is_continued = self.slots.term(index.next()) == Some(term);
             if index > commit && newest > term && !is_continued {
                 self.slots.truncate_after(index);
                 self.hard_state.commit = commit.max(self.base.applied.index);

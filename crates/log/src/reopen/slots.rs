@@ -1,6 +1,13 @@
 //! The live entries of a group during replay, with their payloads.
+//!
+//! Only entries that were found take memory. A full state can announce far more entries than the
+//! segments hold, because a later compaction may have freed their segments. Missing entries are
+//! therefore described by ranges.
 
-use std::collections::{BTreeMap, VecDeque};
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 
 use ringfort_types::{Index, Term};
 
@@ -18,7 +25,7 @@ const GAP_MAX: u64 = 1 << 16;
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
     pub(super) term: Term,
-    /// `None` if the entry is lost, or stored further on in the log.
+    /// `None` if the payload is damaged.
     pub(super) payload: Option<Payload>,
     /// The segment that stores the entry.
     pub(super) stored_in: SegmentId,
@@ -26,27 +33,25 @@ pub(super) struct Slot {
     pub(super) sequence: u64,
 }
 
-impl Slot {
-    /// A missing entry.
-    fn lost(term: Term) -> Self {
-        Self { term, payload: None, stored_in: SegmentId::default(), sequence: 0 }
-    }
-}
-
-/// Entries from the one after the base on, without gaps.
+/// Entries from the one after the base to the last one. An entry that is not found is lost, or
+/// stored further on in the log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
     base: Index,
-    slots: VecDeque<Slot>,
+    last: Index,
+    /// The entries whose payloads were found.
+    found: BTreeMap<Index, Slot>,
+    /// The terms of all entries.
+    terms: Runs<Term>,
     /// The damaged places that caused the loss of entries, where known.
-    locations: BTreeMap<Index, Location>,
+    locations: Runs<Option<Location>>,
     /// The full state that announced entries which are stored further on.
     expected_at: Option<Location>,
 }
 
 impl Slots {
     pub(super) fn empty(base: Index) -> Self {
-        Self { base, ..Self::default() }
+        Self { base, last: base, ..Self::default() }
     }
 
     pub(super) fn base(&self) -> Index {
@@ -54,21 +59,17 @@ impl Slots {
     }
 
     pub(super) fn last(&self) -> Index {
-        Index(self.base.0 + self.slots.len() as u64)
+        self.last
     }
 
+    /// The entries that were found, in order.
     pub(super) fn into_entries(self) -> impl Iterator<Item = (Index, Slot)> {
-        let first = self.base.0 + 1;
-        self.slots.into_iter().enumerate().map(move |(at, slot)| (Index(first + at as u64), slot))
+        self.found.into_iter()
     }
 
-    fn at(&self, index: Index) -> Option<usize> {
-        let at = usize::try_from(index.0.checked_sub(self.base.0 + 1)?).ok()?;
-        (at < self.slots.len()).then_some(at)
-    }
-
-    pub(super) fn get(&self, index: Index) -> Option<&Slot> {
-        self.at(index).map(|at| &self.slots[at])
+    /// The term of a live entry.
+    pub(super) fn term(&self, index: Index) -> Option<Term> {
+        self.terms.get(index).filter(|_| self.base < index && index <= self.last)
     }
 
     /// Stores an entry at its index and removes all later ones. Missing entries before it count as
@@ -77,58 +78,38 @@ impl Slots {
         if index <= self.base {
             return false;
         }
-        if index.0 > self.last().0.saturating_add(GAP_MAX) {
+        let follows = index.0 <= self.last.0.saturating_add(GAP_MAX);
+        if !follows {
             *self = Self::empty(Index(index.0 - 1));
-            self.slots.push_back(slot);
-            return false;
         }
-        while self.last() >= index {
-            self.slots.pop_back();
+        self.append_lost((index.0 - 1).saturating_sub(self.last.0), location);
+        self.replace_from(index, slot.term, slot.payload.is_none().then_some(location));
+        self.last = index;
+        if slot.payload.is_some() {
+            self.found.insert(index, slot);
         }
-        if !self.locations.is_empty() {
-            self.locations.split_off(&index);
-        }
-        while self.last().next() < index {
-            let missing = self.last().next();
-            self.locations.insert(missing, location);
-            self.slots.push_back(Slot::lost(TERM_UNKNOWN));
-        }
-        if slot.payload.is_none() {
-            self.locations.insert(index, location);
-        }
-        self.slots.push_back(slot);
-        true
+        follows
     }
 
     /// Stores a rewritten entry if the entry at this index has the same term. Returns it otherwise.
     pub(super) fn fill(&mut self, index: Index, slot: Slot) -> Option<Slot> {
-        match self.at(index).filter(|at| self.slots[*at].term == slot.term) {
-            Some(at) => {
-                self.slots[at] = slot;
-                self.locations.remove(&index);
-                None
-            }
-            None => Some(slot),
+        if self.term(index) != Some(slot.term) {
+            return Some(slot);
         }
+        self.found.insert(index, slot);
+        None
     }
 
     /// Marks all entries from `first` on as lost: unseen records may have replaced them.
     pub(super) fn mark_lost_from(&mut self, first: Index, location: Location) {
-        let from = first.max(self.base.next());
-        let mut index = from;
-        while let Some(at) = self.at(index) {
-            self.slots[at].term = TERM_UNKNOWN;
-            self.slots[at].payload = None;
-            self.locations.insert(index, location);
-            index = index.next();
-        }
+        self.replace_from(first.max(self.base.next()), TERM_UNKNOWN, Some(location));
     }
 
     /// Adds lost entries after the last one.
     pub(super) fn append_lost(&mut self, entries: u64, location: Location) {
-        for _ in 0..entries {
-            self.locations.insert(self.last().next(), location);
-            self.slots.push_back(Slot::lost(TERM_UNKNOWN));
+        if entries > 0 {
+            self.mark_lost_from(self.last.next(), location);
+            self.last = Index(self.last.0 + entries);
         }
     }
 
@@ -137,13 +118,11 @@ impl Slots {
     pub(super) fn compact(&mut self, old: &Base, new: &Base) -> bool {
         let index = new.applied.index;
         let at_base = (index == self.base).then_some(old.applied.term);
-        let term = at_base.or_else(|| self.get(index).map(|slot| slot.term));
+        let term = at_base.or_else(|| self.term(index));
         let known = term != Some(TERM_UNKNOWN) || at_base.is_some();
         let held = !known || term == Some(new.applied.term);
         if held {
-            let gone = usize::try_from(index.0 - self.base.0).unwrap_or(usize::MAX);
-            self.slots.drain(..gone.min(self.slots.len()));
-            self.locations = self.locations.split_off(&index.next());
+            self.found = self.found.split_off(&index.next());
             self.base = index;
         } else {
             *self = Self::empty(index);
@@ -154,59 +133,84 @@ impl Slots {
     /// Adopts the live entries that a full state lists. Known entries of the same term and
     /// incarnation are kept. The others are missing until they are found further on.
     pub(super) fn apply_full_state(&mut self, state: &StateRecord, location: Location) {
-        let base = state.base.applied.index;
-        let mut adopted = Self::empty(base);
-        let mut runs = state.terms.iter().peekable();
-        let mut term = TERM_UNKNOWN;
-        let mut index = base;
-        while index < state.last {
-            index = index.next();
-            while let Some(run) = runs.next_if(|run| run.first <= index) {
-                term = run.term;
-            }
-            let known = self.at(index).map(|at| &mut self.slots[at]);
-            let same = |slot: &&mut Slot| slot.term == term && slot.sequence >= state.created;
-            adopted.slots.push_back(match known.filter(same) {
-                Some(slot) => Slot { payload: slot.payload.take(), ..slot.clone() },
-                None => Slot::lost(term),
-            });
-        }
-        let mut locations = std::mem::take(&mut self.locations);
-        locations.retain(|index, _| adopted.get(*index).is_some_and(|slot| slot.payload.is_none()));
-        adopted.locations = locations;
-        adopted.expected_at = Some(location);
-        *self = adopted;
+        self.locations.set_from(self.last.next(), None);
+        (self.base, self.last) = (state.base.applied.index, state.last);
+        self.terms = Runs(state.terms.iter().map(|run| (run.first, run.term)).collect());
+        self.expected_at = Some(location);
+        let mut found = std::mem::take(&mut self.found);
+        found.retain(|index, slot| {
+            self.term(*index) == Some(slot.term) && slot.sequence >= state.created
+        });
+        self.found = found;
     }
 
     /// The first and the last lost entry, and the damaged place that caused the first loss;
     /// `damaged` if no other is known. Intact entries after the first lost one are lost too,
     /// because a log has no gaps.
     pub(super) fn lost(&self, damaged: Option<Location>) -> Option<(Index, Index, Location)> {
-        let at = self.slots.iter().position(|slot| slot.payload.is_none())?;
-        let first = Index(self.base.0 + 1 + at as u64);
-        let known = self.locations.get(&first).copied();
-        Some((first, self.last(), known.or(damaged).or(self.expected_at)?))
+        let first = Some(self.last_intact()).filter(|intact| *intact < self.last)?.next();
+        let known = self.locations.get(first).flatten();
+        Some((first, self.last, known.or(damaged).or(self.expected_at)?))
     }
 
     /// The last of the first entries that records up to this sequence number have written.
     pub(super) fn last_written_by(&self, sequence: u64) -> Option<(Index, Term)> {
-        let is_earlier = |slot: &&Slot| slot.payload.is_some() && slot.sequence <= sequence;
-        let (at, slot) = self.slots.iter().take_while(is_earlier).enumerate().last()?;
-        Some((Index(self.base.0 + 1 + at as u64), slot.term))
+        let (index, slot) =
+            self.intact().take_while(|(_, slot)| slot.sequence <= sequence).last()?;
+        Some((*index, slot.term))
     }
 
     /// Removes all entries after this one.
     pub(super) fn truncate_after(&mut self, index: Index) {
-        if let Some(at) = self.at(index) {
-            self.slots.truncate(at + 1);
-        }
+        self.last = index.clamp(self.base, self.last);
+        self.forget_from(self.last.next());
     }
 
     /// Removes all entries from the first lost one on.
     pub(super) fn truncate_lost(&mut self) {
-        if let Some(first) = self.slots.iter().position(|slot| slot.payload.is_none()) {
-            self.slots.truncate(first);
-            self.locations.clear();
+        self.truncate_after(self.last_intact());
+    }
+
+    /// The entries before the first missing one.
+    fn intact(&self) -> impl Iterator<Item = (&Index, &Slot)> {
+        let numbered = self.found.iter().zip(1..);
+        let is_next = |index: &Index, number: u64| index.0 - self.base.0 == number;
+        numbered.map_while(move |(entry, number)| is_next(entry.0, number).then_some(entry))
+    }
+
+    fn last_intact(&self) -> Index {
+        self.intact().last().map_or(self.base, |(index, _)| *index)
+    }
+
+    /// Makes the entries from `first` on missing ones of this term.
+    fn replace_from(&mut self, first: Index, term: Term, location: Option<Location>) {
+        self.forget_from(first);
+        self.terms.set_from(first, term);
+        self.locations.set_from(first, location);
+    }
+
+    fn forget_from(&mut self, first: Index) {
+        while self.found.last_key_value().is_some_and(|(index, _)| *index >= first) {
+            self.found.pop_last();
+        }
+    }
+}
+
+/// A value for each index, stored as the ascending indexes at which the value changes.
+#[derive(Clone, Debug, Default)]
+struct Runs<T>(Vec<(Index, T)>);
+
+impl<T: Copy + PartialEq> Runs<T> {
+    fn get(&self, index: Index) -> Option<T> {
+        let begun = self.0.partition_point(|(first, _)| *first <= index);
+        self.0[..begun].last().map(|(_, value)| *value)
+    }
+
+    /// Gives this index and all later ones the value.
+    fn set_from(&mut self, index: Index, value: T) {
+        while self.0.pop_if(|(first, _)| *first >= index).is_some() {}
+        if self.0.last().is_none_or(|(_, last)| *last != value) {
+            self.0.push((index, value));
         }
     }
 }

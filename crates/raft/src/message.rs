@@ -71,7 +71,8 @@ pub enum Body {
     },
     /// The sender's log does not contain the position before the entries of an append.
     AppendReject {
-        /// The index of that position.
+        /// The index of that position. An index after the leader's log is that of the sender's last
+        /// lost entry, and asks for empty entries up to it.
         previous: Index,
         /// The last position of the sender's log that may agree with the leader's. No later index
         /// and no later term can.

@@ -112,6 +112,7 @@ impl Group {
         self.grant_lease(self.now + lease);
         self.shrink_buffers();
         self.send(from, Body::HeartbeatAck { round, commit: self.commit });
+        self.request_padding(from, commit);
     }
 
     pub(super) fn handle_heartbeat_ack(&mut self, from: ReplicaId, round: Round, commit: Index) {
@@ -219,6 +220,8 @@ impl Group {
             && self.leader == Some(from)
             && !self.is_silent()
             && !self.is_blank()
+            // The exception wakes the leader, whose heartbeat lets this replica ask for padding.
+            && !(self.quiesced && self.has_lost_entries())
             && lease <= self.config.settings.lease_max;
         if follows && !self.quiesced {
             self.shrink_buffers();

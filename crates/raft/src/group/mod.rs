@@ -21,6 +21,7 @@ mod leader;
 mod membership;
 mod memory;
 mod output;
+mod padding;
 mod quiesce;
 mod reads;
 mod replication;
@@ -394,7 +395,8 @@ impl Group {
     /// The loss is repaired when a leader's commit index covers the entries, or when an entry of a
     /// term that began after the loss is committed. The leader of such a term was elected without
     /// this replica, so it has all committed entries, and the others were never committed. During
-    /// the term of the start, only the first rule applies.
+    /// the term of the start, only the first rule applies, and the leader of an idle group appends
+    /// empty entries to satisfy it.
     #[must_use]
     pub fn has_lost_entries(&self) -> bool {
         match self.lost {

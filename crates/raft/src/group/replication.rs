@@ -128,6 +128,9 @@ impl Group {
         hint: Position,
         lost: ReportedLoss,
     ) {
+        if lost == ReportedLoss::Entries && previous > self.log.last().index {
+            return self.handle_padding_request(from, previous);
+        }
         let is_voter = self.configuration().is_voter(from);
         let refuse = is_voter && self.has(Guard::BlankRefused);
         let agreed = self.log.may_agree(hint.index, hint.term);

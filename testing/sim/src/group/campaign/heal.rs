@@ -1,8 +1,6 @@
 //! The second phase: all faults end, and the group has to make progress.
 
-use ringfort_raft::{
-    Configuration, DataLoss, Group, Position, Priority, ReadId, ReplicationState, Role, Settings,
-};
+use ringfort_raft::{Configuration, Position, Priority, ReadId, ReplicationState, Role, Settings};
 use ringfort_types::ReplicaId;
 
 use super::report::Count;
@@ -96,16 +94,7 @@ impl Run {
             return Ok(repairs.is_empty());
         }
         let term = self.with_group(leader, |group, _| group.leader().term);
-        // A replica that lost the end of its log in the current term needs new entries at those positions.
-        let short = requests.proposal.is_some_and(|proposal| {
-            let mut nodes = self.cluster.nodes.values();
-            proposal.index <= self.cluster.commit(leader)
-                && nodes.any(|node| {
-                    matches!(node.disk.lost, DataLoss::Entries(_))
-                        && node.group.as_ref().is_some_and(Group::has_lost_entries)
-                })
-        });
-        if short || requests.proposal.is_none_or(|proposal| Some(proposal.term) != term) {
+        if requests.proposal.is_none_or(|proposal| Some(proposal.term) != term) {
             let payload = self.payload();
             requests.proposal = self.cluster.propose(leader, payload).and_then(Result::ok);
             self.happened(leader)?;

@@ -20,8 +20,11 @@ use ringfort_types::{Index, Monotonic};
 use super::Replica;
 use crate::interface::{Output, Ticket};
 
-/// A probe without an answer after this time is lost, and another one can be sent.
+/// A probe without an answer after this time may be lost, and another one can be sent. A late answer
+/// still counts, because a round trip can take longer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The most probes whose answers are awaited. They span more than 12 s.
+const PROBES_MAX: usize = 64;
 /// Interval of probes that no read has requested.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
@@ -43,8 +46,8 @@ pub(super) struct Reads {
     waiting: VecDeque<(ReadId, Ticket)>,
     /// Confirmed reads whose index is not applied yet.
     confirmed: VecDeque<(Index, Ticket)>,
-    /// The latest probe without an answer, and when it was sent.
-    probe: Option<(ReadId, Monotonic)>,
+    /// The probes without an answer, oldest first, and when each was sent.
+    probes: Vec<(ReadId, Monotonic)>,
     /// The index in the answer to a probe, if it is not applied yet, and when the probe was sent.
     answered: Option<(Index, Monotonic)>,
     /// Everything acknowledged before this time is applied here.
@@ -71,7 +74,10 @@ impl Reads {
     }
 
     fn confirm(&mut self, ready: ReadReady) {
-        if let Some((_, sent)) = self.probe.take_if(|(id, _)| *id == ready.id) {
+        if let Some(position) = self.probes.iter().position(|(id, _)| *id == ready.id) {
+            let (_, sent) = self.probes[position];
+            // The answers to earlier probes would prove less.
+            self.probes = self.probes.split_off(position + 1);
             // Keep the older one, so that a waiting read is not delayed again and again.
             self.answered.get_or_insert((ready.index, sent));
         } else if let Some(ticket) = self.take(ready.id) {
@@ -133,14 +139,19 @@ impl Replica {
     /// [`Replica::is_current`].
     pub fn probe(&mut self, now: Monotonic) -> ProbeOutcome {
         let now = self.advance(now);
-        if self.reads.probe.is_some_and(|(_, sent)| now.since(sent) < PROBE_TIMEOUT) {
+        if self.reads.probes.last().is_some_and(|(_, sent)| now.since(*sent) < PROBE_TIMEOUT) {
             return ProbeOutcome::Waiting;
         }
         self.handle_wake(now);
         let id = self.reads.next();
-        let asked = self.raft.read(now, id).is_ok();
-        self.reads.probe = asked.then_some((id, now));
-        if asked { ProbeOutcome::Sent } else { ProbeOutcome::NoLeader }
+        if self.raft.read(now, id).is_err() {
+            return ProbeOutcome::NoLeader;
+        }
+        if self.reads.probes.len() == PROBES_MAX {
+            self.reads.probes.remove(0);
+        }
+        self.reads.probes.push((id, now));
+        ProbeOutcome::Sent
     }
 
     /// Sends periodic probes from a follower while entries arrive.
@@ -173,7 +184,7 @@ impl Replica {
 
     pub(super) fn fail_reads(&mut self, lost: &[ReadId], out: &mut Output) {
         for id in lost {
-            self.reads.probe.take_if(|(probe, _)| probe == id);
+            self.reads.probes.retain(|(probe, _)| probe != id);
             out.lost.extend(self.reads.take(*id));
         }
     }

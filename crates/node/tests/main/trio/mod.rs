@@ -12,6 +12,7 @@ mod placement;
 mod quarantine;
 mod random;
 mod slow_disk;
+mod slow_links;
 mod stale_reads;
 mod traces;
 mod without_leases;

@@ -12,7 +12,7 @@ use ringfort_types::Key;
 use super::{SHARDS, Trio};
 use crate::support::{Requests, context, list, shard_of};
 
-const ID: u64 = 1000;
+pub(super) const ID: u64 = 1000;
 
 /// A tag whose keys belong to the first shard.
 fn tag() -> String {
@@ -20,12 +20,12 @@ fn tag() -> String {
     tags.into_iter().find(|tag| shard_of(&Key::new(tag.clone()).unwrap()) == SHARDS[0]).unwrap()
 }
 
-fn key() -> Key {
+pub(super) fn key() -> Key {
     Key::new(format!("{}a", tag())).unwrap()
 }
 
 /// Three nodes without leases, with one key of the tag. Returns them and the leader of the shard.
-fn trio(seed: u64) -> (Trio, u16) {
+pub(super) fn trio(seed: u64) -> (Trio, u16) {
     trio_with(seed, Bytes::from_static(b"v"))
 }
 
@@ -40,7 +40,7 @@ fn trio_with(seed: u64, value: Bytes) -> (Trio, u16) {
 }
 
 /// Lists all keys of the tag on a node.
-fn begin(trio: &mut Trio, node: u16) {
+pub(super) fn begin(trio: &mut Trio, node: u16) {
     let now = trio.now;
     let list = List { prefix: Bytes::from(tag()), ..list() };
     trio.node(node).worker().list(now, &context(now), list, || ID).unwrap();

@@ -279,11 +279,13 @@ impl<W> Worker<W> {
         mine.map(|(group, slot)| (group, kept(slot))).collect()
     }
 
-    /// Removes an open replica from the worker. The requests that wait for it are answered, and its flush under way is ignored.
+    /// Removes an open replica from the worker. The requests that wait for it are answered, its flush under way is ignored, and the parts
+    /// of a snapshot that it was receiving are discarded.
     pub(super) fn end_replica(&mut self, group: GroupId) -> Option<Box<OpenReplica>> {
         self.flushes.checkpoints.forget(group);
         let mut open = self.replicas.take(group)?;
         open.replica.release_snapshots(self.replicas.engine.as_mut());
+        self.replicas.engine.discard_staged(group);
         self.stats.departed += open.replica.status().raft.counters;
         let lost = self.requests.pending.lose(open.replica.abandon());
         self.answer_unfinished(lost);

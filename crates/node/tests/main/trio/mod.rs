@@ -13,6 +13,7 @@ mod quarantine;
 mod random;
 mod slow_disk;
 mod slow_links;
+mod staging;
 mod stale_reads;
 mod traces;
 mod without_leases;

@@ -27,7 +27,7 @@ const SHARD: ShardId = SHARDS[0];
 const GROUP: GroupId = GroupId(SHARD.0 + 1);
 
 /// Sends the damaged node a map in which the shard has a voter on each other node, and these replicas on this one.
-fn send_map(trio: &mut Trio, epoch: u64, here: &[(ReplicaId, Role)]) {
+pub(super) fn send_map(trio: &mut Trio, epoch: u64, here: &[(ReplicaId, Role)]) {
     let others = [0, 1].map(|node| (replica(1, node), Role::Voter));
     let placed = |(id, role): &(ReplicaId, Role)| Replica {
         id: *id,

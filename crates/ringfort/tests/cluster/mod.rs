@@ -86,7 +86,7 @@ fn what_this_version_cannot_change_is_refused() {
         body: b"",
     };
     let refused = target.server.client().send(&request).unwrap();
-    assert_eq!(refused.status, 503);
+    assert_eq!(refused.status, 409);
     let said = format!("the cluster {id} is formed already");
     assert!(refused.text().contains(&said), "{}", refused.text());
     let recover = target.run(&["cluster", "recover", "--yes"]).exits(3);

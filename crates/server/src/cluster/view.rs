@@ -392,5 +392,5 @@ pub(crate) async fn summaries(host: &Host) -> Result<Vec<ShardSummary>, Refusal>
 pub(crate) fn refuse_init(host: &Host) -> Refusal {
     let cluster = host.shared.info.cluster_id;
     let detail = format!("the cluster {cluster} is formed already, and this node belongs to it");
-    Refusal::not_applied(Code::Unavailable, detail)
+    Refusal::not_applied(Code::Conflict, detail)
 }

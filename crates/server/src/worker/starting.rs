@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringfort_auth::Authenticator;
+use ringfort_cluster::control::formation::InitError;
 use ringfort_listener::clock;
 use ringfort_request::{Code, Context, Limits, ReadyCheck, Refusal};
 use ringfort_types::{ClusterId, Outcome};
@@ -58,7 +59,12 @@ impl Starting {
         match tokio::time::timeout(left, formed).await {
             Ok(Ok(Ok(cluster))) => Ok(cluster),
             Ok(Ok(Err(refused))) => {
-                Err(Refusal::not_applied(Code::Unavailable, refused.to_string()))
+                let code = match refused {
+                    InitError::Formed(_) | InitError::OtherCluster(_) => Code::Conflict,
+                    // The other node's formation may still fail.
+                    InitError::Granted { .. } => Code::Unavailable,
+                };
+                Err(Refusal::not_applied(code, refused.to_string()))
             }
             Ok(Err(_)) => Err(self.not_applied()),
             // The formation goes on, and ends when every seed has answered.

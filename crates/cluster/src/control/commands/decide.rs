@@ -422,7 +422,14 @@ impl Situation<'_> {
         };
         let rest = self.map.members().filter(is_active).count();
         let has_spare = rest >= self.map.settings().replication_factor.get();
-        let detail = wording::removal(id, under_replicated.len(), has_spare, is_dry_run);
+        let mut groups: BTreeSet<_> = self.held(member.number).map(|(group, ..)| group).collect();
+        let has_catalog = groups.remove(&GroupId::CATALOG);
+        let holdings = wording::Holdings {
+            shards: groups.len(),
+            under_replicated: under_replicated.len(),
+            has_catalog,
+        };
+        let detail = wording::removal(id, holdings, has_spare, is_dry_run);
         Ok(Decision::Write { updates, done: CommandDone { under_replicated, ..done(detail) } })
     }
 
@@ -438,7 +445,7 @@ impl Situation<'_> {
         })
     }
 
-    /// Checks that a node can be given up. Returns the shards of which it held a replica.
+    /// Checks that a node can be given up. Returns the shards that have too few copies without it.
     fn check_removal(&self, member: &MapMember) -> Result<Vec<ShardId>, CommandRefusal> {
         let (id, number) = (&member.info.name.id, member.number);
         let held: BTreeSet<_> = self.held(number).map(|(group, ..)| group).collect();

@@ -212,3 +212,23 @@ fn a_node_that_is_asked_fetches_a_change_and_confirms_it() {
     }
     assert!(members.behind().map().epoch() >= epoch);
 }
+
+/// With fewer copies required, the shards of a dead node are not under-replicated. The node holds their replicas nevertheless.
+#[test]
+fn a_removal_counts_the_replicas_that_no_shard_needs() {
+    let mut members = Members::new(3, Settings::default());
+    members.pass_seconds(15);
+    members.stopped = Some(NodeNumber(2));
+    members.pass_seconds(15);
+    let replication_factor = Some(ReplicationFactor::new(2).unwrap());
+    let change = SettingsChange { replication_factor, ..SettingsChange::default() };
+    members.command(Command::Set(change), false).unwrap();
+    members.pass_seconds(10);
+    let map = members.nodes[0].1.map();
+    let shards = map.shards().iter();
+    let held = shards.filter(|shard| shard.voters().any(|voter| voter.node == id(2))).count();
+    assert!(held > 0);
+    let plan = members.command(Command::Remove(id(2)), true).unwrap();
+    assert!(plan.under_replicated.is_empty());
+    assert!(plan.detail.contains(&format!("holds replicas of {held} shards")), "{}", plan.detail);
+}

@@ -106,6 +106,21 @@ async fn only_the_expired_part_of_a_batch_is_repeated() {
     assert_eq!(node.numbers(), ["1, 1, 1", "2, 1, 1", "2, 2, 2", "2, 2, 2"]);
 }
 
+/// While nodes join, leaderships move, and one transfer can outlast several attempts.
+#[tokio::test]
+async fn a_write_of_a_batch_is_repeated_until_its_shard_has_a_leader() {
+    let refused = r#"{"status":503,"code":"unavailable","outcome":"not_applied"}"#;
+    let written = |version: u64| format!(r#"{{"status":200,"version":{version}}}"#);
+    let results = |results: &str| ok(&format!(r#"{{"results":[{results}]}}"#));
+    let first = results(&format!("{},{refused}", written(3)));
+    let node =
+        Node::start(&[first, results(refused), results(refused), results(&written(4))]).await;
+    let client = node.builder().build().unwrap();
+    let results = client.batch(&[set("a"), set("a")], false, None).await.unwrap();
+    assert_eq!(results, [3, 4].map(|version| Ok(Done::Put(Version(version)))));
+    assert_eq!(node.requests("POST /v1/batch").len(), 4);
+}
+
 #[tokio::test]
 async fn a_repeated_read_never_shows_a_later_write_of_its_batch() {
     let found = r#"{"status":200,"version":4,"value":"v"}"#;

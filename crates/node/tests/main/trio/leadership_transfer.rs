@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use ringfort_types::NodeNumber;
+use ringfort_raft::Change;
+use ringfort_request::{Code, Condition, Identity, Operation};
+use ringfort_types::{GroupId, NodeNumber, Outcome};
 
-use super::{SHARDS, Trio};
+use super::without_leases::{ID, key};
+use super::{SHARDS, Trio, replica};
+use crate::support::Requests;
 
 /// Three nodes, where one follower of a shard has the whole log and the other lacks the newest write. Returns the leader and those two.
 fn uneven(seed: u64) -> (Trio, u16, u16, u16) {
@@ -51,4 +55,28 @@ fn leadership_is_not_transferred_to_an_unreachable_node() {
     assert!(trio.node(leader).worker().hand_over(now, |node| node == NodeNumber(behind)) > 0);
     trio.until("the only one in reach leads", |trio| trio.leader(SHARDS[0]) == Some(behind));
     assert_ne!(trio.leader(SHARDS[0]), Some(ahead));
+}
+
+/// A move to a new node can remove the leader, which steps down as soon as its removal is committed. A write that it has queued but not
+/// proposed must be refused in the way that makes clients repeat the write.
+#[test]
+fn a_batch_that_is_queued_when_its_leader_is_removed_can_be_repeated() {
+    let mut trio = Trio::new(31);
+    let leader = trio.elect(SHARDS[0]);
+    let removal = [Change::Remove(replica(1, leader))];
+    trio.node(leader).worker().propose_change(GroupId::of_shard(SHARDS[0]), &removal).unwrap();
+    let last = (ID..ID + 100).find(|id| {
+        let (now, condition) = (trio.now, Condition::Always);
+        let put = Operation::Put { key: key(), value: "v".into(), ttl: None, condition };
+        trio.node(leader).worker().batch(now, &Identity::None, [put], *id);
+        while trio.deliver() {}
+        for node in trio.running() {
+            while trio.node(node).step().unwrap() {}
+            trio.collect(node);
+        }
+        !trio.summary(leader, SHARDS[0]).unwrap().leads
+    });
+    let results = trio.answers[&last.unwrap()].clone().unwrap().into_batch().unwrap();
+    let refusal = results[0].as_ref().unwrap_err();
+    assert_eq!((refusal.code, refusal.outcome), (Code::Unavailable, Some(Outcome::NotApplied)));
 }

@@ -65,11 +65,14 @@ class Server(ThreadingHTTPServer):
         self.batches: list[Batch] = []
         self.arrivals: Queue[Batch] = Queue()
         self.gate = threading.Event()
+        self.has_sent_lines = threading.Event()
         self.reply: Callable[[Batch], Reply] = store
         self.requests: list[Request] = []
         """Those that are neither a batch nor for a session. `others` has their replies."""
         self.others: list[Reply] = [nodes(evicts=False)]
         """The last one is repeated."""
+        self.routes: dict[str, Callable[[Request], Reply]] = {}
+        """Replies by the last segment of the path. They take precedence over `others`."""
 
     def script(self, *replies: Reply) -> None:
         """Gives these replies, and then repeats the last one."""
@@ -82,6 +85,7 @@ class Server(ThreadingHTTPServer):
 
 class _Handler(BaseHTTPRequestHandler):
     server: Server
+    disable_nagle_algorithm = True
 
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"] or 0)) or "null")
@@ -90,7 +94,10 @@ class _Handler(BaseHTTPRequestHandler):
             self.server.sessions += 1
             return self._send((200, {"session": f"s{self.server.sessions}"}))
         if path != "/v1/batch":
-            self.server.requests.append(Request(self.command, path, dict(parse_qsl(query)), body))
+            request = Request(self.command, path, dict(parse_qsl(query)), body)
+            self.server.requests.append(request)
+            if route := self.server.routes.get(path.rpartition("/")[2]):
+                return self._send(route(request))
             others = self.server.others
             return self._send(others.pop(0) if len(others) > 1 else others[0])
         headers = self.headers
@@ -99,7 +106,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.server.arrivals.put(batch)
         self._send(self.server.reply(batch))
 
-    do_GET = do_DELETE = do_POST
+    do_GET = do_PUT = do_DELETE = do_POST
 
     def log_message(self, format: str, *args: Any) -> None:
         """Keeps the output of the tests free of requests."""
@@ -116,4 +123,5 @@ class _Handler(BaseHTTPRequestHandler):
             for line in body if isinstance(body, list) else [body]:
                 self.wfile.write(json.dumps(line).encode() + b"\n")
         if isinstance(body, list):
+            self.server.has_sent_lines.set()
             self.server.gate.wait(WAIT_MAX)

@@ -118,7 +118,7 @@ def test_a_program_exits_with_what_it_has_left_open(server: Server, ending: str)
     assert run_program(server, program) == ""
 
 
-def test_the_clients_thread_may_collect_an_open_block(server: Server) -> None:
+def test_the_clients_thread_may_collect_an_open_watch(server: Server) -> None:
     program = """
         import asyncio, gc
         gc.disable()
@@ -126,14 +126,14 @@ def test_the_clients_thread_may_collect_an_open_block(server: Server) -> None:
         async def collect():
             gc.collect()
         cycle = [client.watch("a")]
-        watch = cycle[0].__enter__()
-        cycle.append(cycle)
+        cycle += [cycle[0].__enter__(), cycle]
+        watcher = cycle[1]._watcher
         del cycle
         client._core.runtime().run(collect)
-        print(list(watch), client.put("a", ""))
+        print(client.put("a", ""), watcher.has_ended)
     """
     server.others = [(200, [{"type": "of a later version", "token": "t"}])]
-    assert run_program(server, program) == "[] 1\n"
+    assert run_program(server, program) == "1 True\n"
 
 
 def test_calls_that_are_sent_alone_wait_for_a_place_but_a_lock_does_not(

@@ -6,6 +6,7 @@ from ringfort import (
     Check,
     Client,
     GroupInfo,
+    HistoryGoneError,
     InvalidArgumentError,
     PreconditionFailedError,
     StreamInfo,
@@ -121,3 +122,16 @@ def test_a_function_that_never_runs_is_no_success(server: Server, client: Client
     with pytest.raises(TypeError, match="coroutine"):
         client.transact(work).close()
     assert len(server.requests) == 1
+
+
+@pytest.mark.parametrize(("generation", "after"), [(6, 0), (0, 4)])
+def test_a_reader_notices_a_new_stream_on_a_server_without_the_parameter(
+    server: Server, client: Client, generation: int, after: int
+) -> None:
+    page = {"items": [], "first_id": 1, "last_id": 3, "generation": 7}
+    refused = (400, refusal("invalid_argument"))
+    server.routes["s"] = lambda request: refused if "generation" in request.query else (200, page)
+    stream = client.stream("s")
+    assert stream.read(3, generation=7) == stream.read(after)
+    with pytest.raises(HistoryGoneError):
+        stream.read(after, generation=generation)

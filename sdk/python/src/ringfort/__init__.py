@@ -4,7 +4,9 @@
 """
 
 from ringfort._arguments import Data, Duration
+from ringfort._asyncio.blocks import AsyncAcquirer, AsyncOpener
 from ringfort._asyncio.client import AsyncClient
+from ringfort._asyncio.kept_key import AsyncKeptKey
 from ringfort._asyncio.lock import AsyncLock
 from ringfort._asyncio.stream import AsyncStream
 from ringfort._asyncio.transaction import AsyncTransaction
@@ -13,9 +15,11 @@ from ringfort.errors import (
     ClosedError,
     ConflictError,
     DeadlineError,
+    HistoryGoneError,
     InternalError,
     InvalidArgumentError,
     InvalidResponseError,
+    JobCancelledError,
     KeyNotFoundError,
     LockError,
     LockHeldError,
@@ -33,7 +37,9 @@ from ringfort.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
+from ringfort.generated.blocks import Acquirer, Opener
 from ringfort.generated.client import Client
+from ringfort.generated.kept_key import KeptKey
 from ringfort.generated.lock import Lock
 from ringfort.generated.stream import Stream
 from ringfort.generated.transaction import Transaction
@@ -50,22 +56,41 @@ from ringfort.operations import (
     Publish,
     Put,
 )
-from ringfort.results import Claim, Delivery, Event, GroupInfo, Item, Message, Messages, StreamInfo
+from ringfort.results import (
+    CallReport,
+    Claim,
+    ConsumerWarning,
+    Delivery,
+    Event,
+    GroupInfo,
+    Item,
+    Message,
+    Messages,
+    Page,
+    StreamInfo,
+    UnfinishedMessage,
+)
 
 __all__ = [
+    "Acquirer",
     "Append",
+    "AsyncAcquirer",
     "AsyncClient",
+    "AsyncKeptKey",
     "AsyncLocalCopy",
     "AsyncLock",
+    "AsyncOpener",
     "AsyncStream",
     "AsyncTransaction",
     "AsyncWatch",
+    "CallReport",
     "Check",
     "Claim",
     "Client",
     "ClosedError",
     "Condition",
     "ConflictError",
+    "ConsumerWarning",
     "Data",
     "DeadlineError",
     "Delete",
@@ -75,11 +100,14 @@ __all__ = [
     "Expire",
     "Get",
     "GroupInfo",
+    "HistoryGoneError",
     "Increment",
     "InternalError",
     "InvalidArgumentError",
     "InvalidResponseError",
     "Item",
+    "JobCancelledError",
+    "KeptKey",
     "KeyNotFoundError",
     "LocalCopy",
     "Lock",
@@ -90,9 +118,11 @@ __all__ = [
     "Message",
     "Messages",
     "NotPrimaryError",
+    "Opener",
     "Operation",
     "Outcome",
     "OverloadedError",
+    "Page",
     "PermissionDeniedError",
     "PreconditionFailedError",
     "Publish",
@@ -106,5 +136,6 @@ __all__ = [
     "TransientError",
     "UnauthenticatedError",
     "UnavailableError",
+    "UnfinishedMessage",
     "Watch",
 ]

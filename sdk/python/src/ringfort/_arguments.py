@@ -1,6 +1,9 @@
 """Checks the arguments of calls, and converts them."""
 
+import functools
 import inspect
+import json
+import logging
 import math
 from datetime import timedelta
 from typing import TypeVar
@@ -50,6 +53,14 @@ def as_value(data: Data) -> bytes:
     return value
 
 
+def as_json(document: object) -> str:
+    """NaN and infinity are refused, because programs in other languages could not read them."""
+    try:
+        return json.dumps(document, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    except ValueError as error:
+        raise invalid(f"the value cannot be encoded as JSON: {error}") from error
+
+
 def as_integer(name: str, number: int, low: int = -(2**63), high: int = 2**63 - 1) -> int:
     if not isinstance(number, int) or not low <= number <= high:
         raise invalid(f"{name} must be an integer from {low} to {high}")
@@ -81,6 +92,17 @@ def as_milliseconds(name: str, duration: Duration) -> str:
         raise invalid(f"{name} must be above 0")
     # The inner rounding removes the error of binary fractions.
     return f"{max(1, math.ceil(round(seconds * 1000, 6)))}ms"
+
+
+def as_delay(name: str, duration: Duration) -> str:
+    """Like `as_milliseconds`, for a duration that may be zero."""
+    return as_milliseconds(name, duration) if as_seconds(name, duration) else "0s"
+
+
+@functools.cache
+def warn_once(message: str) -> None:
+    """Uses the log, because `warnings` can be set to raise, which would break the program."""
+    logging.getLogger("ringfort").warning(message)
 
 
 def finished(result: T) -> T:

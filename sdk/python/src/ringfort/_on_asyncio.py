@@ -1,13 +1,19 @@
 """Runs an engine in the caller's event loop."""
 
 import asyncio
+import inspect
+import logging
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
+from ringfort._arguments import finished
+from ringfort._engine.consumers.leases import ClaimedJob
 from ringfort._engine.engine import Engine
 from ringfort._engine.scope import closed
 from ringfort._settings import Settings
+from ringfort.results import Delivery
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,6 +34,49 @@ class AsyncRuntime:
     def is_over(self) -> bool:
         return self._loop.is_closed()
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that runs the engine."""
+        return self._process != os.getpid()
+
+    @staticmethod
+    def reopen_copy(_: Callable[[], Awaitable[None]]) -> None:
+        """A read of a local copy is no coroutine, so it cannot wait for the servers."""
+        raise closed("this local copy belongs to the parent process: open a copy after the fork")
+
+    @staticmethod
+    async def notify(callback: Callable[..., object], *args: object) -> None:
+        """Runs a caller's callback, which may be a coroutine function, for the engine."""
+        try:
+            if inspect.isawaitable(result := callback(*args)):
+                await result
+        except Exception:
+            logging.getLogger("ringfort").exception("A callback has failed.")
+
+    @staticmethod
+    async def run_handler(
+        handler: Callable[[Delivery], Awaitable[object]], job: ClaimedJob
+    ) -> None:
+        """Runs a handler in the present task. The cancellation of the job interrupts it."""
+        job.delivery.raise_if_cancelled()
+        try:
+            async with asyncio.timeout(None) as limit:
+                job.interrupt = lambda: limit.reschedule(0)
+                finished(await handler(job.delivery))
+        except TimeoutError:
+            job.delivery.raise_if_cancelled()
+            raise
+        finally:
+            job.interrupt = None
+
+    @staticmethod
+    async def run_workers(
+        work: Callable[[], Awaitable[None]], count: int, _: Callable[[], Awaitable[None]]
+    ) -> list[BaseException]:
+        """Runs a function in several tasks, and returns their errors. Cancelling ends them all."""
+        results = await asyncio.gather(*(work() for _ in range(count)), return_exceptions=True)
+        return [result for result in results if result is not None]
+
     async def run(
         self, work: Callable[P, Coroutine[None, None, T]], *args: P.args, **kwargs: P.kwargs
     ) -> T:
@@ -39,6 +88,12 @@ class AsyncRuntime:
         """Ends a part of the engine, unless that belongs to the parent of a forked process."""
         if self._process == os.getpid():
             await self.run(work)
+
+    def end_soon(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        """Like `end`, for the garbage collector, which may run in any thread and cannot wait."""
+        if not self.is_inherited:
+            with suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(self.engine.scope.spawn_unless_closed, work)
 
     async def close(self) -> None:
         if self.place() == (self._process, self._loop):

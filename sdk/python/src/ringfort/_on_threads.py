@@ -5,20 +5,25 @@ deadline holds whatever a socket does.
 """
 
 import asyncio
+import contextvars
+import logging
 import os
 import selectors
 import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Hashable
-from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
+from ringfort._arguments import finished, invalid
+from ringfort._engine.consumers.leases import ClaimedJob
 from ringfort._engine.engine import Engine
 from ringfort._engine.scope import closed
 from ringfort._settings import Settings
 from ringfort.errors import ClosedError
+from ringfort.results import Delivery
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -26,6 +31,7 @@ T = TypeVar("T")
 
 class Runtime:
     def __init__(self, settings: Settings, token: Callable[[], str] | None) -> None:
+        _refuse_green_threads()
         self.engine = Engine(settings, None if token is None else lambda: asyncio.to_thread(token))
         self._process = os.getpid()
         self._loop = _new_loop()
@@ -46,6 +52,48 @@ class Runtime:
     @property
     def is_over(self) -> bool:
         return not self._stop.alive
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that runs the engine."""
+        return self._process != os.getpid()
+
+    @staticmethod
+    def reopen_copy(reopen: Callable[[], None]) -> None:
+        """A thread can wait for the servers, so a local copy goes on after a fork."""
+        reopen()
+
+    @staticmethod
+    async def notify(callback: Callable[..., object], *args: object) -> None:
+        """Runs a caller's callback in another thread, where it may block and use the client."""
+        try:
+            finished(await asyncio.to_thread(callback, *args))
+        except Exception:
+            logging.getLogger("ringfort").exception("A callback has failed.")
+
+    @staticmethod
+    def run_handler(handler: Callable[[Delivery], object], job: ClaimedJob) -> None:
+        """Runs a handler in the present thread, which nothing can interrupt."""
+        job.delivery.raise_if_cancelled()
+        finished(handler(job.delivery))
+
+    @staticmethod
+    def run_workers(
+        work: Callable[[], None], count: int, stop: Callable[[], None]
+    ) -> list[BaseException]:
+        """Runs a function in several threads, and returns their errors.
+
+        After an interrupt, it calls `stop` and waits for the threads. A second one ends that wait.
+        """
+        executor = _DaemonExecutor()
+        futures = [executor.submit(contextvars.copy_context().run, work) for _ in range(count)]
+        try:
+            wait(futures)
+        except BaseException:
+            stop()
+            wait(futures)
+            raise
+        return [error for future in futures if (error := future.exception())]
 
     def run(
         self, work: Callable[P, Coroutine[None, None, T]], *args: P.args, **kwargs: P.kwargs
@@ -79,6 +127,12 @@ class Runtime:
         with suppress(ClosedError):
             self.run(work)
 
+    def end_soon(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        """Like `end`, for the garbage collector, which may run in any thread and cannot wait."""
+        if not self.is_inherited:
+            with suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(self.engine.scope.spawn_unless_closed, work)
+
     def close(self) -> None:
         # A call of the finalizer would do nothing in some handlers of `atexit`.
         if pending := self._stop.detach():
@@ -92,7 +146,7 @@ class Runtime:
 
 
 class _DaemonExecutor(ThreadPoolExecutor):
-    """Resolves names and fetches tokens.
+    """Resolves names, and runs the functions of the caller.
 
     The standard executor would delay the program's exit, and refuses work after the end of the
     main thread.
@@ -105,11 +159,24 @@ class _DaemonExecutor(ThreadPoolExecutor):
         def work() -> None:
             try:
                 future.set_result(fn(*args, **kwargs))
-            except Exception as error:
+            except BaseException as error:
                 future.set_exception(error)
 
         threading.Thread(target=work, name="ringfort-work", daemon=True).start()
         return future
+
+
+def _refuse_green_threads() -> None:
+    """A green thread would share its event loop with all the other code of the program."""
+    for library, module, function, patched in (
+        ("gevent", "gevent.monkey", "is_module_patched", "threading"),
+        ("eventlet", "eventlet.patcher", "is_monkey_patched", "thread"),
+    ):
+        if module in sys.modules and getattr(sys.modules[module], function)(patched):
+            raise invalid(
+                f"ringfort.Client needs real threads, but {library} has patched them: use workers "
+                "with threads or processes, such as `gunicorn -k gthread` or `celery -P threads`"
+            )
 
 
 def _new_loop() -> asyncio.AbstractEventLoop:

@@ -9,12 +9,22 @@ from ringfort._arguments import invalid
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 
 
+@dataclass(slots=True)
+class Tally:
+    """What the engine records about a call, for the code that has made the call."""
+
+    attempts: int = 0
+    was_in_doubt: bool = False
+    """Whether an attempt that failed may have been applied."""
+
+
 @dataclass(frozen=True, slots=True)
 class Options:
     timeout: float
     idempotency_key: str | None = None
     trace: Mapping[str, str] = field(default_factory=dict)
     """The headers of W3C Trace Context."""
+    tally: Tally | None = None
 
     def __post_init__(self) -> None:
         key = self.idempotency_key

@@ -1,7 +1,11 @@
-"""The requests for keys: batches, transactions, stale gets and listings."""
+"""The requests for keys: batches, transactions, stale gets and listings.
+
+`scope` is the client's prefix. Operations and checks already have that prefix.
+"""
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from typing import TypeVar
 
@@ -37,26 +41,37 @@ def atomic_batch(operations: Sequence[Operation[T]]) -> Request[list[T]]:
 
 def txn(checks: Sequence[Check], operations: Sequence[Operation[T]]) -> Request[list[T]]:
     encoded = ",".join(check.encoded for check in checks)
-    return _all_or_nothing("/v1/txn?encoding=base64", operations, f',"checks":[{encoded}]')
+    request = _all_or_nothing("/v1/txn?encoding=base64", operations, f',"checks":[{encoded}]')
+    return replace(request, check_keys=[check.key for check in checks])
 
 
-def stale_get(key: bytes, parameters: Mapping[str, str]) -> Request[Item]:
+def ping() -> Request[object]:
+    """Unlike the health checks, this route needs valid credentials. It needs no grant."""
+    return Request("GET", "/v1/cluster/nodes", lambda answer: answer.json()["nodes"])
+
+
+def stale_get(scope: bytes, key: bytes, parameters: Mapping[str, str]) -> Request[Item]:
     def decode(answer: Answer) -> Item:
         version = int(answer.headers["etag"].removeprefix("W/").strip('"'))
         ttl_ms = answer.headers.get("ringfort-ttl-ms")
         ttl = None if ttl_ms is None else timedelta(milliseconds=int(ttl_ms))
         return Item(key=key, value=answer.body, version=version, ttl=ttl)
 
-    return Request("GET", _wire.target(f"/v1/kv/{_wire.segment(key)}", parameters), decode)
+    target = _wire.target(f"/v1/kv/{_wire.segment(scope + key)}", parameters)
+    return Request("GET", target, decode, key=key)
 
 
 def scan(
-    parameters: Mapping[str, str | bytes | int | None], cursor: str | None
+    scope: bytes, parameters: Mapping[str, str | bytes | int | None], cursor: str | None
 ) -> Request[Page[list[Item]]]:
     def decode(answer: Answer) -> Page[list[Item]]:
         page = answer.json()
-        items = [_wire.item(binary(i, "key"), binary(i, "value", b""), i) for i in page["items"]]
-        return items, _wire.optional(page, "next_cursor", str)
+        items = [
+            _wire.item(binary(i, "key").removeprefix(scope), binary(i, "value", b""), i)
+            for i in page["items"]
+        ]
+        # A key that equals the client's prefix has no name in this client.
+        return [item for item in items if item.key], _wire.optional(page, "next_cursor", str)
 
     query = {**parameters, "cursor": cursor, "encoding": "base64"}
     return Request("GET", _wire.target("/v1/kv", query), decode)
@@ -97,7 +112,10 @@ def _all_or_nothing(
 
     writes = any(operation.writes for operation in operations)
     body = _body(operations, members)
-    return Request("POST", target, decode, body, writes=writes, is_numbered=writes)
+    keys = [operation.key for operation in operations]
+    return Request(
+        "POST", target, decode, body, writes=writes, is_numbered=writes, operation_keys=keys
+    )
 
 
 def _body(operations: Sequence[Operation[object]], members: str = "") -> bytes:

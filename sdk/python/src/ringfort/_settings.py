@@ -33,6 +33,8 @@ class Settings:
     token_file: str | None
     basic: str | None = field(repr=False)
     """The `Authorization` of a user with a password."""
+    prefix: bytes = b""
+    """Precedes the name of each key, channel and stream."""
 
 
 def read_settings(

@@ -1,22 +1,69 @@
 """The requests for streams, except for the append, which is an operation."""
 
 import json
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import TypeVar
 
-from ringfort._wire import Answer, Request, binary, member, target
-from ringfort.results import Claim, Delivery, GroupInfo, Message, Messages, StreamInfo
+from ringfort._arguments import as_delay, as_key, as_milliseconds
+from ringfort._requests import Page
+from ringfort._settings import Settings
+from ringfort._wire import (
+    Answer,
+    Document,
+    Request,
+    binary,
+    duration,
+    member,
+    optional,
+    segment,
+    target,
+)
+from ringfort.results import (
+    Claim,
+    Delivery,
+    GroupInfo,
+    Message,
+    Messages,
+    StreamInfo,
+    UnfinishedMessage,
+)
+
+T = TypeVar("T")
+
+ITEMS_MAX = 1000
+"""The most messages, receipts or ids of one request."""
 
 
-def read(route: str, after: int, limit: int, wait: float) -> Request[Messages]:
+@dataclass(frozen=True)
+class Route:
+    """The path of a stream, or of one of its groups."""
+
+    path: str
+    stream: bytes
+
+    @classmethod
+    def of(cls, settings: Settings, stream: bytes, *group: str) -> "Route":
+        names = [as_key(settings.prefix + stream), *map(as_key, group)]
+        segments = [segment(name, has_path=bool(settings.path)) for name in names]
+        return cls("/v1/streams/" + "/groups/".join(segments), stream)
+
+
+def read(
+    route: Route, after: int, limit: int, wait: float, generation: int | None
+) -> Request[Messages]:
     def decode(answer: Answer) -> Messages:
         page = answer.json()
         items = [Message(id=member(i, "id", int), value=binary(i, "value")) for i in page["items"]]
         return Messages(items, page["first_id"], page["last_id"], page["generation"])
 
-    query = target(route, {"after": after, "limit": limit, "encoding": "base64"})
-    return Request("GET", query, decode, wait=wait)
+    query = {"after": after, "limit": limit, "generation": generation}
+    path = target(route.path, {**query, "encoding": "base64"})
+    return Request("GET", path, decode, wait=wait, key=route.stream)
 
 
-def claim(route: str, limit: int, lease: str, wait: float) -> Request[Claim]:
+def claim(route: Route, limit: int, lease: str, wait: float) -> Request[Claim]:
     def decode(answer: Answer) -> Claim:
         page = answer.json()
         items = [
@@ -28,36 +75,144 @@ def claim(route: str, limit: int, lease: str, wait: float) -> Request[Claim]:
             )
             for item in page["items"]
         ]
-        return Claim(items, page.get("expired", []))
+        missed = optional(page, "missed", int) or 0
+        return Claim(items, page.get("expired", []), missed, duration(page, "backoff_ms"))
 
-    query = target(route + "/claim", {"limit": limit, "lease": lease, "encoding": "base64"})
-    return Request("POST", query, decode, writes=True, wait=wait)
-
-
-def ack(route: str, receipts: list[str]) -> Request[list[bool]]:
-    def decode(answer: Answer) -> list[bool]:
-        pairs = zip(receipts, answer.json()["results"], strict=True)
-        return [result["status"] == 200 for _, result in pairs]
-
-    body = json.dumps({"receipts": receipts}).encode()
-    return Request("POST", route + "/ack", decode, body, writes=True)
+    query = target(route.path + "/claim", {"limit": limit, "lease": lease, "encoding": "base64"})
+    return Request("POST", query, decode, writes=True, wait=wait, key=route.stream)
 
 
-def info(route: str) -> Request[StreamInfo]:
-    def decode(answer: Answer) -> StreamInfo:
-        it = answer.json()
-        groups = [GroupInfo(g["name"], g["pending"], g["backlog"]) for g in it["groups"]]
-        return StreamInfo(it["first_id"], it["last_id"], it["messages"], it["bytes"], groups)
-
-    return Request("GET", route + "/info", decode)
+def ack(route: Route, receipts: Sequence[str]) -> Request[list[bool]]:
+    return _each(route, "/ack", "receipts", receipts, {})
 
 
-def delete(route: str) -> Request[bool]:
+def extend(route: Route, receipts: Sequence[str], lease: float) -> Request[list[bool]]:
+    members = {"lease": as_milliseconds("lease", lease)}
+    return _each(route, "/extend", "receipts", receipts, members)
+
+
+def release(route: Route, receipts: Sequence[str], delay: float | None) -> Request[list[bool]]:
+    members = {} if delay is None else {"delay": as_delay("delay", delay)}
+    return _each(route, "/release", "receipts", receipts, members)
+
+
+def retry(route: Route, ids: Sequence[int]) -> Request[list[bool]]:
+    return _each(route, "/retry", "ids", ids, {})
+
+
+def discard(route: Route, ids: Sequence[int]) -> Request[list[bool]]:
+    return _each(route, "/discard", "ids", ids, {})
+
+
+def configure_group(route: Route, settings: Document) -> Request[bool]:
+    return _write("PUT", route, "", settings, lambda it: member(it, "created", bool))
+
+
+def set_retention(route: Route, retain: str) -> Request[str]:
+    body = {"retain": retain}
+    return _write("PUT", route, "/settings", body, lambda it: member(it, "retain", str))
+
+
+def trim(route: Route, bound: Document) -> Request[int]:
+    return _write("POST", route, "/trim", bound, lambda it: member(it, "trimmed", int))
+
+
+def unfinished(
+    route: Route, state: str, cursor: str | None
+) -> Request[Page[list[UnfinishedMessage]]]:
+    def decode(answer: Answer) -> Page[list[UnfinishedMessage]]:
+        page = answer.json()
+        items = [
+            UnfinishedMessage(
+                id=member(item, "id", int),
+                deliveries=member(item, "deliveries", int),
+                lease=duration(item, "lease_ms"),
+            )
+            for item in page["items"]
+        ]
+        return items, optional(page, "next_cursor", str)
+
+    path = target(f"{route.path}/{state}", {"limit": ITEMS_MAX, "cursor": cursor})
+    return Request("GET", path, decode, key=route.stream)
+
+
+def info(route: Route) -> Request[StreamInfo]:
+    path = route.path + "/info"
+    return Request("GET", path, lambda answer: _info(answer.json()), key=route.stream)
+
+
+def streams(
+    scope: bytes, prefix: bytes, cursor: str | None
+) -> Request[Page[list[tuple[bytes, StreamInfo]]]]:
+    def decode(answer: Answer) -> Page[list[tuple[bytes, StreamInfo]]]:
+        page = answer.json()
+        listed = [(binary(it, "name").removeprefix(scope), _info(it)) for it in page["streams"]]
+        return [entry for entry in listed if entry[0]], optional(page, "next_cursor", str)
+
+    query = {"prefix": scope + prefix, "cursor": cursor, "encoding": "base64"}
+    return Request("GET", target("/v1/streams", query), decode)
+
+
+def delete(route: Route) -> Request[bool]:
     """A repetition could hit a new stream or group of the same name."""
     return Request(
         "DELETE",
-        route,
+        route.path,
         lambda answer: member(answer.json(), "deleted", bool),
         writes=True,
         repeats_in_doubt=False,
+        key=route.stream,
+    )
+
+
+def _write(
+    method: str, route: Route, suffix: str, body: Document, decode: Callable[[Document], T]
+) -> Request[T]:
+    return Request(
+        method,
+        route.path + suffix,
+        lambda answer: decode(answer.json()),
+        json.dumps(body).encode(),
+        writes=True,
+        key=route.stream,
+    )
+
+
+def _each(
+    route: Route, suffix: str, name: str, subjects: Sequence[object], members: Document
+) -> Request[list[bool]]:
+    """A request that says for each receipt or id whether the server has accepted it."""
+
+    def decode(answer: Document) -> list[bool]:
+        pairs = zip(subjects, answer["results"], strict=True)
+        return [result["status"] == 200 for _, result in pairs]
+
+    return _write("POST", route, suffix, {name: subjects, **members}, decode)
+
+
+def _info(stream: Document) -> StreamInfo:
+    """A server of version 0.2.0 leaves out the members that have a default here."""
+    groups = [
+        GroupInfo(
+            name=group["name"],
+            pending=group["pending"],
+            backlog=group["backlog"],
+            waiting=group.get("waiting", 0),
+            dead=group.get("dead", 0),
+            missed=group.get("missed", 0),
+            oldest_waiting=duration(group, "oldest_waiting_ms") or timedelta(0),
+            max_deliveries=group.get("max_deliveries"),
+            backoff=duration(group, "backoff_ms") or timedelta(0),
+        )
+        for group in stream["groups"]
+    ]
+    return StreamInfo(
+        first_id=stream["first_id"],
+        last_id=stream["last_id"],
+        messages=stream["messages"],
+        bytes=stream["bytes"],
+        groups=groups,
+        generation=stream.get("generation", 0),
+        retain=stream.get("retain", "all"),
+        delayed=stream.get("delayed", 0),
     )

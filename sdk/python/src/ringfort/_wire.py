@@ -5,7 +5,7 @@ A function that decodes an answer may raise any of `MALFORMED`.
 
 import json
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Generic, TypeVar
@@ -31,6 +31,7 @@ _CLASSES = {
         errors.KeyNotFoundError,
         errors.PreconditionFailedError,
         errors.ConflictError,
+        errors.HistoryGoneError,
         errors.NotPrimaryError,
         errors.UnavailableError,
         errors.DeadlineError,
@@ -64,6 +65,18 @@ class Request(Generic[T]):
     repeats_in_doubt: bool = True
     wait: float = 0
     """The seconds for which the server may wait for a message."""
+    key: bytes | None = None
+    """The key or stream that the request is about, if there is only one."""
+    operation_keys: Sequence[bytes] = ()
+    check_keys: Sequence[bytes] = ()
+
+    def key_of(self, error: RingfortError) -> bytes | None:
+        """Returns the key that an error of this request is about."""
+        if error.failed_check is not None:
+            return dict(enumerate(self.check_keys)).get(error.failed_check)
+        if error.failed_op is not None:
+            return dict(enumerate(self.operation_keys)).get(error.failed_op)
+        return self.key
 
 
 def target(path: str, parameters: Mapping[str, str | bytes | int | None]) -> str:

@@ -4,6 +4,8 @@ from typing import Literal
 
 Outcome = Literal["not_applied", "unknown"]
 
+_SHOWN_KEY_BYTES_MAX = 200
+
 
 class RingfortError(Exception):
     """The base of all errors, and the class of those whose code has no class of its own."""
@@ -11,6 +13,8 @@ class RingfortError(Exception):
     code: str = ""
     outcome: Outcome | None = None
     """Whether a write may have happened, in any of its attempts. A read has none."""
+    key: bytes | None = None
+    """The key, channel or stream of the call that has failed, without the client's prefix."""
     current_version: int | None = None
     """The version at which a condition has failed. It is 0 for an absent key."""
     failed_op: int | None = None
@@ -32,7 +36,9 @@ class RingfortError(Exception):
 
     def __str__(self) -> str:
         doubt = " (the write may have happened)" if self.outcome == "unknown" else ""
-        return f"{self.code}: {self.args[0]}{doubt}"
+        name = repr((self.key or b"")[:_SHOWN_KEY_BYTES_MAX].decode(errors="backslashreplace"))
+        place = f", on the key {name}" if self.key and name not in self.args[0] else ""
+        return f"{self.code}: {self.args[0]}{place}{doubt}"
 
 
 class InvalidArgumentError(RingfortError, ValueError):
@@ -75,6 +81,12 @@ class ConflictError(RingfortError):
     """The state of a key or of the cluster forbids the change."""
 
     code = "conflict"
+
+
+class HistoryGoneError(RingfortError):
+    """The stream is not the one that you have read so far. Read it again from the beginning."""
+
+    code = "history_gone"
 
 
 class NotPrimaryError(RingfortError):
@@ -127,6 +139,12 @@ class InvalidResponseError(RingfortError):
 
 class ClosedError(RingfortError):
     """The client is closed."""
+
+    code = "cancelled"
+
+
+class JobCancelledError(RingfortError):
+    """The handler of a job must stop, because the job has timed out or has lost its lease."""
 
     code = "cancelled"
 

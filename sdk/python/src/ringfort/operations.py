@@ -1,7 +1,8 @@
 """The parts of batches and transactions. Each is checked and encoded when it is created."""
 
+import copy
 from abc import ABC, abstractmethod
-from typing import Generic, TypedDict, TypeVar, Unpack
+from typing import Generic, Self, TypedDict, TypeVar, Unpack
 
 from ringfort import _wire
 from ringfort._arguments import (
@@ -10,8 +11,10 @@ from ringfort._arguments import (
     as_integer,
     as_key,
     as_milliseconds,
+    as_seconds,
     as_value,
     invalid,
+    warn_once,
 )
 from ringfort._wire import Document, base64, member
 from ringfort.results import Item
@@ -22,20 +25,39 @@ T_co = TypeVar("T_co", covariant=True)
 class Condition(TypedDict, total=False):
     """The keyword arguments that make a write conditional. It takes at most one."""
 
+    if_unchanged: Item | None
+    """The key is still as a get has returned it: at the item's version, or absent for None."""
     if_version: int | None
-    """The key is at this version. 0: it is absent."""
+    """The key is at this version. 0: it is absent. None is no condition at all."""
     if_exists: bool | None
     if_value: Data | None
 
 
-class Operation(ABC, Generic[T_co]):
+class _Keyed:
+    """A JSON object of a request that names a key."""
+
+    def __init__(self, head: str, key: Data, members: str) -> None:
+        self.key = as_key(key)
+        # Base64 and numbers need no escapes.
+        self.encoded = f'{{{head}"key_b64":"{base64(self.key)}"{members}}}'
+        self._is_placed = False
+
+    def _within(self, prefix: bytes) -> Self:
+        """Returns a copy that is sent with a client's prefix. Its `key` has no prefix."""
+        if self._is_placed or not prefix:
+            return self
+        placed = copy.copy(self)
+        old, new = (f'"key_b64":"{base64(key)}"' for key in (self.key, as_key(prefix + self.key)))
+        placed.encoded, placed._is_placed = self.encoded.replace(old, new, 1), True
+        return placed
+
+
+class Operation(_Keyed, ABC, Generic[T_co]):
     """An operation, with the type of its result."""
 
     def __init__(self, kind: str, key: Data, members: str = "") -> None:
+        super().__init__(f'"op":"{kind}",', key, members)
         self.kind = kind
-        self.key = as_key(key)
-        # Base64 and numbers need no escapes.
-        self.encoded = f'{{"op":"{kind}","key_b64":"{base64(self.key)}"{members}}}'
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.key!r}>"
@@ -81,14 +103,14 @@ class Put(_Versioned):
         if keep_ttl and ttl is not None:
             raise invalid("a put takes ttl or keep_ttl, not both")
         life = ',"ttl":"keep"' if keep_ttl else _ttl(ttl)
-        super().__init__("put", key, _value(value) + life + _condition(**condition))
+        super().__init__("put", key, _value(value) + life + _condition(key, condition))
 
 
 class Delete(Operation[bool]):
     """Removes a key. Its result says whether the key existed."""
 
     def __init__(self, key: Data, **condition: Unpack[Condition]) -> None:
-        super().__init__("delete", key, _condition(**condition))
+        super().__init__("delete", key, _condition(key, condition))
 
     def decode(self, result: Document) -> bool:
         return member(result, "deleted", bool)
@@ -112,7 +134,7 @@ class Increment(Operation[int]):
             for name, number in (("by", by), ("min", min), ("max", max))
             if number is not None
         )
-        super().__init__("increment", key, numbers + _ttl(ttl) + _condition(**condition))
+        super().__init__("increment", key, numbers + _ttl(ttl) + _condition(key, condition))
 
     def decode(self, result: Document) -> int:
         return int(_wire.binary(result, "value"))
@@ -122,7 +144,7 @@ class Expire(_Versioned):
     """Sets the time to live of a key, or removes it with None. Its result is the new version."""
 
     def __init__(self, key: Data, ttl: Duration | None, **condition: Unpack[Condition]) -> None:
-        super().__init__("expire", key, (_ttl(ttl) or ',"ttl":"none"') + _condition(**condition))
+        super().__init__("expire", key, (_ttl(ttl) or ',"ttl":"none"') + _condition(key, condition))
 
 
 class Publish(_Versioned):
@@ -135,22 +157,28 @@ class Publish(_Versioned):
 class Append(Operation[int]):
     """Adds a message to a stream. Its result is the message's id."""
 
-    def __init__(self, stream: Data, value: Data, *, ttl: Duration | None = None) -> None:
-        super().__init__("append", stream, _value(value) + _ttl(ttl))
+    def __init__(
+        self, stream: Data, value: Data, *, ttl: Duration | None = None, delay: Duration = 0
+    ) -> None:
+        members = _value(value) + _ttl(ttl)
+        if seconds := as_seconds("delay", delay):
+            if ttl is not None and seconds >= as_seconds("ttl", ttl):
+                raise invalid("delay must be shorter than ttl, or the message is never delivered")
+            members += f',"delay":"{as_milliseconds("delay", delay)}"'
+        super().__init__("append", stream, members)
 
     def decode(self, result: Document) -> int:
         return member(result, "id", int)
 
 
-class Check:
+class Check(_Keyed):
     """A condition on a key that has to hold for a transaction."""
 
     def __init__(self, key: Data, **condition: Unpack[Condition]) -> None:
-        self.key = as_key(key)
-        members = _condition(**condition)
+        members = _condition(key, condition)
         if not members:
-            raise invalid("a check needs if_version, if_exists or if_value")
-        self.encoded = f'{{"key_b64":"{base64(self.key)}"{members}}}'
+            raise invalid("a check needs if_unchanged, if_version, if_exists or if_value")
+        super().__init__("", key, members)
 
     def __repr__(self) -> str:
         return f"<Check {self.key!r}>"
@@ -164,7 +192,27 @@ def _ttl(ttl: Duration | None) -> str:
     return "" if ttl is None else f',"ttl":"{as_milliseconds("ttl", ttl)}"'
 
 
-def _condition(
+def _condition(key: Data, condition: Condition) -> str:
+    if not condition:
+        return ""
+    given: Document = dict(condition)
+    if "if_unchanged" in given:
+        item = given.pop("if_unchanged")
+        if _members(**given):
+            raise invalid("if_unchanged cannot be combined with another condition")
+        if item is not None and not (isinstance(item, Item) and item.key == as_key(key)):
+            raise invalid("if_unchanged takes what a get of the same key has returned")
+        return _members(if_version=0 if item is None else item.version)
+    members = _members(**given)
+    if not members and given.keys() & {"if_version", "if_value"}:
+        warn_once(
+            "A write with if_version=None or if_value=None has no condition, so it overwrites the "
+            "changes of other clients. Pass the result of your get as if_unchanged instead."
+        )
+    return members
+
+
+def _members(
     if_version: int | None = None, if_exists: bool | None = None, if_value: Data | None = None
 ) -> str:
     match if_version, if_exists, if_value:

@@ -1,9 +1,15 @@
 """What calls return."""
 
 import json
-from dataclasses import dataclass
+import threading
+from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, Literal
+
+from ringfort._arguments import Duration, as_seconds
+from ringfort.errors import JobCancelledError, RingfortError
+
+Retention = Literal["all", "unacknowledged"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +33,28 @@ class Item(_Content):
     version: int
     ttl: timedelta | None = None
     """What was left of the time to live."""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """A page of a listing."""
+
+    items: list[Item]
+    next_cursor: str | None
+    """The cursor of the next page, or None if this page is the last one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CallReport:
+    """What the hook `on_call` receives after each call."""
+
+    operation: str
+    """The name of the call, such as `get` or `txn`."""
+    latency: timedelta
+    """The time of the call with all its attempts."""
+    attempts: int
+    """1 if the call needed no retry, and 0 if the call failed before its first attempt."""
+    error: RingfortError | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +86,12 @@ class Message(_Content):
     id: int
 
 
+class _Cancellation(threading.Event):
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        """Lets a program pickle a delivery, for example for a pool of processes."""
+        return _Cancellation, ()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Delivery(Message):
     """A message that one consumer has until its lease ends."""
@@ -65,6 +99,56 @@ class Delivery(Message):
     receipt: str
     deliveries: int
     """How often it was claimed, including this time."""
+    _cancellation: _Cancellation = field(default_factory=_Cancellation, repr=False, compare=False)
+
+    def raise_if_cancelled(self, wait: Duration = 0) -> None:
+        """Raises `JobCancelledError` if `consume` has given this job up: see `ConsumerWarning`.
+
+        A thread cannot be interrupted, so a long handler of `Client` calls this method between its
+        steps. With `wait`, the method replaces `time.sleep`, and blocks the thread.
+        """
+        if self._cancellation.wait(as_seconds("wait", wait)):
+            raise JobCancelledError("the job has timed out, or has lost its lease")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsumerWarning:
+    """A problem that does not end `consume`.
+
+    - `ack_refused`: the handler has succeeded, but another consumer may do the job again.
+    - `lease_lost`: the job no longer belongs to this consumer. The handler is cancelled.
+    - `timeout`: the handler has exceeded the job's timeout, and is cancelled.
+    - `missed`: messages have expired or were trimmed before the group had finished them.
+    """
+
+    kind: Literal["ack_refused", "lease_lost", "timeout", "missed"]
+    stream: bytes
+    group: str
+    delivery: Delivery | None = None
+    """The job. The kind `missed` has no job."""
+    missed: int = 0
+    """For the kind `missed`, the group's total of missed messages."""
+
+    def __str__(self) -> str:
+        message = f"message {self.delivery and self.delivery.id}"
+        what = {
+            "ack_refused": f"the acknowledgement of {message} was refused, so it may be done twice",
+            "lease_lost": f"the lease of {message} was lost, so its handler is cancelled",
+            "timeout": f"the handler of {message} has exceeded its timeout, and is cancelled",
+            "missed": f"{self.missed} messages have expired or were trimmed before they were done",
+        }[self.kind]
+        stream = self.stream.decode(errors="backslashreplace")
+        return f"In the group {self.group!r} of the stream {stream!r}, {what}."
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnfinishedMessage:
+    """A pending or dead message. `read(id - 1, limit=1)` returns its value."""
+
+    id: int
+    deliveries: int
+    lease: timedelta | None = None
+    """What is left of the lease of a pending message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +159,7 @@ class Messages:
     first_id: int
     last_id: int
     generation: int
-    """If it has changed, the stream was deleted: read again from 0."""
+    """Pass it to the next read, which then notices if the stream was deleted or replaced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +169,10 @@ class Claim:
     items: list[Delivery]
     expired: list[int]
     """The ids of messages that expired before they were acknowledged."""
+    missed: int = 0
+    """The group's total of messages that expired or were trimmed before they were finished."""
+    backoff: timedelta | None = None
+    """The group's backoff. None: there is no item, or the cluster cannot extend and release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +184,16 @@ class GroupInfo:
     """Messages that were claimed and not acknowledged."""
     backlog: int
     """At most so many messages were never claimed."""
+    waiting: int = 0
+    """Messages that were given back, and will be delivered again."""
+    dead: int = 0
+    """Messages that have used up `max_deliveries`."""
+    missed: int = 0
+    """Messages that expired or were trimmed before the group had finished them."""
+    oldest_waiting: timedelta = timedelta(0)
+    """For how long the oldest deliverable message has been deliverable."""
+    max_deliveries: int | None = None
+    backoff: timedelta = timedelta(0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,3 +205,7 @@ class StreamInfo:
     messages: int
     bytes: int
     groups: list[GroupInfo]
+    generation: int = 0
+    retain: Retention = "all"
+    delayed: int = 0
+    """Messages whose delay has not passed yet."""

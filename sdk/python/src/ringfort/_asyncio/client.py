@@ -2,22 +2,23 @@
 
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Self, TypeVar
 
-from ringfort._arguments import Data, Duration, as_bytes, as_key, as_value, invalid
+from ringfort import _requests, _stream_requests
+from ringfort._arguments import Data, Duration, as_bytes, as_key, as_seconds, as_value, invalid
+from ringfort._asyncio.blocks import AsyncAcquirer, AsyncOpener
 from ringfort._asyncio.core import AsyncCore
+from ringfort._asyncio.kept_key import AsyncKeptKey, keep
 from ringfort._asyncio.keys import AsyncKeys
-from ringfort._asyncio.lock import AsyncLock, hold
+from ringfort._asyncio.lock import AsyncLock, acquire
 from ringfort._asyncio.stream import AsyncStream
 from ringfort._asyncio.transaction import AsyncTransaction, Conflict, run_once, update_once
-from ringfort._asyncio.watch import AsyncLocalCopy, AsyncWatch
+from ringfort._asyncio.watch import AsyncLocalCopy, AsyncWatch, OnChange, open_copy, open_watch
 from ringfort._engine import clock
-from ringfort._engine.copier import Copier
-from ringfort._engine.feed import STATE, Feed, Selector
-from ringfort._engine.watcher import Watcher
+from ringfort._engine.feed import STATE, Selector
 from ringfort.errors import RingfortError
 from ringfort.operations import Publish
+from ringfort.results import CallReport, StreamInfo
 
 T = TypeVar("T")
 
@@ -40,6 +41,8 @@ class AsyncClient(AsyncKeys):
         timeout: Duration | None = None,
         token: Callable[[], Awaitable[str]] | None = None,
         trace_context: Callable[[], Mapping[str, str]] | None = None,
+        prefix: Data = b"",
+        on_call: Callable[[CallReport], object] | None = None,
     ) -> None:
         """Reads the settings.
 
@@ -48,8 +51,10 @@ class AsyncClient(AsyncKeys):
             timeout: The deadline of a call with all its attempts. It replaces that of the URL.
             token: Returns a token: at first, when that is a minute old, and after a 401.
             trace_context: Returns the caller's `traceparent` and `tracestate`, for each call.
+            prefix: Precedes the name of each key, channel, stream and lock. Results omit it.
+            on_call: Receives a report after each call, in the caller's thread or task.
         """
-        super().__init__(AsyncCore(url, timeout, token, trace_context))
+        super().__init__(AsyncCore(url, timeout, token, trace_context, as_bytes(prefix), on_call))
 
     def __repr__(self) -> str:
         return f"<AsyncClient {','.join(self._core.settings.endpoints)}>"
@@ -63,6 +68,10 @@ class AsyncClient(AsyncKeys):
     async def close(self) -> None:
         """Closes the connections. Calls fail with `ClosedError`, and locks are left to expire."""
         await self._core.close()
+
+    async def ping(self, *, timeout: Duration | None = None) -> None:
+        """Raises an error unless a server answers and accepts the client's credentials."""
+        await self._core.send("ping", _requests.ping(), timeout)
 
     async def transact(
         self,
@@ -100,7 +109,7 @@ class AsyncClient(AsyncKeys):
         with_state: bool = False,
         after: str | None = None,
         keys_only: bool = False,
-    ) -> AbstractAsyncContextManager[AsyncWatch]:
+    ) -> AsyncOpener[AsyncWatch]:
         """Watches a key or a prefix. No change after the start of the block is missed.
 
         `with_state` begins with the existing items, and `after` behind the token of an event.
@@ -108,19 +117,18 @@ class AsyncClient(AsyncKeys):
         if with_state and after is not None:
             raise invalid("a watch takes with_state or after, not both")
         selector = Selector(_name(key, prefix), key is not None, keys_only=keys_only)
-        return self._watch(selector, STATE if with_state else after)
+        return AsyncOpener(lambda: open_watch(self._core, selector, STATE if with_state else after))
 
-    @asynccontextmanager
-    async def local_copy(self, prefix: Data) -> AsyncIterator[AsyncLocalCopy]:
-        """Copies all keys with a prefix, and keeps the copy current until the end of the block."""
-        runtime, selector = self._core.runtime(), Selector(as_bytes(prefix), is_exact=False)
-        feed = Feed(runtime.engine, selector, STATE, self._core.options(None))
-        copier = Copier(feed, runtime.engine.scope)
-        try:
-            await runtime.run(copier.open)
-            yield AsyncLocalCopy(runtime, copier)
-        finally:
-            await runtime.end(copier.close)
+    def local_copy(
+        self, prefix: Data, *, on_change: OnChange | None = None
+    ) -> AsyncOpener[AsyncLocalCopy]:
+        """Copies all keys with a prefix, and keeps the copy current until it is closed.
+
+        After each later change, `on_change` receives the key and its item, or None if the key is
+        gone. The copy waits for that callback, and logs its errors.
+        """
+        name = as_bytes(prefix)
+        return AsyncOpener(lambda: open_copy(self._core, name, on_change))
 
     async def publish(
         self,
@@ -135,46 +143,57 @@ class AsyncClient(AsyncKeys):
 
     def subscribe(
         self, channel: Data | None = None, *, prefix: Data | None = None, after: str | None = None
-    ) -> AbstractAsyncContextManager[AsyncWatch]:
+    ) -> AsyncOpener[AsyncWatch]:
         """Watches a channel, or all with a prefix. After a `reset`, messages are lost."""
         selector = Selector(_name(channel, prefix), channel is not None, is_channel=True)
-        return self._watch(selector, after)
+        return AsyncOpener(lambda: open_watch(self._core, selector, after))
 
     def stream(self, name: Data) -> AsyncStream:
         """Returns the stream with this name. This sends no request."""
         return AsyncStream(self._core, name)
 
+    async def streams(
+        self, prefix: Data = b"", *, timeout: Duration | None = None
+    ) -> AsyncIterator[tuple[bytes, StreamInfo]]:
+        """Yields the name and state of each stream. The timeout applies to each page."""
+        cursor = None
+        while True:
+            request = _stream_requests.streams(self._prefix, as_bytes(prefix), cursor)
+            listed, cursor = await self._core.send("streams", request, timeout)
+            for entry in listed:
+                yield entry
+            if cursor is None:
+                return
+
+    def keep_alive(self, key: Data, value: Data, ttl: Duration = 30) -> AsyncOpener[AsyncKeptKey]:
+        """Sets a key, and renews the key until the end of the block, or until its `close`.
+
+        The key is then deleted. If the program dies, the key expires within `ttl`.
+        """
+        name, content, seconds = as_key(key), as_value(value), as_seconds("ttl", ttl)
+        return AsyncOpener(lambda: keep(self._core, name, content, seconds))
+
     def lock(
         self, key: Data, *, ttl: Duration = 30, wait: Duration | None = None
-    ) -> AbstractAsyncContextManager[AsyncLock]:
-        """Waits for a lock, and holds it until the end of the block.
+    ) -> AsyncAcquirer[AsyncLock]:
+        """Waits for a lock, and holds it until the end of the block, or until its `release`.
 
         It outlives a holder that dies by `ttl`: 1 s to 1 day. `LockHeldError` is raised when `wait`
         is over. A loss does not interrupt the block; its end then raises `LockLostError`.
         """
-        return hold(self._core, key, None, ttl, wait)
+        return AsyncAcquirer(lambda: acquire(self._core, key, None, ttl, wait))
 
     def elect(
         self, key: Data, value: Data, *, ttl: Duration = 30, wait: Duration | None = None
-    ) -> AbstractAsyncContextManager[AsyncLock]:
+    ) -> AsyncAcquirer[AsyncLock]:
         """Like `lock`, with a value that `leader` returns, such as an address."""
-        return hold(self._core, key, as_value(value), ttl, wait)
+        candidate = as_value(value)
+        return AsyncAcquirer(lambda: acquire(self._core, key, candidate, ttl, wait))
 
     async def leader(self, key: Data, *, timeout: Duration | None = None) -> bytes | None:
         """Returns the value of the present leader of an election, or None."""
         item = await self.get(key, timeout=timeout)
         return None if item is None else item.value.partition(b" ")[2]
-
-    @asynccontextmanager
-    async def _watch(self, selector: Selector, token: str | None) -> AsyncIterator[AsyncWatch]:
-        runtime = self._core.runtime()
-        feed = Feed(runtime.engine, selector, token or "now", self._core.options(None))
-        watcher = Watcher(feed, runtime.engine.scope)
-        try:
-            await runtime.run(watcher.open)
-            yield AsyncWatch(runtime, watcher)
-        finally:
-            await runtime.end(watcher.close)
 
     async def _despite_conflicts(self, run: Callable[[], Awaitable[tuple[T] | Conflict]]) -> T:
         end, pause_max = clock.since_boot() + _CONFLICTS_TIME_MAX, _CONFLICT_PAUSE_MIN
@@ -200,7 +219,7 @@ def _gave_up(conflict: Conflict, runs: int) -> RingfortError:
         f"{error.args[0]}; gave up after {_CONFLICTS_TIME_MAX} s of conflicts with other clients, "
         f"in run {runs}, on the key {key!r}"
     )
-    error.args = (message, *error.args[1:])
+    error.args, error.key = (message, *error.args[1:]), conflict.key
     return error
 
 

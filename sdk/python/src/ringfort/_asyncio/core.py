@@ -1,16 +1,23 @@
 """The way from a public call to the engine."""
 
+import logging
 import os
-from collections.abc import Awaitable, Callable, Hashable, Mapping
+import time
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import timedelta
 from typing import TypeVar
 
-from ringfort._arguments import Duration, as_timeout
+from ringfort._arguments import Duration, as_timeout, finished
 from ringfort._engine.scope import closed
 from ringfort._on_asyncio import AsyncRuntime
-from ringfort._options import Options, trace_headers
+from ringfort._options import Options, Tally, trace_headers
 from ringfort._settings import read_settings
 from ringfort._wire import Request
+from ringfort.errors import ClosedError, KeyNotFoundError, RingfortError
 from ringfort.operations import Operation
+from ringfort.results import CallReport
 
 T = TypeVar("T")
 
@@ -22,8 +29,12 @@ class AsyncCore:
         timeout: Duration | None,
         token: Callable[[], Awaitable[str]] | None,
         trace_context: Callable[[], Mapping[str, str]] | None,
+        prefix: bytes,
+        on_call: Callable[[CallReport], object] | None,
     ) -> None:
-        self.settings = read_settings(url, os.environ, has_token_function=token is not None)
+        settings = read_settings(url, os.environ, has_token_function=token is not None)
+        self.settings = replace(settings, prefix=prefix)
+        self._on_call = on_call
         self._options = Options(self.settings.timeout if timeout is None else as_timeout(timeout))
         self._token = token
         self._trace_context = trace_context
@@ -54,13 +65,56 @@ class AsyncCore:
         self, operation: Operation[T], timeout: Duration | None, idempotency_key: str | None = None
     ) -> T:
         runtime, options = self.runtime(), self.options(timeout, idempotency_key)
-        return await runtime.run(runtime.engine.call, operation, options)
+        if self._on_call is None:
+            return await runtime.run(runtime.engine.call, operation, options)
+        with self.reported(operation.kind, options) as counted:
+            return await runtime.run(runtime.engine.call, operation, counted)
 
     async def send(
-        self, request: Request[T], timeout: Duration | None, idempotency_key: str | None = None
+        self,
+        name: str,
+        request: Request[T],
+        timeout: Duration | None,
+        idempotency_key: str | None = None,
     ) -> T:
-        runtime, options = self.runtime(), self.options(timeout, idempotency_key)
-        return await runtime.run(runtime.engine.send, request, options)
+        """`name` is the operation that the hook `on_call` reports."""
+        runtime = self.runtime()
+        with self.reported(name, self.options(timeout, idempotency_key)) as options:
+            return await runtime.run(runtime.engine.send, request, options)
+
+    async def find(self, name: str, request: Request[T], timeout: Duration | None) -> T | None:
+        """Like `send`, for a read of something that may be absent."""
+        runtime = self.runtime()
+        with self.reported(name, self.options(timeout)) as options:
+            try:
+                return await runtime.run(runtime.engine.send, request, options)
+            except KeyNotFoundError:
+                return None
+
+    @contextmanager
+    def reported(self, name: str, options: Options) -> Iterator[Options]:
+        """Reports a call that uses the yielded options. The hook runs where the caller does."""
+        if self._on_call is None:
+            yield options
+            return
+        tally, began, failure = Tally(), time.perf_counter(), None
+        try:
+            yield replace(options, tally=tally)
+        except RingfortError as error:
+            failure = error
+            raise
+        except BaseException:
+            failure = ClosedError("the call was interrupted")
+            raise
+        finally:
+            latency = timedelta(seconds=time.perf_counter() - began)
+            report = CallReport(
+                operation=name, latency=latency, attempts=tally.attempts, error=failure
+            )
+            try:
+                finished(self._on_call(report))
+            except Exception:
+                logging.getLogger("ringfort").exception("The hook on_call has failed.")
 
     async def close(self) -> None:
         self._is_closed = True

@@ -1,23 +1,43 @@
 """The calls for keys: one at a time, by range, and several in a request."""
 
 import hashlib
-from collections.abc import AsyncIterator, Iterable
+import re
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar, Unpack
 
 from ringfort import _requests
-from ringfort._arguments import Data, Duration, as_bytes, as_key, as_milliseconds, invalid
+from ringfort._arguments import (
+    KEY_BYTES_MAX,
+    Data,
+    Duration,
+    as_bytes,
+    as_integer,
+    as_json,
+    as_key,
+    as_milliseconds,
+    invalid,
+    warn_once,
+)
 from ringfort._asyncio.core import AsyncCore
+from ringfort._options import Options
 from ringfort._wire import changes_in_path
-from ringfort.errors import KeyNotFoundError, RingfortError
+from ringfort.errors import RingfortError, TooLargeError, TransientError
 from ringfort.operations import Check, Condition, Delete, Expire, Get, Increment, Operation, Put
-from ringfort.results import Item
+from ringfort.results import Item, Page
 
 T = TypeVar("T")
+K = TypeVar("K", bound=Data)
+
+_OPERATIONS_MAX = 1000
+_PART_BYTES_MAX = 512 << 10
+_PAGE_ITEMS_MAX = 10_000
 
 
 class AsyncKeys:
     def __init__(self, core: AsyncCore) -> None:
         self._core = core
+        self._prefix = core.settings.prefix
 
     async def get(
         self,
@@ -32,12 +52,22 @@ class AsyncKeys:
         `max_staleness` limits the age of that state. If no replica qualifies, it is `unavailable`.
         """
         consistency = _consistency(stale, max_staleness)
-        if not stale or changes_in_path(as_key(key), has_path=bool(self._core.settings.path)):
+        has_path = bool(self._core.settings.path)
+        if not stale or changes_in_path(self._prefix + as_key(key), has_path=has_path):
             return await self._core.call(Get(key), timeout)
-        try:
-            return await self._core.send(_requests.stale_get(as_key(key), consistency), timeout)
-        except KeyNotFoundError:
-            return None
+        request = _requests.stale_get(self._prefix, as_key(key), consistency)
+        return await self._core.find("get", request, timeout)
+
+    async def get_many(
+        self, keys: Iterable[Data], *, timeout: Duration | None = None
+    ) -> list[Item | None]:
+        """Returns an item or None for each of any number of keys. Raises the first error.
+
+        The items are not a snapshot. The timeout applies to each request.
+        """
+        if isinstance(keys, str | bytes):
+            raise TypeError("get_many takes a list of keys")
+        return await self._all("get_many", [Get(key) for key in keys], timeout)
 
     async def put(
         self,
@@ -53,6 +83,37 @@ class AsyncKeys:
         """Sets a key, and returns its new version. Without `ttl` or `keep_ttl`, it stays."""
         operation = Put(key, value, ttl=ttl, keep_ttl=keep_ttl, **condition)
         return await self._core.call(operation, timeout, idempotency_key)
+
+    async def put_json(
+        self,
+        key: Data,
+        document: object,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        idempotency_key: str | None = None,
+        timeout: Duration | None = None,
+        **condition: Unpack[Condition],
+    ) -> int:
+        """Like `put`, with the JSON of an object as the value. `Item.json` reads the value."""
+        operation = Put(key, as_json(document), ttl=ttl, keep_ttl=keep_ttl, **condition)
+        return await self._core.call(operation, timeout, idempotency_key)
+
+    async def put_many(
+        self,
+        items: Mapping[K, Data] | Iterable[tuple[Data, Data]],
+        *,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> list[int]:
+        """Sets any number of keys, and returns their versions. Raises the first error.
+
+        The call is not atomic: after an error with the outcome `unknown`, some keys may be set.
+        The timeout applies to each request.
+        """
+        pairs = items.items() if isinstance(items, Mapping) else items
+        puts = [Put(key, value, ttl=ttl) for key, value in pairs]
+        return await self._all("put_many", puts, timeout)
 
     async def delete(
         self,
@@ -118,14 +179,59 @@ class AsyncKeys:
         """
         flags = {"reverse": str(reverse).lower(), "keys_only": str(keys_only).lower()}
         flags |= _consistency(stale, max_staleness)
-        parameters = {**_range(prefix, start, end), **flags, "limit": page_size}
+        parameters = {**self._range(prefix, start, end), **flags, "limit": page_size}
         cursor = None
         while True:
-            items, cursor = await self._core.send(_requests.scan(parameters, cursor), timeout)
+            request = _requests.scan(self._prefix, parameters, cursor)
+            items, cursor = await self._core.send("scan", request, timeout)
             for item in items:
                 yield item
             if cursor is None:
                 return
+
+    async def scan_page(
+        self,
+        prefix: Data = b"",
+        *,
+        limit: int = 100,
+        cursor: str | None = None,
+        start: Data | None = None,
+        end: Data | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        stale: bool = False,
+        max_staleness: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> Page:
+        """Returns the next `limit` items of `scan`, and the cursor of the following page.
+
+        The cursor is safe in a URL, and works in any client. The last page has no cursor.
+        """
+        size = as_integer("limit", limit, 1, _PAGE_ITEMS_MAX)
+        # A server may end its page early, and its own cursor fits only pages of the same size. So
+        # this cursor names the last key.
+        last = _key_of_cursor(cursor) if cursor else None
+        if last is not None and reverse:
+            end = min(last, as_bytes(end or last))
+        elif last is not None:
+            start = max(last, as_bytes(start or last))
+        items: list[Item] = []
+        async for item in self.scan(
+            prefix,
+            start=start,
+            end=end,
+            reverse=reverse,
+            keys_only=keys_only,
+            page_size=min(size + 2, _PAGE_ITEMS_MAX),
+            stale=stale,
+            max_staleness=max_staleness,
+            timeout=timeout,
+        ):
+            if len(items) == size:
+                return Page(items, urlsafe_b64encode(items[-1].key).decode().rstrip("="))
+            if item.key != last:
+                items.append(item)
+        return Page(items, None)
 
     async def count(
         self,
@@ -138,10 +244,11 @@ class AsyncKeys:
         timeout: Duration | None = None,
     ) -> int:
         """Counts the keys that `scan` would yield. The timeout applies to each page."""
-        parameters = _range(prefix, start, end) | _consistency(stale, max_staleness)
+        parameters = self._range(prefix, start, end) | _consistency(stale, max_staleness)
         total, cursor = 0, None
         while True:
-            counted, cursor = await self._core.send(_requests.count(parameters, cursor), timeout)
+            request = _requests.count(parameters, cursor)
+            counted, cursor = await self._core.send("count", request, timeout)
             total += counted
             if cursor is None:
                 return total
@@ -157,9 +264,11 @@ class AsyncKeys:
         if not name:
             raise invalid("an empty prefix would delete all keys")
         while True:
-            request = _requests.delete_prefix(name, cursor)
+            request = _requests.delete_prefix(self._prefix + name, cursor)
             try:
-                deleted, cursor = await self._core.send(request, timeout, idempotency_key)
+                deleted, cursor = await self._core.send(
+                    "delete_prefix", request, timeout, idempotency_key
+                )
             except RingfortError as error:
                 error.outcome = "unknown" if total else error.outcome
                 raise
@@ -180,16 +289,30 @@ class AsyncKeys:
     ) -> list[T | RingfortError]:
         """Sends up to 1,000 operations, and returns a result or an error for each.
 
-        An atomic batch needs keys with one hash tag. It raises its error, and has no other.
+        An atomic batch needs keys with one hash tag. It raises its error, and has no other. Any
+        other batch raises no error, even if it fails as a whole. `get_many` and `put_many` do.
         """
-        listed = list(operations)
+        listed = [operation._within(self._prefix) for operation in operations]
         if not listed:
             return []
         if atomic:
             request = _requests.atomic_batch(listed)
-            return [*await self._core.send(request, timeout, idempotency_key)]
+            return [*await self._core.send("batch", request, timeout, idempotency_key)]
         runtime, options = self._core.runtime(), self._core.options(timeout, idempotency_key)
-        return await runtime.run(runtime.engine.batch, listed, options)
+        results: list[T | RingfortError] = []
+        try:
+            with self._core.reported("batch", options) as counted:
+                results = await runtime.run(runtime.engine.batch, listed, counted)
+                if failure := _whole_failure(results):
+                    raise failure
+        except RingfortError:
+            if not results:
+                raise
+            warn_once(
+                "A batch has failed as a whole. The call returns its errors as its results, "
+                "and raises none. Check each result, or use get_many or put_many, which raise."
+            )
+        return results
 
     async def txn(
         self,
@@ -203,8 +326,84 @@ class AsyncKeys:
 
         Otherwise it applies none. The error then has `failed_check` or `failed_op`.
         """
-        request = _requests.txn(list(checks), list(operations))
-        return await self._core.send(request, timeout, idempotency_key)
+        request = _requests.txn(
+            [check._within(self._prefix) for check in checks],
+            [operation._within(self._prefix) for operation in operations],
+        )
+        return await self._core.send("txn", request, timeout, idempotency_key)
+
+    async def _all(
+        self, name: str, operations: Sequence[Operation[T]], timeout: Duration | None
+    ) -> list[T]:
+        """Sends operations in as many batches as they need, one batch after the other."""
+        placed = [operation._within(self._prefix) for operation in operations]
+        values: list[T] = []
+        with self._core.reported(name, self._core.options(timeout)) as options:
+            for part in _parts(placed):
+                results = await self._batch_that_fits(part, options)
+                values += [result for result in results if not isinstance(result, RingfortError)]
+                if errors := [result for result in results if isinstance(result, RingfortError)]:
+                    if part[0].writes and (values or any(e.outcome == "unknown" for e in errors)):
+                        errors[0].outcome = "unknown"
+                    raise errors[0]
+        return values
+
+    async def _batch_that_fits(
+        self, operations: list[Operation[T]], options: Options
+    ) -> list[T | RingfortError]:
+        """Only the server knows its limit and the sizes of values, so what it refuses is halved."""
+        runtime = self._core.runtime()
+        results = await runtime.run(runtime.engine.batch, operations, options)
+        refused = [
+            position
+            for position, result in enumerate(results)
+            if isinstance(result, TooLargeError) and result.outcome != "unknown"
+        ]
+        middle = len(refused) // 2
+        for half in (refused[:middle], refused[middle:]):
+            if half and len(operations) > 1:
+                repeated = await self._batch_that_fits([operations[at] for at in half], options)
+                for position, result in zip(half, repeated, strict=True):
+                    results[position] = result
+        return results
+
+    def _range(self, prefix: Data, start: Data | None, end: Data | None) -> dict[str, bytes]:
+        bounds = {"prefix": self._prefix + as_bytes(prefix)}
+        for name, bound in (("start", start), ("end", end)):
+            # The server takes an empty bound as no bound.
+            if bound is not None and as_bytes(bound):
+                bounds[name] = self._prefix + as_bytes(bound)
+        return bounds
+
+
+def _parts(operations: list[Operation[T]]) -> Iterator[list[Operation[T]]]:
+    part: list[Operation[T]] = []
+    size = 0
+    for operation in operations:
+        size += len(operation.encoded)
+        if part and (len(part) == _OPERATIONS_MAX or size > _PART_BYTES_MAX):
+            yield part
+            part, size = [], len(operation.encoded)
+        part.append(operation)
+    if part:
+        yield part
+
+
+def _whole_failure(results: Sequence[object]) -> RingfortError | None:
+    """Returns the error of a batch that was refused as a whole, or has reached no server."""
+    errors = [result for result in results if isinstance(result, RingfortError)]
+    is_whole = all(
+        error.status is not None or isinstance(error, TransientError) for error in errors
+    )
+    return errors[0] if is_whole and len(errors) == len(results) else None
+
+
+def _key_of_cursor(cursor: str) -> bytes:
+    is_base64 = re.fullmatch("[A-Za-z0-9_-]+", cursor) and len(cursor) % 4 != 1
+    key = urlsafe_b64decode(cursor + "==") if is_base64 else b""
+    if not 0 < len(key) <= KEY_BYTES_MAX:
+        raise invalid("the cursor is not one that scan_page has returned")
+    return key
 
 
 def _consistency(stale: bool, max_staleness: Duration | None) -> dict[str, str]:
@@ -214,8 +413,3 @@ def _consistency(stale: bool, max_staleness: Duration | None) -> dict[str, str]:
         raise invalid("max_staleness needs stale=True")
     bound = as_milliseconds("max_staleness", max_staleness)
     return {"consistency": "stale", "max_staleness": bound}
-
-
-def _range(prefix: Data, start: Data | None, end: Data | None) -> dict[str, bytes]:
-    bounds = {"prefix": prefix, "start": start, "end": end}
-    return {name: as_bytes(bound) for name, bound in bounds.items() if bound is not None}

@@ -1,32 +1,52 @@
 """Durable streams of messages, and their groups of consumers."""
 
-from collections.abc import Awaitable, Callable, Iterable
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from typing import Literal, TypeVar
 
 from ringfort import _stream_requests
 from ringfort._arguments import (
     Data,
     Duration,
+    as_delay,
+    as_integer,
     as_key,
     as_milliseconds,
     as_seconds,
-    finished,
     invalid,
 )
+from ringfort._asyncio.consume import AsyncWorkers
 from ringfort._asyncio.core import AsyncCore
-from ringfort._engine import consumer
+from ringfort._engine.consumers.consumer import Consumer
+from ringfort._engine.consumers.leases import Terms
 from ringfort._engine.scope import Scope
-from ringfort._wire import segment
-from ringfort.errors import KeyNotFoundError
+from ringfort._stream_requests import ITEMS_MAX, Route
+from ringfort._wire import Document, Request
+from ringfort.errors import HistoryGoneError, InvalidArgumentError
 from ringfort.operations import Append
-from ringfort.results import Claim, Delivery, Messages, StreamInfo
+from ringfort.results import (
+    Claim,
+    ConsumerWarning,
+    Delivery,
+    Messages,
+    Retention,
+    StreamInfo,
+    UnfinishedMessage,
+)
+
+T = TypeVar("T")
 
 _WAIT_MAX = 60
-_CONSUMER_WAIT = 10
-"""A consumer notices a silent server only after its wait."""
+_LEASES_PER_JOB = 30
 
 
 class AsyncStream:
-    """A stream. Its first append creates it. A `wait` of up to 60 s is added to the timeout."""
+    """A stream. Its first append creates it. A `wait` of up to 60 s is added to the timeout.
+
+    Calls for deliveries or ids take up to 1,000, and return for each whether it was accepted. If
+    the client had to repeat a request, False can also mean that an earlier attempt has succeeded.
+    """
 
     def __init__(self, core: AsyncCore, name: Data) -> None:
         self.name = as_key(name)
@@ -38,11 +58,13 @@ class AsyncStream:
         value: Data,
         *,
         ttl: Duration | None = None,
+        delay: Duration = 0,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Adds a message, and returns its id."""
-        return await self._core.call(Append(self.name, value, ttl=ttl), timeout, idempotency_key)
+        """Adds a message, and returns its id. No group receives the message before the delay."""
+        operation = Append(self.name, value, ttl=ttl, delay=delay)
+        return await self._core.call(operation, timeout, idempotency_key)
 
     async def read(
         self,
@@ -50,11 +72,97 @@ class AsyncStream:
         *,
         limit: int = 100,
         wait: Duration = 0,
+        generation: int | None = None,
         timeout: Duration | None = None,
     ) -> Messages:
-        """Returns the messages behind an id, and waits if there is none."""
-        request = _stream_requests.read(self._route(), after, limit, _wait(wait))
-        return await self._core.send(request, timeout)
+        """Returns the messages after an id, and waits if there is none.
+
+        With the `generation` of your previous read, the call raises `HistoryGoneError` if the
+        stream was deleted, created again, restored or recovered since. If you know only an id,
+        pass 0: the call then raises that error if the stream has not reached the id.
+        """
+        request = partial(_stream_requests.read, self._route(), after, limit, _wait(wait))
+        try:
+            page = await self._core.send("read", request(generation or None), timeout)
+        except InvalidArgumentError:
+            if not generation:
+                raise
+            # A server of version 0.2.0 refuses the parameter, but names its generation.
+            page = await self._core.send("read", request(None), timeout)
+        if generation is not None and (
+            generation not in (0, page.generation) or page.last_id < after
+        ):
+            error = HistoryGoneError("the stream was deleted or replaced: read it again from 0")
+            error.key = self.name
+            raise error
+        return page
+
+    async def consume(
+        self,
+        group: str,
+        handler: Callable[[Delivery], Awaitable[object]],
+        *,
+        lease: Duration = 30,
+        concurrency: int = 1,
+        timeout: Duration | None = None,
+        on_error: Callable[[Delivery, Exception], object] | None = None,
+        on_warning: Callable[[ConsumerWarning], object] | None = None,
+    ) -> None:
+        """Passes messages to a handler, until `stop_consuming`. It outlasts outages.
+
+        A message is acknowledged if the handler returns. If the handler raises an error, the
+        message comes again after the group's backoff. Without a backoff, it comes after one lease,
+        and that time doubles with each delivery.
+
+        Args:
+            lease: How soon the job of a consumer that has died comes again. The client extends the
+                lease while the handler runs.
+            concurrency: The most handlers that run at a time, up to 1,000.
+            timeout: The time after which a handler is cancelled, and its lease is no longer
+                extended. The default is 30 leases.
+            on_error: Receives the errors of the handler. Without it, an error ends the loop.
+            on_warning: Receives the problems that do not end the loop. By default they are logged.
+        """
+        lease_seconds = _positive("lease", lease)
+        job_seconds = _LEASES_PER_JOB * lease_seconds if timeout is None else timeout
+        route, runtime = self._route(group), self._core.runtime()
+        terms = Terms(
+            route=route,
+            group=group,
+            lease=lease_seconds,
+            concurrency=as_integer("concurrency", concurrency, 1, ITEMS_MAX),
+            timeout=_positive("timeout", job_seconds),
+            options=self._core.options(None),
+            warn=partial(runtime.notify, on_warning or _log_warning),
+        )
+        consumer = Consumer(runtime.engine, terms, self._consuming)
+        await AsyncWorkers(runtime, consumer, handler, on_error).run(concurrency)
+
+    async def stop_consuming(self) -> None:
+        """Ends each `consume` of this object when its running handlers end, also a later one."""
+        await self._core.runtime().end(self._consuming.close)
+
+    async def configure_group(
+        self,
+        group: str,
+        *,
+        start: Literal["beginning", "end"] | int = "beginning",
+        max_deliveries: int | None = None,
+        backoff: Duration = 0,
+        timeout: Duration | None = None,
+    ) -> bool:
+        """Creates a group, or replaces its settings. Returns whether the group was created.
+
+        Args:
+            start: The first message of a new group. It has no effect on an existing group.
+            max_deliveries: A message that has failed so often is dead. None is no limit.
+            backoff: The time after which a failed message comes again. It doubles each time.
+        """
+        settings: Document = {"start": start, "backoff": as_delay("backoff", backoff)}
+        if max_deliveries is not None:
+            settings["max_deliveries"] = as_integer("max_deliveries", max_deliveries, 1)
+        request = _stream_requests.configure_group(self._route(group), settings)
+        return await self._core.send("configure_group", request, timeout)
 
     async def claim(
         self,
@@ -67,78 +175,137 @@ class AsyncStream:
     ) -> Claim:
         """Takes messages for one consumer. Without an `ack`, they come again after the lease."""
         lease_text = as_milliseconds("lease", lease)
-        request = _stream_requests.claim(self._group_route(group), limit, lease_text, _wait(wait))
-        return await self._core.send(request, timeout)
+        request = _stream_requests.claim(self._route(group), limit, lease_text, _wait(wait))
+        return await self._core.send("claim", request, timeout)
 
     async def ack(
         self, group: str, deliveries: Iterable[Delivery], *, timeout: Duration | None = None
     ) -> list[bool]:
         """Ends deliveries. Returns False for each that had ended before."""
-        receipts = [delivery.receipt for delivery in deliveries]
-        if not receipts:
-            return []
-        return await self._core.send(
-            _stream_requests.ack(self._group_route(group), receipts), timeout
-        )
+        return await self._each("ack", _stream_requests.ack, group, _receipts(deliveries), timeout)
+
+    async def extend(
+        self,
+        group: str,
+        deliveries: Iterable[Delivery],
+        *,
+        lease: Duration = 30,
+        timeout: Duration | None = None,
+    ) -> list[bool]:
+        """Gives deliveries a new lease, which counts from now."""
+        request = partial(_stream_requests.extend, lease=_positive("lease", lease))
+        return await self._each("extend", request, group, _receipts(deliveries), timeout)
+
+    async def release(
+        self,
+        group: str,
+        deliveries: Iterable[Delivery],
+        *,
+        delay: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> list[bool]:
+        """Gives messages back. They come again after the delay, or after the group's backoff."""
+        seconds = None if delay is None else as_seconds("delay", delay)
+        request = partial(_stream_requests.release, delay=seconds)
+        return await self._each("release", request, group, _receipts(deliveries), timeout)
+
+    def pending(
+        self, group: str, *, timeout: Duration | None = None
+    ) -> AsyncIterator[UnfinishedMessage]:
+        """Yields the messages that consumers have claimed and not acknowledged."""
+        return self._unfinished(group, "pending", timeout)
+
+    def dead(
+        self, group: str, *, timeout: Duration | None = None
+    ) -> AsyncIterator[UnfinishedMessage]:
+        """Yields the messages that have used up the group's `max_deliveries`."""
+        return self._unfinished(group, "dead", timeout)
+
+    async def retry(
+        self, group: str, ids: Iterable[int], *, timeout: Duration | None = None
+    ) -> list[bool]:
+        """Delivers dead messages again, and resets their count of deliveries."""
+        return await self._each("retry", _stream_requests.retry, group, list(ids), timeout)
+
+    async def discard(
+        self, group: str, ids: Iterable[int], *, timeout: Duration | None = None
+    ) -> list[bool]:
+        """Gives up pending, waiting or dead messages. The group never delivers them again."""
+        return await self._each("discard", _stream_requests.discard, group, list(ids), timeout)
+
+    async def set_retention(self, retain: Retention, *, timeout: Duration | None = None) -> None:
+        """With `unacknowledged`, the stream removes a message once all groups have finished it."""
+        request = _stream_requests.set_retention(self._route(), retain)
+        await self._core.send("set_retention", request, timeout)
+
+    async def trim(
+        self, *, before: int | None = None, keep: int | None = None, timeout: Duration | None = None
+    ) -> int:
+        """Removes the messages before an id, or all but the `keep` newest ones.
+
+        Returns how many messages the last attempt has removed. After a timeout, repeat the call.
+        """
+        bounds = {"before": before, "keep": keep}
+        given = {name: as_integer(name, it, 0) for name, it in bounds.items() if it is not None}
+        if len(given) != 1:
+            raise invalid("trim takes either before or keep")
+        return await self._core.send("trim", _stream_requests.trim(self._route(), given), timeout)
 
     async def info(self, *, timeout: Duration | None = None) -> StreamInfo | None:
         """Returns its state, or None if it does not exist."""
-        try:
-            return await self._core.send(_stream_requests.info(self._route()), timeout)
-        except KeyNotFoundError:
-            return None
+        return await self._core.find("info", _stream_requests.info(self._route()), timeout)
 
     async def delete(self, *, timeout: Duration | None = None) -> bool:
         """Deletes its messages and groups. Returns whether it existed."""
-        route = self._route()
-        return await self._core.send(_stream_requests.delete(route), timeout)
+        request = _stream_requests.delete(self._route())
+        return await self._core.send("delete_stream", request, timeout)
 
     async def delete_group(self, group: str, *, timeout: Duration | None = None) -> bool:
         """Deletes a group. Returns whether it existed."""
-        route = self._group_route(group)
-        return await self._core.send(_stream_requests.delete(route), timeout)
+        request = _stream_requests.delete(self._route(group))
+        return await self._core.send("delete_group", request, timeout)
 
-    async def consume(
+    def _route(self, *group: str) -> Route:
+        return Route.of(self._core.settings, self.name, *group)
+
+    async def _each(
         self,
+        name: str,
+        request: Callable[[Route, Sequence[T]], Request[list[bool]]],
         group: str,
-        handler: Callable[[Delivery], Awaitable[object]],
-        *,
-        lease: Duration = 30,
-        on_error: Callable[[Delivery, Exception], object] | None = None,
-    ) -> None:
-        """Passes one message at a time to a handler, until `stop_consuming`. It outlasts outages.
+        subjects: Sequence[T],
+        timeout: Duration | None,
+    ) -> list[bool]:
+        if not subjects:
+            return []
+        return await self._core.send(name, request(self._route(group), subjects), timeout)
 
-        A message is acknowledged if the handler returns. If it raises an error, the message comes
-        again after its lease. The error ends the loop, unless there is an `on_error`.
-        """
-        lease_text = as_milliseconds("lease", lease)
-        claim = _stream_requests.claim(self._group_route(group), 1, lease_text, _CONSUMER_WAIT)
-        runtime, options = self._core.runtime(), self._core.options(None)
-        while delivery := await runtime.run(
-            consumer.next_delivery, runtime.engine, claim, options, self._consuming
-        ):
-            try:
-                finished(await handler(delivery))
-            except Exception as error:
-                if on_error is None:
-                    raise
-                on_error(delivery, error)
-            else:
-                ack = _stream_requests.ack(self._group_route(group), [delivery.receipt])
-                await runtime.run(consumer.acknowledge, runtime.engine, ack, options)
+    async def _unfinished(
+        self, group: str, state: str, timeout: Duration | None
+    ) -> AsyncIterator[UnfinishedMessage]:
+        cursor = None
+        while True:
+            request = _stream_requests.unfinished(self._route(group), state, cursor)
+            messages, cursor = await self._core.send(state, request, timeout)
+            for message in messages:
+                yield message
+            if cursor is None:
+                return
 
-    async def stop_consuming(self) -> None:
-        """Ends each `consume` of this object after its present message, also a later one."""
-        await self._core.runtime().end(self._consuming.close)
 
-    def _route(self) -> str:
-        return f"/v1/streams/{self._segment(self.name)}"
+def _receipts(deliveries: Iterable[Delivery]) -> list[str]:
+    return [delivery.receipt for delivery in deliveries]
 
-    def _group_route(self, group: str) -> str:
-        return f"{self._route()}/groups/{self._segment(as_key(group))}"
 
-    def _segment(self, name: bytes) -> str:
-        return segment(name, has_path=bool(self._core.settings.path))
+def _log_warning(warning: ConsumerWarning) -> None:
+    logging.getLogger("ringfort").warning("%s", warning)
+
+
+def _positive(name: str, duration: Duration) -> float:
+    seconds = as_seconds(name, duration)
+    if seconds == 0:
+        raise invalid(f"{name} must be above 0")
+    return seconds
 
 
 def _wait(wait: Duration) -> float:

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from ringfort._arguments import Data, Duration, as_key, as_value, finished
+from ringfort._arguments import Data, Duration, as_json, as_key, as_value, finished
 from ringfort._asyncio.keys import AsyncKeys
 from ringfort.errors import ConflictError, PreconditionFailedError, RingfortError
 from ringfort.operations import Append, Check, Delete, Get, Operation, Publish, Put
@@ -31,6 +31,8 @@ class AsyncTransaction:
         self._values: dict[bytes, bytes | None] = {}
         """The latest value that was read or written."""
         self._writes: dict[bytes, Operation[object]] = {}
+        self._ttls: dict[bytes, Duration | None] = {}
+        """The times to live that the writes so far have set or removed."""
         self._messages: list[Operation[object]] = []
         self._required: list[Check] = []
 
@@ -50,21 +52,38 @@ class AsyncTransaction:
                 self._record(name, item)
         return [self._values[name] for name in names]
 
-    def put(self, key: Data, value: Data, *, ttl: Duration | None = None) -> None:
-        """Sets a key at the commit."""
-        self._write(Put(key, value, ttl=ttl), as_value(value))
+    def put(
+        self, key: Data, value: Data, *, ttl: Duration | None = None, keep_ttl: bool = False
+    ) -> None:
+        """Sets a key at the commit. Without `ttl` or `keep_ttl`, the key never expires."""
+        name = as_key(key)
+        if keep_ttl and ttl is None and name in self._ttls:
+            # This put replaces an earlier write of the transaction, whose time to live counts.
+            ttl, keep_ttl = self._ttls[name], False
+        self._write(Put(name, value, ttl=ttl, keep_ttl=keep_ttl), as_value(value))
+        if not keep_ttl:
+            self._ttls[name] = ttl
+
+    def put_json(
+        self, key: Data, document: object, *, ttl: Duration | None = None, keep_ttl: bool = False
+    ) -> None:
+        """Like `put`, with the JSON of an object as the value."""
+        self.put(key, as_json(document), ttl=ttl, keep_ttl=keep_ttl)
 
     def delete(self, key: Data) -> None:
         """Removes a key at the commit."""
         self._write(Delete(key), None)
+        self._ttls[as_key(key)] = None
 
     def publish(self, channel: Data, value: Data) -> None:
         """Sends a message to a channel at the commit."""
         self._messages.append(Publish(channel, value))
 
-    def append(self, stream: Data, value: Data, *, ttl: Duration | None = None) -> None:
+    def append(
+        self, stream: Data, value: Data, *, ttl: Duration | None = None, delay: Duration = 0
+    ) -> None:
         """Adds a message to a stream at the commit."""
-        self._messages.append(Append(stream, value, ttl=ttl))
+        self._messages.append(Append(stream, value, ttl=ttl, delay=delay))
 
     def require(self, check: Check) -> None:
         """Lets the commit fail unless a check holds. The function does not run again for that."""

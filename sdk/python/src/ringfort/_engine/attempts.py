@@ -74,7 +74,8 @@ class Attempts:
 
     def handle_deadline(self) -> None:
         """An attempt that had all the time ends with its calls, before its own timeout."""
-        if self._is_under_way:
+        if self._is_under_way and self._exchange is not None:
+            self._link.transport.handle_failure(self._exchange)
             self._link.endpoints.leave(self._search.turn)
 
     async def send(self, headers: dict[str, str], deadline: Callable[[], float]) -> Answer:
@@ -118,6 +119,8 @@ class Attempts:
         if not isinstance(error, TransientError | TlsError):
             return False
         was_sent = self._exchange.is_sent
+        if not isinstance(error, OverloadedError):
+            self._link.transport.handle_failure(self._exchange)
         self._search.leave(was_sent=was_sent, goes_alone=isinstance(error, TlsError))
         if isinstance(error, TlsError):
             self._refused_endpoints.add(self._exchange.endpoint)

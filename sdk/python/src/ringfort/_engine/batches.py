@@ -18,9 +18,16 @@ Results = list[tuple[Any, bool]]
 
 class OperationCall(Call[T]):
     def __init__(self, operation: Operation[T], options: Options, now: float | None = None) -> None:
-        super().__init__((now or clock.now()) + options.timeout, writes=operation.writes)
+        super().__init__(
+            (now or clock.now()) + options.timeout, options.tally, writes=operation.writes
+        )
         self.operation = operation
         self.options = options
+
+    def _own(self, error: RingfortError) -> RingfortError:
+        own = super()._own(error)
+        own.key = self.operation.key
+        return own
 
 
 class BatchJob(Job[OperationCall[Any], Results]):
@@ -51,13 +58,26 @@ class GatheredJob(BatchJob):
     """The calls of several callers. One that may have failed because of another is sent alone."""
 
     def _conclude(self, call: OperationCall[Any]) -> None:
-        error = call.error
-        is_shared = isinstance(error, TooLargeError) or (error and error.status in (400, 403))
-        if is_shared and len(self._calls) > 1 and not call.in_doubt:
+        if not self._may_be_of_another(call.error):
+            super()._conclude(call)
+        elif call.in_doubt:
+            # Sent alone, the write would get a new number, and could be applied twice.
+            error = UnavailableError("an answer was lost, and the retry of its batch was refused")
+            error.__cause__ = call.error
+            call.fail(error)
+        else:
             call.error = None
             BatchJob(self._context, [call], call.options).start(self._context.places)
-        else:
-            super()._conclude(call)
+
+    def _time_out(self, call: Call[Any], error: RingfortError) -> None:
+        if self._may_be_of_another(call.error):
+            call.error = None
+        super()._time_out(call, error)
+
+    def _may_be_of_another(self, error: RingfortError | None) -> bool:
+        if error is None or len(self._calls) == 1:
+            return False
+        return isinstance(error, TooLargeError) or error.status in (400, 403)
 
 
 class OrderedJob(BatchJob):

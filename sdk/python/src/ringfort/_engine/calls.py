@@ -5,6 +5,7 @@ import copy
 from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 
+from ringfort._options import Tally
 from ringfort.errors import DeadlineError, RingfortError, UnavailableError
 
 T = TypeVar("T")
@@ -18,7 +19,7 @@ class Owner(Protocol):
 
 
 class Call(Generic[T]):
-    def __init__(self, deadline: float, *, writes: bool) -> None:
+    def __init__(self, deadline: float, tally: Tally | None, *, writes: bool) -> None:
         loop = asyncio.get_running_loop()
         self.deadline = deadline
         self.writes = writes
@@ -26,6 +27,8 @@ class Call(Generic[T]):
         self.error: RingfortError | None = None
         """The error of the latest attempt."""
         self.owner: Owner | None = None
+        self._tally = tally
+        self._attempts = 0
         self._future: asyncio.Future[T] = loop.create_future()
         self._timer = loop.call_at(deadline, self.leave)
 
@@ -50,6 +53,13 @@ class Call(Generic[T]):
     def leave(self) -> None:
         if self.owner is not None:
             self.owner.remove(self, DeadlineError("no server has answered in time"))
+
+    def count_attempt(self) -> None:
+        self._attempts += 1
+        if self._tally is not None:
+            # The operations of a batch share one tally.
+            self._tally.attempts = max(self._tally.attempts, self._attempts)
+            self._tally.was_in_doubt |= self.in_doubt
 
     def note(self, error: RingfortError) -> None:
         """Records the error of an attempt. A remembered one ends the doubt, and the call."""

@@ -24,6 +24,7 @@ T = TypeVar("T")
 class Engine:
     def __init__(self, settings: Settings, token: TokenFunction | None) -> None:
         self.scope = Scope()
+        self.prefix = settings.prefix
         self._link = Link(settings, token, self.scope)
         sessions = Sessions(self._link.endpoints, self._open_session)
         self._context = Context(self._link, sessions, self.scope)
@@ -32,7 +33,7 @@ class Engine:
     async def call(self, operation: Operation[T], options: Options, *, alone: bool = False) -> T:
         """`alone`: it is a part of a lock, and waits for no other call."""
         self._link.budget.add_call()
-        call = OperationCall(operation, options)
+        call = OperationCall(operation._within(self.prefix), options)
         if alone or is_sent_alone(call):
             BatchJob(self._context, [call], options).start(None if alone else self._context.places)
         else:
@@ -44,7 +45,8 @@ class Engine:
     ) -> list[T | RingfortError]:
         self._link.budget.add_call()
         now = clock.now()
-        calls = [OperationCall(operation, options, now) for operation in operations]
+        placed = [operation._within(self.prefix) for operation in operations]
+        calls = [OperationCall(operation, options, now) for operation in placed]
         job = (OrderedJob if has_order(operations) else BatchJob)(self._context, calls, options)
         job.start(self._context.places)
         results: list[T | RingfortError] = []
@@ -69,12 +71,19 @@ class Engine:
     ) -> T:
         """`alone`: it waits for no other call, because locks or other calls wait for it."""
         self._link.budget.add_call()
-        call = Call[T](clock.now() + options.timeout + request.wait, writes=request.writes)
+        call = Call[T](
+            clock.now() + options.timeout + request.wait, options.tally, writes=request.writes
+        )
         job = RequestJob(self._context, call, request, options, lines)
         job.start(None if alone or request.wait else self._context.places)
-        return await call.result()
+        try:
+            return await call.result()
+        except RingfortError as error:
+            error.key = request.key_of(error)
+            raise
 
     async def close(self) -> None:
+        await self.scope.finish_cleanups()
         for owner in (self._gets, self._writes):
             owner.abort(closed())
         for job in list(self._context.jobs):

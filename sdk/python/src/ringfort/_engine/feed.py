@@ -2,7 +2,8 @@
 
 import asyncio
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import islice
 
 from ringfort import _wire
 from ringfort._engine import clock
@@ -17,6 +18,8 @@ STATE = "state"
 _PAUSE_MIN = 0.02
 _PAUSE_MAX = 2
 _REMEMBERED = 10
+_VERSIONS_MAX = 250_000
+"""Of each of the three maps of `_Versions`. A change whose key was forgotten may come twice."""
 
 
 @dataclass(frozen=True)
@@ -26,14 +29,15 @@ class Selector:
     is_channel: bool = False
     keys_only: bool = False
 
-    def target(self, token: str) -> str:
+    def target(self, scope: bytes, token: str) -> str:
+        name = scope + self.name
         query: dict[str, str | bytes] = {"from": token, "encoding": "base64"}
         if not self.is_channel:
-            query |= {"key" if self.is_exact else "prefix": self.name}
+            query |= {"key" if self.is_exact else "prefix": name}
             return _wire.target("/v1/watch", query | {"keys_only": str(self.keys_only).lower()})
-        if self.is_exact and not _wire.changes_in_path(self.name, has_path=True):
-            return _wire.target(f"/v1/channels/{_wire.segment(self.name)}", query)
-        return _wire.target("/v1/channels", query | {"prefix": self.name})
+        if self.is_exact and not _wire.changes_in_path(name, has_path=True):
+            return _wire.target(f"/v1/channels/{_wire.segment(name)}", query)
+        return _wire.target("/v1/channels", query | {"prefix": name})
 
 
 @dataclass(frozen=True)
@@ -52,29 +56,43 @@ _Line = Event | _End | _Unknown
 
 
 class _Versions:
-    """The latest version of each key, for at least 10 s and until the token has changed twice."""
+    """The latest version of each key, for at least 10 s and until the token has changed twice.
+
+    A new connection can repeat only what earlier ones have delivered. Those versions are set aside
+    until the watch has caught up, so the memory of a watch that stays behind does not grow.
+    """
 
     def __init__(self) -> None:
         self._newer: dict[bytes, int] = {}
         self._older: dict[bytes, int] = {}
-        self._rotated = clock.since_boot()
-        self.resumed: float | None = None
-        """When the watch has connected again, for as long as repeats may come."""
+        self._set_aside: dict[bytes, int] = {}
+        self._rotated = self._resumed = clock.since_boot()
 
     def admit(self, change: Event) -> bool:
-        if self._newer.get(change.key, self._older.get(change.key, -1)) >= change.version:
-            return False
+        for versions in (self._newer, self._older, self._set_aside):
+            if versions.get(change.key, -1) >= change.version:
+                return False
+        if len(self._newer) >= _VERSIONS_MAX:
+            self._rotate()
         self._newer[change.key] = change.version
         return True
 
+    def handle_resumption(self) -> None:
+        known = self._set_aside | self._older | self._newer
+        self._set_aside = dict(islice(known.items(), max(0, len(known) - _VERSIONS_MAX), None))
+        self._older, self._newer, self._resumed = {}, {}, clock.since_boot()
+
     def handle_new_token(self) -> None:
-        if self.resumed is None and clock.since_boot() - self._rotated >= _REMEMBERED:
-            self._older, self._newer, self._rotated = self._newer, {}, clock.since_boot()
+        if clock.since_boot() - self._rotated >= _REMEMBERED:
+            self._rotate()
 
     def handle_progress(self, behind: float) -> None:
         # A line may have waited in the socket, so the time of its reading is not enough.
-        if self.resumed and behind < _REMEMBERED / 4 < clock.since_boot() - self.resumed:
-            self.resumed = None
+        if behind < _REMEMBERED / 4 < clock.since_boot() - self._resumed:
+            self._set_aside.clear()
+
+    def _rotate(self) -> None:
+        self._older, self._newer, self._rotated = self._newer, {}, clock.since_boot()
 
 
 class Feed:
@@ -92,10 +110,16 @@ class Feed:
         self.connected_at = 0.0
         """A time of `clock.since_boot` before the present connection was made."""
 
+    @property
+    def received(self) -> int:
+        """Grows with each byte that is taken from a connection."""
+        return self._lines.received
+
     async def open(self) -> None:
         """Returns when the first line has arrived."""
-        target = self._selector.target(self._token)
-        request = Request("GET", target, lambda answer: _decode(answer.body))
+        target = self._selector.target(self._engine.prefix, self._token)
+        key = self._selector.name if self._selector.is_exact else None
+        request = Request("GET", target, lambda answer: _decode(answer.body), key=key)
         self.connected_at = clock.since_boot()
         try:
             self._first = await self._engine.send(request, self._options, self._lines)
@@ -120,10 +144,11 @@ class Feed:
                 self._token = line.token
                 self._lines.on_failure()
                 await self._disconnect()
-            elif isinstance(line, _Unknown):
+            # A key that equals the client's prefix has no name in this client.
+            elif isinstance(line, _Unknown) or (line.key and line.key == self._engine.prefix):
                 self._token = line.token
-            elif self._admit(line):
-                return line
+            elif self._admit(event := self._without_prefix(line)):
+                return event
 
     async def close(self) -> None:
         await self._lines.close()
@@ -139,7 +164,7 @@ class Feed:
             await self.open()
         except TransientError:
             return
-        self._versions.resumed = clock.since_boot()
+        self._versions.handle_resumption()
 
     async def _read(self) -> _Line:
         try:
@@ -149,6 +174,10 @@ class Feed:
         except (RingfortError, *_wire.MALFORMED) as error:
             await self._disconnect()
             raise _wire.malformed(error) from error
+
+    def _without_prefix(self, event: Event) -> Event:
+        prefix = self._engine.prefix
+        return replace(event, key=event.key.removeprefix(prefix)) if prefix else event
 
     def _admit(self, event: Event) -> bool:
         is_selected = not self._selector.is_exact or event.key == self._selector.name

@@ -177,6 +177,8 @@ class Job(ABC, Generic[C, T]):
             if session is not None:
                 headers["Ringfort-Session"] = session.header(number)
                 self._has_doubt = any(call.in_doubt for call in self._waiting())
+            for call in self._waiting():
+                call.count_attempt()
             may_repeat = await self._attempt(request, attempts, headers)
             errors = [call.error for call in self._waiting() if call.error is not None]
             if session is not None and any(error.code == "session_expired" for error in errors):

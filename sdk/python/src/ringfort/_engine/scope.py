@@ -3,10 +3,14 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
+from typing import Any, TypeVar
 
 from ringfort.errors import ClosedError
 
+T = TypeVar("T")
+
 _CANCEL_INTERVAL = 0.1
+_CLEANUP_WAIT_MAX = 2
 
 
 def closed(message: str = "the client is closed") -> ClosedError:
@@ -17,7 +21,8 @@ class Scope:
     def __init__(self) -> None:
         self.is_closed = False
         self._waits: set[asyncio.Timeout] = set()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._cleanups: set[asyncio.Task[Any]] = set()
 
     @asynccontextmanager
     async def guard(self) -> AsyncIterator[None]:
@@ -36,13 +41,28 @@ class Scope:
         finally:
             self._waits.discard(wait)
 
-    def spawn(self, work: Callable[[], Coroutine[None, None, None]]) -> asyncio.Task[None]:
+    def spawn(self, work: Callable[[], Coroutine[None, None, T]]) -> asyncio.Task[T]:
         if self.is_closed:
             raise closed()
         task = asyncio.create_task(work())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+    def spawn_unless_closed(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        if not self.is_closed:
+            self.spawn(work)
+
+    def spawn_cleanup(self, work: Callable[[], Coroutine[None, None, T]]) -> asyncio.Task[T]:
+        """Starts work that frees something in the cluster, and outlasts a cancelled caller."""
+        task = self.spawn(work)
+        self._cleanups.add(task)
+        task.add_done_callback(self._cleanups.discard)
+        return task
+
+    async def finish_cleanups(self) -> None:
+        if self._cleanups:
+            await asyncio.wait(self._cleanups, timeout=_CLEANUP_WAIT_MAX)
 
     async def close(self) -> None:
         self.is_closed = True
@@ -51,7 +71,7 @@ class Scope:
         await stop(*self._tasks)
 
 
-async def stop(*tasks: asyncio.Task[None] | None) -> None:
+async def stop(*tasks: asyncio.Task[Any] | None) -> None:
     """Cancels tasks, and waits until they have ended."""
     # A task may take a cancellation for that of its own timeout, and go on.
     while running := [task for task in tasks if task and not task.done()]:

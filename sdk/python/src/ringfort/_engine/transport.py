@@ -3,12 +3,14 @@
 import asyncio
 import re
 import ssl
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import httpx2
 
+from ringfort._engine.addresses import Addresses
 from ringfort._settings import Settings
 from ringfort._wire import Answer, Request
 from ringfort.errors import (
@@ -27,6 +29,7 @@ _ANSWER_BYTES_MAX = 1 << 30
 _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
 # Watches keep their connections, so a limit on all would let them block calls.
 _LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=60)
+_WATCH_LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=0)
 
 
 _Body = tuple[httpx2.Response, AsyncGenerator[bytes, None]]
@@ -38,6 +41,8 @@ class Lines:
     def __init__(self) -> None:
         self.on_failure: Callable[[], None] = lambda: None
         """Leaves the endpoint of the connection."""
+        self.received = 0
+        """Counts the bytes that were taken from the connections."""
         self._body: _Body | None = None
         self._buffer = bytearray()
 
@@ -56,9 +61,11 @@ class Lines:
                 raise InvalidResponseError("a line of the watch is too long")
             try:
                 async with asyncio.timeout(_SILENCE_MAX):
-                    self._buffer += await anext(self._chunks)
+                    chunk = await anext(self._chunks)
             except (httpx2.TransportError, OSError, StopAsyncIteration) as error:
                 raise UnavailableError("the connection of the watch has ended") from error
+            self._buffer += chunk
+            self.received += len(chunk)
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line
@@ -78,6 +85,20 @@ async def _close(body: _Body | None) -> None:
         await chunks.aclose()
 
 
+class _Pools:
+    """Kept connections. A pool cannot close only its idle ones, so it is replaced as a whole."""
+
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        # A pool looks at all its connections for each request, so those that wait have their own.
+        self.calls = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
+        self.waits = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
+        self.exchanges = 0
+
+    async def close(self) -> None:
+        await self.calls.aclose()
+        await self.waits.aclose()
+
+
 @dataclass(slots=True, repr=False)
 class Exchange:
     endpoint: int
@@ -92,6 +113,10 @@ class Exchange:
     """A server may have received the request."""
     is_withdrawn: bool = False
     """The request must not be sent anymore."""
+    is_answered: bool = False
+    address: str | None = None
+    """The IP address that has replaced the endpoint's name."""
+    pools: _Pools | None = None
 
     async def trace(self, event: str, _: object) -> None:
         if event.endswith("send_request_headers.started"):
@@ -106,39 +131,68 @@ class Transport:
     def __init__(self, settings: Settings) -> None:
         self._urls = [httpx2.URL(endpoint) for endpoint in settings.endpoints]
         self._path = settings.path
+        self._addresses = [Addresses(url.host) for url in self._urls]
         # An empty context saves loading the system's CAs for plain HTTP.
-        tls = settings.tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # A pool looks at all its connections for each request, so those that wait have their own.
-        self._calls = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
-        self._waits = httpx2.AsyncHTTPTransport(verify=tls, limits=_LIMITS)
+        self._tls = settings.tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._watches = httpx2.AsyncHTTPTransport(verify=self._tls, limits=_WATCH_LIMITS)
+        self._pools = _Pools(self._tls)
+        self._retired: list[_Pools] = []
 
     async def send(self, exchange: Exchange) -> Answer:
-        url = self._urls[exchange.endpoint]
+        try:
+            async with self._pool(exchange) as pool:
+                async with asyncio.timeout(exchange.timeout):
+                    exchange.address = await self._addresses[exchange.endpoint].choose()
+                    response = await pool.handle_async_request(self._request(exchange))
+                    line = await _first_line(response, exchange.lines) if exchange.lines else None
+                body = await _body(response) if line is None else line
+        except (httpx2.TransportError, OSError) as error:
+            url = self._urls[exchange.endpoint]
+            raise _failure(url, error, is_sent=exchange.is_sent) from error
+        exchange.is_answered = True
+        return Answer(response.status_code, response.headers, body, exchange.endpoint)
+
+    def handle_failure(self, exchange: Exchange) -> None:
+        """Lets the next attempt avoid the address and the connections that may be the cause."""
+        self._addresses[exchange.endpoint].leave(exchange.address)
+        # A firewall that has forgotten one connection has probably forgotten the others too.
+        if exchange.is_sent and not exchange.is_answered and exchange.pools is self._pools:
+            self._retired.append(self._pools)
+            self._pools = _Pools(self._tls)
+
+    async def close(self) -> None:
+        await self._watches.aclose()
+        for pools in (self._pools, *self._retired):
+            await pools.close()
+
+    @asynccontextmanager
+    async def _pool(self, exchange: Exchange) -> AsyncIterator[httpx2.AsyncHTTPTransport]:
+        while unused := [pools for pools in self._retired if not pools.exchanges]:
+            self._retired.remove(unused[0])
+            await unused[0].close()
+        pools = exchange.pools = self._pools
+        if exchange.lines:
+            yield self._watches
+            return
+        pools.exchanges += 1
+        try:
+            yield pools.waits if exchange.request.wait else pools.calls
+        finally:
+            pools.exchanges -= 1
+
+    def _request(self, exchange: Exchange) -> httpx2.Request:
+        url, headers = self._urls[exchange.endpoint], exchange.headers
         extensions = {
             "target": (self._path + exchange.target).encode(),
             "timeout": {"read": None if exchange.lines else exchange.timeout},
             "trace": exchange.trace,
         }
-        request = httpx2.Request(
-            exchange.request.method,
-            url,
-            headers=exchange.headers,
-            content=exchange.request.body,
-            extensions=extensions,
-        )
-        pool = self._waits if exchange.lines or exchange.request.wait else self._calls
-        try:
-            async with asyncio.timeout(exchange.timeout):
-                response = await pool.handle_async_request(request)
-                line = await _first_line(response, exchange.lines) if exchange.lines else None
-            body = await _body(response) if line is None else line
-            return Answer(response.status_code, response.headers, body, exchange.endpoint)
-        except (httpx2.TransportError, OSError) as error:
-            raise _failure(url, error, is_sent=exchange.is_sent) from error
-
-    async def close(self) -> None:
-        await self._calls.aclose()
-        await self._waits.aclose()
+        if exchange.address is not None:
+            extensions["sni_hostname"] = url.raw_host.decode()
+            headers = {**headers, "Host": url.netloc.decode()}
+            url = url.copy_with(host=exchange.address)
+        method, body = exchange.request.method, exchange.request.body
+        return httpx2.Request(method, url, headers=headers, content=body, extensions=extensions)
 
 
 async def _first_line(response: httpx2.Response, lines: Lines) -> bytes:

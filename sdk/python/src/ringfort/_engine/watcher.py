@@ -6,6 +6,9 @@ from ringfort._engine.feed import Feed
 from ringfort._engine.scope import Scope, is_set_within, stop
 from ringfort.results import Event
 
+_IDLE_TURNS = 12
+"""Bytes that wait in a socket pass asyncio, TLS and the HTTP library in fewer turns of the loop."""
+
 
 class Watcher:
     """Reads at most one event ahead."""
@@ -27,7 +30,8 @@ class Watcher:
         """None: the wait is over, or the watch has ended."""
         async with self._scope.guard():
             while self._next is None and not self.has_ended:
-                if not await is_set_within(self._is_ready, wait):
+                is_ready = wait != 0 and await is_set_within(self._is_ready, wait)
+                if not (is_ready or await self._take_arrived()):
                     return None
         if self.has_ended:
             return None
@@ -44,6 +48,15 @@ class Watcher:
         self._is_ready.set()
         await stop(self._task)
         await self._feed.close()
+
+    async def _take_arrived(self) -> bool:
+        """Lets the reader work off what has arrived. Returns whether that had an event."""
+        idle_turns, received = 0, self._feed.received
+        while idle_turns < _IDLE_TURNS and not self._is_ready.is_set():
+            await asyncio.sleep(0)
+            idle_turns = idle_turns + 1 if received == self._feed.received else 0
+            received = self._feed.received
+        return self._is_ready.is_set()
 
     async def _read(self) -> None:
         try:

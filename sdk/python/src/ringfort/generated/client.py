@@ -3,22 +3,23 @@
 
 import random
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
 from typing import Self, TypeVar
 
-from ringfort._arguments import Data, Duration, as_bytes, as_key, as_value, invalid
+from ringfort import _requests, _stream_requests
+from ringfort._arguments import Data, Duration, as_bytes, as_key, as_seconds, as_value, invalid
 from ringfort._engine import clock
-from ringfort._engine.copier import Copier
-from ringfort._engine.feed import STATE, Feed, Selector
-from ringfort._engine.watcher import Watcher
+from ringfort._engine.feed import STATE, Selector
 from ringfort.errors import RingfortError
+from ringfort.generated.blocks import Acquirer, Opener
 from ringfort.generated.core import Core
+from ringfort.generated.kept_key import KeptKey, keep
 from ringfort.generated.keys import Keys
-from ringfort.generated.lock import Lock, hold
+from ringfort.generated.lock import Lock, acquire
 from ringfort.generated.stream import Stream
 from ringfort.generated.transaction import Conflict, Transaction, run_once, update_once
-from ringfort.generated.watch import LocalCopy, Watch
+from ringfort.generated.watch import LocalCopy, OnChange, Watch, open_copy, open_watch
 from ringfort.operations import Publish
+from ringfort.results import CallReport, StreamInfo
 
 T = TypeVar("T")
 
@@ -41,6 +42,8 @@ class Client(Keys):
         timeout: Duration | None = None,
         token: Callable[[], str] | None = None,
         trace_context: Callable[[], Mapping[str, str]] | None = None,
+        prefix: Data = b"",
+        on_call: Callable[[CallReport], object] | None = None,
     ) -> None:
         """Reads the settings.
 
@@ -49,8 +52,10 @@ class Client(Keys):
             timeout: The deadline of a call with all its attempts. It replaces that of the URL.
             token: Returns a token: at first, when that is a minute old, and after a 401.
             trace_context: Returns the caller's `traceparent` and `tracestate`, for each call.
+            prefix: Precedes the name of each key, channel, stream and lock. Results omit it.
+            on_call: Receives a report after each call, in the caller's thread or task.
         """
-        super().__init__(Core(url, timeout, token, trace_context))
+        super().__init__(Core(url, timeout, token, trace_context, as_bytes(prefix), on_call))
 
     def __repr__(self) -> str:
         return f"<Client {','.join(self._core.settings.endpoints)}>"
@@ -64,6 +69,10 @@ class Client(Keys):
     def close(self) -> None:
         """Closes the connections. Calls fail with `ClosedError`, and locks are left to expire."""
         self._core.close()
+
+    def ping(self, *, timeout: Duration | None = None) -> None:
+        """Raises an error unless a server answers and accepts the client's credentials."""
+        self._core.send("ping", _requests.ping(), timeout)
 
     def transact(
         self,
@@ -101,7 +110,7 @@ class Client(Keys):
         with_state: bool = False,
         after: str | None = None,
         keys_only: bool = False,
-    ) -> AbstractContextManager[Watch]:
+    ) -> Opener[Watch]:
         """Watches a key or a prefix. No change after the start of the block is missed.
 
         `with_state` begins with the existing items, and `after` behind the token of an event.
@@ -109,19 +118,16 @@ class Client(Keys):
         if with_state and after is not None:
             raise invalid("a watch takes with_state or after, not both")
         selector = Selector(_name(key, prefix), key is not None, keys_only=keys_only)
-        return self._watch(selector, STATE if with_state else after)
+        return Opener(lambda: open_watch(self._core, selector, STATE if with_state else after))
 
-    @contextmanager
-    def local_copy(self, prefix: Data) -> Iterator[LocalCopy]:
-        """Copies all keys with a prefix, and keeps the copy current until the end of the block."""
-        runtime, selector = self._core.runtime(), Selector(as_bytes(prefix), is_exact=False)
-        feed = Feed(runtime.engine, selector, STATE, self._core.options(None))
-        copier = Copier(feed, runtime.engine.scope)
-        try:
-            runtime.run(copier.open)
-            yield LocalCopy(runtime, copier)
-        finally:
-            runtime.end(copier.close)
+    def local_copy(self, prefix: Data, *, on_change: OnChange | None = None) -> Opener[LocalCopy]:
+        """Copies all keys with a prefix, and keeps the copy current until it is closed.
+
+        After each later change, `on_change` receives the key and its item, or None if the key is
+        gone. The copy waits for that callback, and logs its errors.
+        """
+        name = as_bytes(prefix)
+        return Opener(lambda: open_copy(self._core, name, on_change))
 
     def publish(
         self,
@@ -136,46 +142,57 @@ class Client(Keys):
 
     def subscribe(
         self, channel: Data | None = None, *, prefix: Data | None = None, after: str | None = None
-    ) -> AbstractContextManager[Watch]:
+    ) -> Opener[Watch]:
         """Watches a channel, or all with a prefix. After a `reset`, messages are lost."""
         selector = Selector(_name(channel, prefix), channel is not None, is_channel=True)
-        return self._watch(selector, after)
+        return Opener(lambda: open_watch(self._core, selector, after))
 
     def stream(self, name: Data) -> Stream:
         """Returns the stream with this name. This sends no request."""
         return Stream(self._core, name)
 
+    def streams(
+        self, prefix: Data = b"", *, timeout: Duration | None = None
+    ) -> Iterator[tuple[bytes, StreamInfo]]:
+        """Yields the name and state of each stream. The timeout applies to each page."""
+        cursor = None
+        while True:
+            request = _stream_requests.streams(self._prefix, as_bytes(prefix), cursor)
+            listed, cursor = self._core.send("streams", request, timeout)
+            for entry in listed:
+                yield entry
+            if cursor is None:
+                return
+
+    def keep_alive(self, key: Data, value: Data, ttl: Duration = 30) -> Opener[KeptKey]:
+        """Sets a key, and renews the key until the end of the block, or until its `close`.
+
+        The key is then deleted. If the program dies, the key expires within `ttl`.
+        """
+        name, content, seconds = as_key(key), as_value(value), as_seconds("ttl", ttl)
+        return Opener(lambda: keep(self._core, name, content, seconds))
+
     def lock(
         self, key: Data, *, ttl: Duration = 30, wait: Duration | None = None
-    ) -> AbstractContextManager[Lock]:
-        """Waits for a lock, and holds it until the end of the block.
+    ) -> Acquirer[Lock]:
+        """Waits for a lock, and holds it until the end of the block, or until its `release`.
 
         It outlives a holder that dies by `ttl`: 1 s to 1 day. `LockHeldError` is raised when `wait`
         is over. A loss does not interrupt the block; its end then raises `LockLostError`.
         """
-        return hold(self._core, key, None, ttl, wait)
+        return Acquirer(lambda: acquire(self._core, key, None, ttl, wait))
 
     def elect(
         self, key: Data, value: Data, *, ttl: Duration = 30, wait: Duration | None = None
-    ) -> AbstractContextManager[Lock]:
+    ) -> Acquirer[Lock]:
         """Like `lock`, with a value that `leader` returns, such as an address."""
-        return hold(self._core, key, as_value(value), ttl, wait)
+        candidate = as_value(value)
+        return Acquirer(lambda: acquire(self._core, key, candidate, ttl, wait))
 
     def leader(self, key: Data, *, timeout: Duration | None = None) -> bytes | None:
         """Returns the value of the present leader of an election, or None."""
         item = self.get(key, timeout=timeout)
         return None if item is None else item.value.partition(b" ")[2]
-
-    @contextmanager
-    def _watch(self, selector: Selector, token: str | None) -> Iterator[Watch]:
-        runtime = self._core.runtime()
-        feed = Feed(runtime.engine, selector, token or "now", self._core.options(None))
-        watcher = Watcher(feed, runtime.engine.scope)
-        try:
-            runtime.run(watcher.open)
-            yield Watch(runtime, watcher)
-        finally:
-            runtime.end(watcher.close)
 
     def _despite_conflicts(self, run: Callable[[], tuple[T] | Conflict]) -> T:
         end, pause_max = clock.since_boot() + _CONFLICTS_TIME_MAX, _CONFLICT_PAUSE_MIN
@@ -201,7 +218,7 @@ def _gave_up(conflict: Conflict, runs: int) -> RingfortError:
         f"{error.args[0]}; gave up after {_CONFLICTS_TIME_MAX} s of conflicts with other clients, "
         f"in run {runs}, on the key {key!r}"
     )
-    error.args = (message, *error.args[1:])
+    error.args, error.key = (message, *error.args[1:]), conflict.key
     return error
 
 

@@ -1,8 +1,7 @@
 # Generated from src/ringfort/_asyncio/lock.py by `task generate`.
 """Locks that are renewed in the background."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+import logging
 from datetime import timedelta
 
 from ringfort._arguments import Data, Duration, as_key, as_seconds, as_wait, invalid
@@ -22,7 +21,7 @@ class Lock:
         """The random id of this holder."""
         self.fencing_number = holder.fencing_number
         """Each later holder of this key has a higher one."""
-        self.check = Check(key, if_value=holder.value)
+        self.check = Check(key, if_value=holder.value)._within(runtime.engine.prefix)
         """Lets a transaction fail unless this holder still has the lock."""
         self._runtime = runtime
         self._keeper = keeper
@@ -43,16 +42,32 @@ class Lock:
         return self._runtime.run(self._keeper.wait_lost, as_wait(wait))
 
     def release(self) -> None:
-        """Frees it before the end of its block. Raises `LockLostError` if it was lost."""
+        """Frees the lock. Raises `LockLostError` if the lock was lost.
+
+        If the release fails in another way or is cancelled, you can repeat it.
+        """
         self._runtime.end(self._keeper.release)
         if not self._keeper.is_released and (loss := self._holder.loss()):
             raise loss
 
+    def _leave(self, error: BaseException | None) -> None:
+        was_released = self._keeper.is_released
+        try:
+            self.release()
+        except RingfortError as failure:
+            if error is not None:
+                if failure is not error:
+                    error.add_note(f"The release of the lock has failed too: {failure}")
+            elif was_released:
+                # The program has already seen the failure of its own release.
+                logging.getLogger("ringfort").warning("A lock stays until it expires: %s", failure)
+            else:
+                raise
 
-@contextmanager
-def hold(
+
+def acquire(
     core: Core, key: Data, candidate: bytes | None, ttl: Duration, wait: Duration | None
-) -> Iterator[Lock]:
+) -> Lock:
     terms = Terms(as_key(key), as_seconds("ttl", ttl), candidate, core.options(None))
     if not 1 <= terms.ttl <= 24 * 60 * 60:
         raise invalid("the time to live of a lock must be 1 s to 1 day")
@@ -60,13 +75,11 @@ def hold(
     keeper = Keeper(runtime.engine, terms)
     try:
         holder = runtime.run(keeper.acquire, as_wait(wait))
-        lock = Lock(runtime, keeper, holder, terms.key)
-        yield lock
+        return Lock(runtime, keeper, holder, terms.key)
     except BaseException as error:
+        # An interrupt may come when the engine has just acquired the lock.
         try:
             runtime.end(keeper.release)
         except RingfortError as failure:
-            if failure is not error:
-                error.add_note(f"The release of the lock has failed too: {failure}")
+            error.add_note(f"The release of the lock has failed too: {failure}")
         raise
-    lock.release()

@@ -33,9 +33,11 @@ class Contender:
     async def acquire(self, wait: float | None) -> Holder:
         try:
             return await self._contend(wait)
-        except asyncio.CancelledError:
+        except (asyncio.CancelledError, RingfortError) as error:
+            if isinstance(error, RingfortError):
+                error.key = self._terms.key
             if self._unsettled and not self._engine.scope.is_closed:
-                self._engine.scope.spawn(self._unsettled.abandon)
+                self._engine.scope.spawn_cleanup(self._unsettled.abandon)
             raise
 
     async def _contend(self, wait: float | None) -> Holder:

@@ -1,18 +1,19 @@
 """The requests of one holder, and what it knows about its lock."""
 
+import asyncio
+import logging
 import secrets
-from contextlib import suppress
 from dataclasses import dataclass
 
 from ringfort._engine import clock
 from ringfort._engine.engine import Engine
+from ringfort._engine.scope import closed
 from ringfort._options import Options
 from ringfort.errors import LockLostError, PreconditionFailedError, RingfortError
 from ringfort.operations import Delete, Get, Put
 
 _RETRY_PAUSE_MAX = 1
 _RELEASE_ATTEMPTS = 3
-_ABANDON_TIMEOUT = 1
 _REMOVED = "the key of the lock was deleted or overwritten"
 
 
@@ -41,6 +42,8 @@ class Holder:
         self._deadline = 0.0
         self._failure: RingfortError | None = None
         self._loss: LockLostError | None = None
+        self._acquiring: asyncio.Task[tuple[int, float]] | None = None
+        self._may_be_deleted = False
 
     def remaining(self) -> float:
         """Any thread may call this. Once it has returned 0, it always does."""
@@ -56,13 +59,19 @@ class Holder:
     def lose(self, message: str, cause: RingfortError | None = None) -> None:
         if self._loss is None:
             loss = LockLostError(message if cause is None else f"{message}: {cause.args[0]}")
-            loss.__cause__ = cause
+            loss.__cause__, loss.key = cause, self._terms.key
             self._loss = loss
 
     async def acquire(self, version: int) -> None:
         """Puts the key if it is at this version: 0, or that of this holder's unconfirmed put."""
         self.fencing_number = self.fencing_number or version
-        self._confirm(*await self._put(version))
+        # The put outlasts a cancellation, so that `abandon` can wait for its result.
+        self._acquiring = self._engine.scope.spawn(lambda: self._put(version))
+        self._acquiring.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.wait([self._acquiring])
+        if self._acquiring.cancelled():
+            raise closed()
+        self._confirm(*self._acquiring.result())
         self.fencing_number = self.fencing_number or self._version
 
     async def renew(self) -> None:
@@ -82,9 +91,7 @@ class Holder:
             self._failure, self.due = error, clock.since_boot() + pause
 
     async def release(self) -> None:
-        if loss := self.loss():
-            raise loss
-        may_be_deleted = False
+        """Deletes the key. After an error other than `LockLostError`, it can be repeated."""
         for attempts_left in reversed(range(_RELEASE_ATTEMPTS)):
             try:
                 delete = Delete(self._terms.key, if_version=self._version)
@@ -92,15 +99,15 @@ class Holder:
                 return
             except RingfortError as error:
                 failure = error
-            may_be_deleted |= failure.outcome == "unknown"
+            self._may_be_deleted |= failure.outcome == "unknown"
             is_gone = False
-            if may_be_deleted or isinstance(failure, PreconditionFailedError):
+            if self._may_be_deleted or isinstance(failure, PreconditionFailedError):
                 try:
                     is_gone = not await self._find_version()
                 except RingfortError as error:
                     failure = error
             # After the deadline, the key may simply have expired.
-            if is_gone and (may_be_deleted or not self.remaining()):
+            if is_gone and (self._may_be_deleted or not self.remaining()):
                 return
             if is_gone:
                 raise LockLostError(_REMOVED)
@@ -108,10 +115,24 @@ class Holder:
                 raise failure
 
     async def abandon(self) -> None:
-        """Tries to undo a put that may have been applied. Otherwise the key expires."""
+        """Undoes a put that may have been applied."""
+        put = self._acquiring
+        is_under_way = put is not None and not put.done()
+        if not await self._delete_own_value() and put is not None and is_under_way:
+            # The delete may have overtaken the put.
+            await asyncio.wait([put])
+            await self._delete_own_value()
+
+    async def _delete_own_value(self) -> bool:
         delete = Delete(self._terms.key, if_value=self.value)
-        with suppress(RingfortError):
-            await self._engine.call(delete, Options(_ABANDON_TIMEOUT), alone=True)
+        try:
+            return await self._engine.call(delete, self._terms.options, alone=True)
+        except PreconditionFailedError:
+            return False
+        except RingfortError as error:
+            message = "A lock that was not acquired may stay until it expires: %s"
+            logging.getLogger("ringfort").warning(message, error)
+            return False
 
     async def _put(self, version: int) -> tuple[int, float]:
         put = Put(self._terms.key, self.value, ttl=self._terms.ttl, if_version=version)

@@ -7,7 +7,7 @@ from ringfort._engine.engine import Engine
 from ringfort._engine.locks import eviction
 from ringfort._engine.locks.contender import Contender
 from ringfort._engine.locks.holder import Holder, Terms
-from ringfort._engine.scope import is_set_within, stop
+from ringfort._engine.scope import closed, is_set_within, stop
 from ringfort.errors import LockLostError, LockRefusedError, RingfortError
 
 _EVICTION_INTERVAL = 10
@@ -18,11 +18,14 @@ _NAP = 0.25
 class Keeper:
     def __init__(self, engine: Engine, terms: Terms) -> None:
         self.is_released = False
+        """Whether the program has given the lock up before any loss. Its key may still exist."""
         self._engine = engine
         self._terms = terms
         self._holder: Holder | None = None
         self._task: asyncio.Task[None] | None = None
         self._has_ended = asyncio.Event()
+        self._releasing: asyncio.Task[RingfortError | None] | None = None
+        self._is_freed = False
 
     async def acquire(self, wait: float | None) -> Holder:
         async with self._engine.scope.guard():
@@ -38,12 +41,33 @@ class Keeper:
         return None if self.is_released or not self._holder else self._holder.loss()
 
     async def release(self) -> None:
-        if self.is_released or self._holder is None:
+        """The release goes on if its caller is cancelled. If it fails, it can be repeated."""
+        holder = self._holder
+        if self._is_freed or holder is None:
             return
-        loss = self._holder.loss()
-        self.is_released = loss is None
+        if not self.is_released and (loss := holder.loss()):
+            await stop(self._task)
+            raise loss
+        if self._releasing is None or self._releasing.done():
+            if self.is_released and self._engine.scope.is_closed:
+                return
+            self.is_released = True
+            self._releasing = self._engine.scope.spawn_cleanup(lambda: self._free(holder))
+        releasing = self._releasing
+        await asyncio.wait([releasing])
+        if failure := closed() if releasing.cancelled() else releasing.result():
+            failure.key = self._terms.key
+            raise failure
+
+    async def _free(self, holder: Holder) -> RingfortError | None:
         await stop(self._task)
-        await self._holder.release()
+        try:
+            await holder.release()
+        except RingfortError as error:
+            self._is_freed = isinstance(error, LockLostError)
+            return error
+        self._is_freed = True
+        return None
 
     def _handle_end(self, holder: Holder) -> None:
         if not self.is_released:

@@ -1,0 +1,50 @@
+# Generated from src/ringfort/_asyncio/kept_key.py by `task generate`.
+"""Keys that live as long as the program does."""
+
+from ringfort._arguments import invalid
+from ringfort._engine.presence import Presence
+from ringfort._on_threads import Runtime
+from ringfort.errors import RingfortError
+from ringfort.generated.core import Core
+
+
+class KeptKey:
+    """A key that the client renews in the background, and puts again if the key was lost."""
+
+    def __init__(self, runtime: Runtime, presence: Presence) -> None:
+        self._runtime = runtime
+        self._presence = presence
+
+    @property
+    def error(self) -> RingfortError | None:
+        """Why the latest renewal has failed. The client keeps trying."""
+        return self._presence.error
+
+    def close(self) -> None:
+        """Ends the renewals, and deletes the key unless another client has written the key since.
+
+        If the delete fails, you can repeat the call. Otherwise the key expires.
+        """
+        self._runtime.end(self._presence.close)
+
+    def _leave(self, error: BaseException | None) -> None:
+        try:
+            self.close()
+        except RingfortError as failure:
+            if error is None:
+                raise
+            error.add_note(f"The delete of the kept key has failed too: {failure}")
+
+
+def keep(core: Core, key: bytes, value: bytes, ttl: float) -> KeptKey:
+    if ttl < 1:
+        raise invalid("the time to live of a kept key must be at least 1 s")
+    runtime = core.runtime()
+    presence = Presence(runtime.engine, key, value, ttl, core.options(None))
+    kept = KeptKey(runtime, presence)
+    try:
+        runtime.run(presence.open)
+    except BaseException:
+        runtime.end_soon(presence.abandon)
+        raise
+    return kept

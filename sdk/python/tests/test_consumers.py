@@ -1,0 +1,202 @@
+"""What `consume` sends while its handlers succeed, fail and hang."""
+
+import asyncio
+import pickle
+import threading
+from typing import Any
+
+import pytest
+
+from ringfort import AsyncClient, Client, ConsumerWarning, Delivery
+from tests.server import WAIT_MAX, Reply, Request, Server, refusal, results
+
+OK, REFUSED = {"status": 200}, {"status": 412, "code": "precondition_failed"}
+
+
+def offer(server: Server, count: int = 1, deliveries: int = 1, **members: int) -> None:
+    """The first claim gets these jobs. Later claims wait, and all receipts are accepted."""
+    items = [
+        {"id": id, "value": "", "receipt": f"r{id}", "deliveries": deliveries}
+        for id in range(1, count + 1)
+    ]
+    answers = [{"items": items, **members}]
+
+    def claim(_: Request) -> Reply:
+        if answers:
+            return 200, answers.pop()
+        server.gate.wait(WAIT_MAX)
+        return None
+
+    server.routes["claim"] = claim
+    for route in ("ack", "extend", "release"):
+        server.routes[route] = lambda request: results(*[OK] * len(request.body["receipts"]))
+
+
+def sent(server: Server, route: str) -> list[Any]:
+    return [request.body for request in server.requests if request.path.endswith(route)]
+
+
+def fail(_: Delivery) -> None:
+    raise KeyError
+
+
+def test_blocked_handlers_share_their_claim_and_extensions(server: Server, client: Client) -> None:
+    stream, extended = client.stream("s"), threading.Event()
+
+    def extend(_: Request) -> Reply:
+        if len(sent(server, "extend")) == 2:
+            extended.set()
+        return results(OK, OK, OK)
+
+    def work(_: Delivery) -> None:
+        assert extended.wait(WAIT_MAX)
+        stream.stop_consuming()
+
+    offer(server, 3, backoff_ms=0)
+    server.routes["extend"] = extend
+    stream.consume("g", work, lease=0.15, concurrency=3, timeout=WAIT_MAX)
+    assert server.requests[0].query["limit"] == "3"
+    assert sent(server, "extend")[1] == {"receipts": ["r1", "r2", "r3"], "lease": "150ms"}
+    assert sorted(it for ack in sent(server, "ack") for it in ack["receipts"]) == ["r1", "r2", "r3"]
+
+
+def test_handlers_that_end_together_share_the_ack_and_the_next_claim(server: Server) -> None:
+    async def main() -> None:
+        async with AsyncClient(server.url) as client:
+            stream = client.stream("s")
+            work = stream.consume("g", lambda _: asyncio.sleep(0), concurrency=5)
+            consuming = asyncio.create_task(work)
+            async with asyncio.timeout(WAIT_MAX):
+                while len(sent(server, "claim")) < 2:
+                    await asyncio.sleep(0.01)
+            await stream.stop_consuming()
+            await consuming
+
+    offer(server, 5, backoff_ms=0)
+    asyncio.run(main())
+    assert [request.query.get("limit") for request in server.requests] == ["5", None, "5"]
+
+
+@pytest.mark.parametrize(
+    ("lease", "deliveries", "backoff_ms", "delay"),
+    [
+        (30, 1, 0, {"delay": "30000ms"}),
+        (30, 3, 0, {"delay": "120000ms"}),
+        (30, 5000, 0, {"delay": "3600000ms"}),
+        (7200, 2, 0, {"delay": "7200000ms"}),
+        (30, 3, 100, {}),
+    ],
+)
+def test_a_failed_job_is_released_before_its_error_ends_the_loop(
+    server: Server, client: Client, lease: int, deliveries: int, backoff_ms: int, delay: Any
+) -> None:
+    offer(server, deliveries=deliveries, backoff_ms=backoff_ms)
+    with pytest.raises(KeyError):
+        client.stream("s").consume("g", fail, lease=lease)
+    assert sent(server, "release") == [{"receipts": ["r1"], **delay}]
+
+
+def test_the_other_handlers_finish_before_an_error_ends_the_loop(
+    server: Server, client: Client
+) -> None:
+    begun, released = threading.Barrier(2), threading.Event()
+
+    def release(_: Request) -> Reply:
+        released.set()
+        return results(OK)
+
+    def work(job: Delivery) -> None:
+        begun.wait(WAIT_MAX)
+        if job.id == 1:
+            raise KeyError
+        assert released.wait(WAIT_MAX)
+
+    offer(server, 2, backoff_ms=0)
+    server.routes["release"] = release
+    with pytest.raises(KeyError):
+        client.stream("s").consume("g", work, concurrency=2)
+    assert sent(server, "ack") == [{"receipts": ["r2"]}]
+
+
+@pytest.mark.parametrize("has_old_router", [False, True])
+def test_without_extensions_a_job_has_no_timeout_and_no_release(
+    server: Server, client: Client, has_old_router: bool
+) -> None:
+    def work(job: Delivery) -> None:
+        job.raise_if_cancelled(wait=0.8)
+        raise KeyError
+
+    offer(server, 1, 1, **({"backoff_ms": 0} if has_old_router else {}))
+    server.routes["extend"] = lambda _: (404, refusal("route_not_found"))
+    with pytest.raises(KeyError):
+        client.stream("s").consume("g", work, lease=0.03, timeout=0.7)
+    assert len(server.requests) == 1 + has_old_router
+
+
+@pytest.mark.parametrize("kind", ["timeout", "lease_lost"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_cancelled_handler_is_reported_and_is_no_error(
+    server: Server, client: Client, kind: str, is_async: bool
+) -> None:
+    warnings: list[ConsumerWarning] = []
+    options: Any = {"lease": 0.15, "timeout": 0.2 if kind == "timeout" else 60}
+
+    async def main() -> None:
+        async with AsyncClient(server.url) as client:
+            stream = client.stream("s")
+
+            async def hang(_: Delivery) -> None:
+                await stream.stop_consuming()
+                await asyncio.sleep(WAIT_MAX)
+
+            await stream.consume("g", hang, on_warning=warnings.append, **options)
+
+    def hang(job: Delivery) -> None:
+        stream.stop_consuming()
+        job.raise_if_cancelled(wait=WAIT_MAX)
+
+    stream = client.stream("s")
+    offer(server, backoff_ms=0)
+    if kind == "lease_lost":
+        server.routes["extend"] = lambda _: results(REFUSED)
+    if is_async:
+        asyncio.run(main())
+    else:
+        stream.consume("g", hang, on_warning=warnings.append, **options)
+    assert [(it.kind, it.delivery and it.delivery.id) for it in warnings] == [(kind, 1)]
+    assert (sent(server, "ack"), len(sent(server, "release"))) == ([], kind == "timeout")
+
+
+@pytest.mark.parametrize("is_in_doubt", [False, True])
+def test_a_refused_ack_is_logged_unless_its_own_attempt_may_be_the_cause(
+    server: Server, client: Client, caplog: pytest.LogCaptureFixture, is_in_doubt: bool
+) -> None:
+    stream, replies = client.stream("s"), [results(REFUSED), *[None] * is_in_doubt]
+    offer(server, backoff_ms=0)
+    server.routes["ack"] = lambda _: replies.pop()
+    stream.consume("g", lambda _: stream.stop_consuming())
+    assert ("acknowledgement of message 1 was refused" in caplog.text) != is_in_doubt
+
+
+def test_missed_messages_are_reported_when_they_rise_and_a_stop_returns_unbegun_jobs(
+    server: Server, client: Client
+) -> None:
+    stream, totals = client.stream("s"), []
+    item = {"id": 1, "value": "", "receipt": "r1", "deliveries": 1}
+    claims: list[dict[str, Any]] = [{"items": [], "missed": 2}] * 2
+    claims.append({"items": [item], "missed": 3, "backoff_ms": 0})
+
+    def warn(warning: ConsumerWarning) -> None:
+        totals.append(warning.missed)
+        if warning.missed == 3:
+            stream.stop_consuming()
+
+    offer(server)
+    server.routes["claim"] = lambda _: (200, claims.pop(0))
+    stream.consume("g", fail, on_warning=warn)
+    assert (totals, sent(server, "release")) == ([2, 3], [{"receipts": ["r1"], "delay": "0s"}])
+
+
+def test_a_delivery_can_be_passed_to_another_process() -> None:
+    delivery = Delivery(id=1, receipt="r", deliveries=1)
+    assert pickle.loads(pickle.dumps(delivery)) == delivery

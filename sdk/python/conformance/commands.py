@@ -12,8 +12,19 @@ import httpx2
 
 from conformance import messages
 from conformance.messages import Json, effect, fields, operation, select
-from conformance.on_asyncio import join, lines, spawn
-from ringfort import AsyncClient, AsyncTransaction, Check, Delivery, RingfortError
+from conformance.on_asyncio import Hold, cancel_after, join, lines, spawn
+from ringfort import (
+    AsyncClient,
+    AsyncLock,
+    AsyncTransaction,
+    CallReport,
+    Check,
+    ConsumerWarning,
+    Delivery,
+    Item,
+    RingfortError,
+)
+from ringfort.testing import Server
 
 _trace: ContextVar[Json] = ContextVar("trace")
 
@@ -26,6 +37,7 @@ class Driver:
     def __init__(self) -> None:
         self._clients: dict[str, AsyncClient] = {}
         self._handles: dict[str, tuple[Any, AsyncExitStack]] = {}
+        self._holds: dict[tuple[str, int], Hold] = {}
 
     async def run(self) -> None:
         async for line in lines():
@@ -48,8 +60,28 @@ class Driver:
         return self._handles[command["handle"]]
 
     async def do_connect(self, _: None, command: Json) -> None:
-        client = AsyncClient(command.get("url"), trace_context=lambda: _trace.get({}))
-        self._clients[command["client"]] = client
+        def report(call: CallReport) -> None:
+            outcome = {
+                "latency_ms": messages.milliseconds(call.latency),
+                "code": call.error and call.error.code,
+            }
+            _emit(command, {"type": "call", **fields(call, "operation", "attempts"), **outcome})
+
+        self._clients[command["client"]] = AsyncClient(
+            command.get("url"),
+            trace_context=lambda: _trace.get({}),
+            on_call=report if "handle" in command else None,
+            **select(command, "prefix"),
+        )
+
+    async def do_ping(self, client: AsyncClient, _: Json) -> None:
+        await client.ping()
+
+    async def do_test_server(self, _: object, command: Json) -> Json:
+        stack = AsyncExitStack()
+        server = stack.enter_context(Server(command["binary"]))
+        self._handles[command["handle"]] = server, stack
+        return fields(server, "url")
 
     async def do_close(self, client: AsyncClient, _: Json) -> None:
         await client.close()
@@ -60,6 +92,26 @@ class Driver:
         if op["op"] == "append":
             return effect(op, await client.stream(op["key"]).append(**keywords))
         return effect(op, await getattr(client, op["op"])(op["key"], **keywords))
+
+    async def do_get_many(self, client: AsyncClient, command: Json) -> list[Json | None]:
+        items = await client.get_many(item["key"] for item in command["items"])
+        return [effect({"op": "get"}, item) for item in items]
+
+    async def do_put_many(self, client: AsyncClient, command: Json) -> None:
+        pairs = [(item["key"], item["value"]) for item in command["items"]]
+        await client.put_many(pairs, **select(command, "ttl"))
+
+    async def do_put_json(self, client: AsyncClient, command: Json) -> Json:
+        return {"version": await client.put_json(command["key"], command["json"])}
+
+    async def do_put_unchanged(self, client: AsyncClient, command: Json) -> Json:
+        item = await client.get(command["key"])
+        if "between" in command:
+            await self.do_call(client, {"op": command["between"]})
+        return {"version": await client.put(command["key"], command["value"], if_unchanged=item)}
+
+    async def do_keep_alive(self, client: AsyncClient, command: Json) -> None:
+        await self._open(command, client.keep_alive(**select(command, "key", "value", "ttl")))
 
     async def do_batch(self, client: AsyncClient, command: Json) -> list[Json | None]:
         results = await client.batch(map(operation, command["ops"]), **select(command, "atomic"))
@@ -73,6 +125,11 @@ class Driver:
     async def do_scan(self, client: AsyncClient, command: Json) -> list[Json]:
         keywords = select(command, "prefix", "start", "end", "reverse", "keys_only", "page_size")
         return [fields(item, "key", "value", "version") async for item in client.scan(**keywords)]
+
+    async def do_scan_page(self, client: AsyncClient, command: Json) -> Json:
+        page = await client.scan_page(**select(command, "prefix", "limit", "cursor", "reverse"))
+        items = [fields(item, "key", "value", "version") for item in page.items]
+        return {"items": items, "cursor": page.next_cursor}
 
     async def do_count(self, client: AsyncClient, command: Json) -> int:
         return await client.count(command["prefix"])
@@ -93,8 +150,8 @@ class Driver:
             source, target = [int(await txn.get(key) or 0) for key in keys]
             if source < amount:
                 raise RefusedByFunctionError
-            txn.put(keys[0], str(source - amount))
-            txn.put(keys[1], str(target + amount))
+            txn.put(keys[0], str(source - amount), **select(command, "keep_ttl"))
+            txn.put(keys[1], str(target + amount), **select(command, "keep_ttl"))
 
         try:
             await client.transact(transfer)
@@ -120,7 +177,11 @@ class Driver:
         _follow(command, stack, follow, watch.close)
 
     async def do_copy(self, client: AsyncClient, command: Json) -> None:
-        await self._open(command, client.local_copy(command["prefix"]))
+        def report(key: bytes, item: Item | None) -> None:
+            _emit(command, {"type": "change", "key": key, "value": item and item.value})
+
+        on_change = report if command.get("on_change") else None
+        await self._open(command, client.local_copy(command["prefix"], on_change=on_change))
 
     async def do_copied(self, _: object, command: Json) -> list[Json]:
         copy = self._handles[command["handle"]][0]
@@ -128,37 +189,92 @@ class Driver:
 
     async def do_read(self, client: AsyncClient, command: Json) -> list[Json]:
         stream = client.stream(command["stream"])
-        page = await stream.read(**select(command, "after", "limit", "wait"))
+        page = await stream.read(**select(command, "after", "limit", "wait", "generation"))
         return [fields(message, "id", "value") for message in page.items]
+
+    async def do_streams(self, client: AsyncClient, _: Json) -> list[Json]:
+        return [{"key": name} async for name, _ in client.streams()]
+
+    async def do_info(self, client: AsyncClient, command: Json) -> Json | None:
+        return messages.stream_info(await client.stream(command["stream"]).info())
+
+    async def do_set_retention(self, client: AsyncClient, command: Json) -> None:
+        await client.stream(command["stream"]).set_retention(command["retain"])
+
+    async def do_trim(self, client: AsyncClient, command: Json) -> int:
+        return await client.stream(command["stream"]).trim(**select(command, "before", "keep"))
+
+    async def do_configure_group(self, client: AsyncClient, command: Json) -> bool:
+        keywords = select(command, "group", "start", "max_deliveries", "backoff")
+        return await client.stream(command["stream"]).configure_group(**keywords)
+
+    async def do_claim(self, client: AsyncClient, command: Json) -> list[Json]:
+        keywords = select(command, "group", "limit", "lease")
+        claim = await client.stream(command["stream"]).claim(**keywords)
+        return [fields(it, "id", "value", "deliveries", "receipt") for it in claim.items]
+
+    async def do_ack(self, client: AsyncClient, command: Json) -> Any:
+        call = getattr(client.stream(command["stream"]), command["do"])
+        deliveries = [Delivery(id=0, receipt=it, deliveries=0) for it in command["receipts"]]
+        return await call(command["group"], deliveries, **select(command, "lease", "delay"))
+
+    do_extend = do_release = do_ack
+
+    async def do_pending(self, client: AsyncClient, command: Json) -> list[Json]:
+        call = getattr(client.stream(command["stream"]), command["do"])
+        return [fields(message, "id", "deliveries") async for message in call(command["group"])]
+
+    do_dead = do_pending
+
+    async def do_retry(self, client: AsyncClient, command: Json) -> Any:
+        call = getattr(client.stream(command["stream"]), command["do"])
+        return await call(command["group"], command["ids"])
+
+    do_discard = do_retry
 
     async def do_consume(self, client: AsyncClient, command: Json) -> None:
         stream, stack = client.stream(command["stream"]), AsyncExitStack()
         self._handles[command["handle"]] = stream, stack
 
         async def handle(delivery: Delivery) -> None:
+            hold = self._holds[command["handle"], delivery.id] = Hold()
             _emit(command, {"type": "delivery", **fields(delivery, "id", "value", "deliveries")})
             if command.get("fail_first") and delivery.deliveries == 1:
+                raise RefusedByFunctionError
+            if command.get("is_held") and await hold.fails(delivery):
                 raise RefusedByFunctionError
 
         def go_on(_: Delivery, error: Exception) -> None:
             if not isinstance(error, RefusedByFunctionError):
                 raise error
 
+        def warn(warning: ConsumerWarning) -> None:
+            about = (
+                fields(warning.delivery, "id") if warning.delivery else fields(warning, "missed")
+            )
+            _emit(command, {"type": "warning", "kind": warning.kind, **about})
+
         async def consume() -> None:
-            await stream.consume(command["group"], handle, lease=command["lease"], on_error=go_on)
+            keywords = select(command, "group", "lease", "concurrency", "timeout")
+            await stream.consume(handler=handle, on_error=go_on, on_warning=warn, **keywords)
 
         _follow(command, stack, consume, stream.stop_consuming)
+
+    async def do_finish(self, _: object, command: Json) -> None:
+        if hold := self._holds.pop((command["handle"], command["message"]), None):
+            hold.finish(fails=command.get("fails", False))
 
     async def do_lock(self, client: AsyncClient, command: Json) -> Json:
         keywords = select(command, "key", "value", "ttl", "wait")
         manager = client.elect(**keywords) if "value" in command else client.lock(**keywords)
-        lock, stack = await self._open(command, manager)
+        lock, stack = await cancel_after(command.get("cancel"), manager.acquire), AsyncExitStack()
+        self._handles[command["handle"]] = lock, stack
 
         async def report_loss() -> None:
             if await lock.wait_lost():
                 _emit(command, {"type": "lost"})
 
-        _follow(command, stack, report_loss, lock.release)
+        spawn(report_loss)
         return fields(lock, "fencing_number")
 
     async def do_fenced_put(self, client: AsyncClient, command: Json) -> None:
@@ -169,7 +285,11 @@ class Driver:
         return await client.leader(command["key"])
 
     async def do_stop(self, _: object, command: Json) -> None:
-        await self._handles.pop(command["handle"])[1].aclose()
+        handle, stack = self._handles[command["handle"]]
+        if isinstance(handle, AsyncLock):
+            await handle.release()
+        await stack.aclose()
+        del self._handles[command["handle"]]
 
     async def do_puts(self, client: AsyncClient, command: Json) -> int:
         limits = httpx2.Limits(max_connections=None, max_keepalive_connections=None)

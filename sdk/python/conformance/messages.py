@@ -29,8 +29,11 @@ _output = threading.Lock()
 
 
 def parse(line: str) -> Json:
-    command: Json = json.loads(line, object_hook=_decode)
-    return command
+    command: Json = json.loads(line)
+    # These members are not what their names mean in other commands.
+    verbatim = select(command, "json", *(["start"] if command["do"] == "configure_group" else []))
+    decoded: Json = _decode({name: it for name, it in command.items() if name not in verbatim})
+    return {"json": None} | decoded | {name: it for name, it in verbatim.items() if it is not None}
 
 
 def write(message: Json) -> None:
@@ -59,11 +62,27 @@ def effect(op: Json, result: object) -> Json | None:
     if isinstance(result, ringfort.RingfortError):
         return {"error": error(result)}
     if isinstance(result, ringfort.Item):
-        ttl_ms = None if result.ttl is None else result.ttl // timedelta(milliseconds=1)
+        ttl_ms = None if result.ttl is None else milliseconds(result.ttl)
         return {"value": result.value, "version": result.version, "ttl_ms": ttl_ms}
     if op["op"] == "increment":
         return {"number": str(result)}
     return None if result is None else {_RESULTS.get(op["op"], "version"): result}
+
+
+def stream_info(info: ringfort.StreamInfo | None) -> Json | None:
+    if info is None:
+        return None
+    counts = ("backlog", "pending", "waiting", "dead", "missed", "max_deliveries")
+    groups = [
+        {**fields(group, "name", *counts), "backoff_ms": milliseconds(group.backoff)}
+        for group in info.groups
+    ]
+    names = ("first_id", "last_id", "messages", "generation", "retain", "delayed")
+    return {**fields(info, *names), "groups": groups}
+
+
+def milliseconds(duration: timedelta) -> int:
+    return duration // timedelta(milliseconds=1)
 
 
 def fields(source: object, *names: str) -> Json:
@@ -73,11 +92,15 @@ def fields(source: object, *names: str) -> Json:
 def error(failure: Exception) -> Json:
     if not isinstance(failure, ringfort.RingfortError):
         return {"code": "driver", "message": repr(failure)}
-    names = ("code", "outcome", "current_version", "failed_op", "failed_check")
+    names = ("code", "outcome", "key", "current_version", "failed_op", "failed_check")
     return {"message": str(failure), **fields(failure, *names)}
 
 
-def _decode(members: Json) -> Json:
+def _decode(members: Any) -> Any:
+    if isinstance(members, list):
+        return [_decode(member) for member in members]
+    if not isinstance(members, dict):
+        return members
     decoded: Json = {}
     for name, value in members.items():
         if value is None:
@@ -87,5 +110,5 @@ def _decode(members: Json) -> Json:
         elif name in _BINARY:
             decoded[name] = b64decode(value)
         else:
-            decoded[name] = int(value) if name in _NUMBERS else value
+            decoded[name] = int(value) if name in _NUMBERS else _decode(value)
     return decoded

@@ -1,10 +1,59 @@
 """Runs the driver's commands in threads."""
 
+import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import Any
+from datetime import timedelta
+from queue import SimpleQueue
+from typing import Any, TypeVar
+
+from ringfort import ClosedError, Delivery
+
+T = TypeVar("T")
+
+_main_work: SimpleQueue[str | Callable[[], None] | None] = SimpleQueue()
+
+
+class Hold:
+    """Keeps a handler waiting, until the suite finishes the job or the SDK cancels it."""
+
+    def __init__(self) -> None:
+        self._verdict: Future[bool] = Future()
+
+    def finish(self, *, fails: bool) -> None:
+        self._verdict.set_result(fails)
+
+    def fails(self, delivery: Delivery) -> bool:
+        while not self._verdict.done():
+            delivery.raise_if_cancelled(wait=0.01)
+        return self._verdict.result()
+
+
+def cancel_after(time: timedelta | None, work: Callable[[], T]) -> T:
+    """Only a signal can interrupt a thread, and only the main thread, so the work runs there."""
+    if time is None:
+        return work()
+    future: Future[T] = Future()
+
+    def interrupt(*_: object) -> None:
+        raise ClosedError("the driver has cancelled the call")
+
+    def run() -> None:
+        signal.signal(signal.SIGALRM, interrupt)
+        try:
+            signal.setitimer(signal.ITIMER_REAL, time.total_seconds())
+            try:
+                result = work()
+            finally:
+                signal.setitimer(signal.ITIMER_REAL, 0)
+            future.set_result(result)
+        except Exception as error:
+            future.set_exception(error)
+
+    _main_work.put(run)
+    return future.result()
 
 
 def spawn(work: Callable[..., Any], *args: object) -> Future[Any]:
@@ -25,4 +74,16 @@ def join(future: Future[Any]) -> Any:
 
 
 def lines() -> Iterator[str]:
-    return iter(sys.stdin)
+    """Yields the input. Between its lines, the main thread does the work of `cancel_after`."""
+
+    def read() -> None:
+        for line in sys.stdin:
+            _main_work.put(line)
+        _main_work.put(None)
+
+    threading.Thread(target=read, daemon=True).start()
+    for item in iter(_main_work.get, None):
+        if isinstance(item, str):
+            yield item
+        else:
+            item()

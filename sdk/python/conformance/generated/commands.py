@@ -12,8 +12,19 @@ import httpx2
 
 from conformance import messages
 from conformance.messages import Json, effect, fields, operation, select
-from conformance.on_threads import join, lines, spawn
-from ringfort import Check, Client, Delivery, RingfortError, Transaction
+from conformance.on_threads import Hold, cancel_after, join, lines, spawn
+from ringfort import (
+    CallReport,
+    Check,
+    Client,
+    ConsumerWarning,
+    Delivery,
+    Item,
+    Lock,
+    RingfortError,
+    Transaction,
+)
+from ringfort.testing import Server
 
 _trace: ContextVar[Json] = ContextVar("trace")
 
@@ -26,6 +37,7 @@ class Driver:
     def __init__(self) -> None:
         self._clients: dict[str, Client] = {}
         self._handles: dict[str, tuple[Any, ExitStack]] = {}
+        self._holds: dict[tuple[str, int], Hold] = {}
 
     def run(self) -> None:
         for line in lines():
@@ -48,8 +60,28 @@ class Driver:
         return self._handles[command["handle"]]
 
     def do_connect(self, _: None, command: Json) -> None:
-        client = Client(command.get("url"), trace_context=lambda: _trace.get({}))
-        self._clients[command["client"]] = client
+        def report(call: CallReport) -> None:
+            outcome = {
+                "latency_ms": messages.milliseconds(call.latency),
+                "code": call.error and call.error.code,
+            }
+            _emit(command, {"type": "call", **fields(call, "operation", "attempts"), **outcome})
+
+        self._clients[command["client"]] = Client(
+            command.get("url"),
+            trace_context=lambda: _trace.get({}),
+            on_call=report if "handle" in command else None,
+            **select(command, "prefix"),
+        )
+
+    def do_ping(self, client: Client, _: Json) -> None:
+        client.ping()
+
+    def do_test_server(self, _: object, command: Json) -> Json:
+        stack = ExitStack()
+        server = stack.enter_context(Server(command["binary"]))
+        self._handles[command["handle"]] = server, stack
+        return fields(server, "url")
 
     def do_close(self, client: Client, _: Json) -> None:
         client.close()
@@ -60,6 +92,26 @@ class Driver:
         if op["op"] == "append":
             return effect(op, client.stream(op["key"]).append(**keywords))
         return effect(op, getattr(client, op["op"])(op["key"], **keywords))
+
+    def do_get_many(self, client: Client, command: Json) -> list[Json | None]:
+        items = client.get_many(item["key"] for item in command["items"])
+        return [effect({"op": "get"}, item) for item in items]
+
+    def do_put_many(self, client: Client, command: Json) -> None:
+        pairs = [(item["key"], item["value"]) for item in command["items"]]
+        client.put_many(pairs, **select(command, "ttl"))
+
+    def do_put_json(self, client: Client, command: Json) -> Json:
+        return {"version": client.put_json(command["key"], command["json"])}
+
+    def do_put_unchanged(self, client: Client, command: Json) -> Json:
+        item = client.get(command["key"])
+        if "between" in command:
+            self.do_call(client, {"op": command["between"]})
+        return {"version": client.put(command["key"], command["value"], if_unchanged=item)}
+
+    def do_keep_alive(self, client: Client, command: Json) -> None:
+        self._open(command, client.keep_alive(**select(command, "key", "value", "ttl")))
 
     def do_batch(self, client: Client, command: Json) -> list[Json | None]:
         results = client.batch(map(operation, command["ops"]), **select(command, "atomic"))
@@ -73,6 +125,11 @@ class Driver:
     def do_scan(self, client: Client, command: Json) -> list[Json]:
         keywords = select(command, "prefix", "start", "end", "reverse", "keys_only", "page_size")
         return [fields(item, "key", "value", "version") for item in client.scan(**keywords)]
+
+    def do_scan_page(self, client: Client, command: Json) -> Json:
+        page = client.scan_page(**select(command, "prefix", "limit", "cursor", "reverse"))
+        items = [fields(item, "key", "value", "version") for item in page.items]
+        return {"items": items, "cursor": page.next_cursor}
 
     def do_count(self, client: Client, command: Json) -> int:
         return client.count(command["prefix"])
@@ -93,8 +150,8 @@ class Driver:
             source, target = [int(txn.get(key) or 0) for key in keys]
             if source < amount:
                 raise RefusedByFunctionError
-            txn.put(keys[0], str(source - amount))
-            txn.put(keys[1], str(target + amount))
+            txn.put(keys[0], str(source - amount), **select(command, "keep_ttl"))
+            txn.put(keys[1], str(target + amount), **select(command, "keep_ttl"))
 
         try:
             client.transact(transfer)
@@ -120,7 +177,11 @@ class Driver:
         _follow(command, stack, follow, watch.close)
 
     def do_copy(self, client: Client, command: Json) -> None:
-        self._open(command, client.local_copy(command["prefix"]))
+        def report(key: bytes, item: Item | None) -> None:
+            _emit(command, {"type": "change", "key": key, "value": item and item.value})
+
+        on_change = report if command.get("on_change") else None
+        self._open(command, client.local_copy(command["prefix"], on_change=on_change))
 
     def do_copied(self, _: object, command: Json) -> list[Json]:
         copy = self._handles[command["handle"]][0]
@@ -128,37 +189,92 @@ class Driver:
 
     def do_read(self, client: Client, command: Json) -> list[Json]:
         stream = client.stream(command["stream"])
-        page = stream.read(**select(command, "after", "limit", "wait"))
+        page = stream.read(**select(command, "after", "limit", "wait", "generation"))
         return [fields(message, "id", "value") for message in page.items]
+
+    def do_streams(self, client: Client, _: Json) -> list[Json]:
+        return [{"key": name} for name, _ in client.streams()]
+
+    def do_info(self, client: Client, command: Json) -> Json | None:
+        return messages.stream_info(client.stream(command["stream"]).info())
+
+    def do_set_retention(self, client: Client, command: Json) -> None:
+        client.stream(command["stream"]).set_retention(command["retain"])
+
+    def do_trim(self, client: Client, command: Json) -> int:
+        return client.stream(command["stream"]).trim(**select(command, "before", "keep"))
+
+    def do_configure_group(self, client: Client, command: Json) -> bool:
+        keywords = select(command, "group", "start", "max_deliveries", "backoff")
+        return client.stream(command["stream"]).configure_group(**keywords)
+
+    def do_claim(self, client: Client, command: Json) -> list[Json]:
+        keywords = select(command, "group", "limit", "lease")
+        claim = client.stream(command["stream"]).claim(**keywords)
+        return [fields(it, "id", "value", "deliveries", "receipt") for it in claim.items]
+
+    def do_ack(self, client: Client, command: Json) -> Any:
+        call = getattr(client.stream(command["stream"]), command["do"])
+        deliveries = [Delivery(id=0, receipt=it, deliveries=0) for it in command["receipts"]]
+        return call(command["group"], deliveries, **select(command, "lease", "delay"))
+
+    do_extend = do_release = do_ack
+
+    def do_pending(self, client: Client, command: Json) -> list[Json]:
+        call = getattr(client.stream(command["stream"]), command["do"])
+        return [fields(message, "id", "deliveries") for message in call(command["group"])]
+
+    do_dead = do_pending
+
+    def do_retry(self, client: Client, command: Json) -> Any:
+        call = getattr(client.stream(command["stream"]), command["do"])
+        return call(command["group"], command["ids"])
+
+    do_discard = do_retry
 
     def do_consume(self, client: Client, command: Json) -> None:
         stream, stack = client.stream(command["stream"]), ExitStack()
         self._handles[command["handle"]] = stream, stack
 
         def handle(delivery: Delivery) -> None:
+            hold = self._holds[command["handle"], delivery.id] = Hold()
             _emit(command, {"type": "delivery", **fields(delivery, "id", "value", "deliveries")})
             if command.get("fail_first") and delivery.deliveries == 1:
+                raise RefusedByFunctionError
+            if command.get("is_held") and hold.fails(delivery):
                 raise RefusedByFunctionError
 
         def go_on(_: Delivery, error: Exception) -> None:
             if not isinstance(error, RefusedByFunctionError):
                 raise error
 
+        def warn(warning: ConsumerWarning) -> None:
+            about = (
+                fields(warning.delivery, "id") if warning.delivery else fields(warning, "missed")
+            )
+            _emit(command, {"type": "warning", "kind": warning.kind, **about})
+
         def consume() -> None:
-            stream.consume(command["group"], handle, lease=command["lease"], on_error=go_on)
+            keywords = select(command, "group", "lease", "concurrency", "timeout")
+            stream.consume(handler=handle, on_error=go_on, on_warning=warn, **keywords)
 
         _follow(command, stack, consume, stream.stop_consuming)
+
+    def do_finish(self, _: object, command: Json) -> None:
+        if hold := self._holds.pop((command["handle"], command["message"]), None):
+            hold.finish(fails=command.get("fails", False))
 
     def do_lock(self, client: Client, command: Json) -> Json:
         keywords = select(command, "key", "value", "ttl", "wait")
         manager = client.elect(**keywords) if "value" in command else client.lock(**keywords)
-        lock, stack = self._open(command, manager)
+        lock, stack = cancel_after(command.get("cancel"), manager.acquire), ExitStack()
+        self._handles[command["handle"]] = lock, stack
 
         def report_loss() -> None:
             if lock.wait_lost():
                 _emit(command, {"type": "lost"})
 
-        _follow(command, stack, report_loss, lock.release)
+        spawn(report_loss)
         return fields(lock, "fencing_number")
 
     def do_fenced_put(self, client: Client, command: Json) -> None:
@@ -169,7 +285,11 @@ class Driver:
         return client.leader(command["key"])
 
     def do_stop(self, _: object, command: Json) -> None:
-        self._handles.pop(command["handle"])[1].close()
+        handle, stack = self._handles[command["handle"]]
+        if isinstance(handle, Lock):
+            handle.release()
+        stack.close()
+        del self._handles[command["handle"]]
 
     def do_puts(self, client: Client, command: Json) -> int:
         limits = httpx2.Limits(max_connections=None, max_keepalive_connections=None)

@@ -1,0 +1,1 @@
+"""Tests that need a real server, and that the conformance suite cannot express."""

@@ -1,7 +1,6 @@
 """The recipes of the manual. They need an empty cluster, which `RINGFORT_URL` names."""
 
 import asyncio
-import json
 from datetime import timedelta
 
 from ringfort import (
@@ -18,11 +17,13 @@ from ringfort import (
 
 async def session(client: AsyncClient) -> str:
     key, life = "session/7f3a", timedelta(minutes=30)
-    await client.put(key, json.dumps({"user": "ada"}), ttl=life)
-    # Each visit extends it. The condition keeps an update from bringing an ended session back.
+    await client.put_json(key, {"user": "ada"}, ttl=life)
+    # Each visit extends it.
     await client.expire(key, life)
-    update = json.dumps({"user": "ada", "theme": "dark"})
-    await client.put(key, update, keep_ttl=True, if_exists=True)
+    if item := await client.get(key):
+        # The condition keeps this write from undoing another update, or the end of the session.
+        update = item.json() | {"theme": "dark"}
+        await client.put_json(key, update, keep_ttl=True, if_unchanged=item)
     item = await client.get(key)
     state = item.json() if item else {}
 
@@ -55,15 +56,9 @@ async def rate_limiter(client: AsyncClient) -> str:
 
 
 async def service_registry(client: AsyncClient) -> str:
-    async def announce(instance: str, address: str) -> None:
-        """An instance calls this every 10 s."""
-        try:
-            await client.expire(f"services/api/{instance}", 30)
-        except KeyNotFoundError:
-            await client.put(f"services/api/{instance}", address, ttl=30)
-
-    await announce("1", "10.0.0.7:8080")
-    return ", ".join([item.text() async for item in client.scan("services/api/")])
+    # The entry is renewed while the block runs. If the instance dies, it expires within 30 s.
+    async with client.keep_alive("services/api/1", "10.0.0.7:8080", ttl=30):
+        return ", ".join([item.text() async for item in client.scan("services/api/")])
 
 
 async def feature_flags(client: AsyncClient) -> str:
@@ -111,7 +106,10 @@ async def cache(client: AsyncClient) -> str:
 
 async def job_queue(client: AsyncClient) -> str:
     jobs, done, failures = client.stream("jobs"), [], []
-    await jobs.append("resize 17", ttl=timedelta(days=7))
+    # The stream removes finished jobs. A job that fails five times is dead, and stays for you.
+    await jobs.set_retention("unacknowledged")
+    await jobs.configure_group("workers", max_deliveries=5, backoff=0.1)
+    await jobs.append("resize 17")
 
     async def work(job: Delivery) -> None:
         if job.deliveries == 1:
@@ -119,8 +117,8 @@ async def job_queue(client: AsyncClient) -> str:
         done.append(f"{job.text()} is done in delivery {job.deliveries}")
         await jobs.stop_consuming()
 
-    # A job that fails comes again after its lease.
-    await jobs.consume("workers", work, lease=1, on_error=lambda _, error: failures.append(error))
+    # A job that fails comes again after the backoff.
+    await jobs.consume("workers", work, on_error=lambda _, error: failures.append(error))
     return done[0]
 
 

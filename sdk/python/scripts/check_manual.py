@@ -24,13 +24,21 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = ["docs/start/*.md", "docs/develop/*.md", "sdk/*/README.md", "crates/client/README.md"]
 # The tests of the workspace run the `console` blocks of the other pages.
-PAGES_WITH_TRANSCRIPTS = {"tutorial.md", "clients.md", "import-and-export.md", "isolation.md"}
+PAGES_WITH_TRANSCRIPTS = {
+    "tutorial.md",
+    "fastapi.md",
+    "clients.md",
+    "import-and-export.md",
+    "isolation.md",
+}
 NODES = {"tutorial.md": 3}
 SOURCE_FILES = {"python": "main.py", "ts": "main.ts", "js": "main.ts", "go": "main.go"}
 PATIENCE_SECONDS = 120
 PAGES_AT_ONCE = 3
 # Clusters take their ports from here in turn. The kernel hands out only higher ports.
 BASE_PORTS = iter(random.sample(range(20_000, 30_000, 100), 100))
+WEB_ADDRESS = "127.0.0.1:8000"
+"""Where the web application of a page listens. A free port replaces it."""
 END_OF_OUTPUT = "\x1e"
 
 
@@ -183,6 +191,8 @@ def run_in_one_shell(steps: list[Step], home: Path, environment: dict[str, str])
     after_step = f"code=$?; ((code == 0)) || echo exit code $code; printf '{END_OF_OUTPUT}'"
     script = "".join(f"{step.command}\n{after_step}\n" for step in steps)
     script = script.replace("http://127.0.0.1:7400", environment["RINGFORT_ENDPOINT"])
+    if WEB_ADDRESS in script:
+        script = script.replace(WEB_ADDRESS, f"127.0.0.1:{free_base_port(1)}")
     log = home / "shell.log"
     with log.open("w") as output:
         shell = subprocess.Popen(
